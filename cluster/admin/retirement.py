@@ -5,6 +5,7 @@ its data until then, so no object loses redundancy. The move is recorded in the 
 """
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from functools import partial
 
 from cluster.admin.api.nodes import DegradedSet, NodeRetirement
@@ -14,10 +15,12 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING
 from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.layout.names import name_of
+from cluster.node.core import Core
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
-from cluster.topology.changes.members import uses_of
+from cluster.topology.changes.members import set_node_state, uses_of
 from cluster.topology.changes.positions import PositionRef, begin_move, cancel_move, find_position
+from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.growth import FreeDrives
 from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
@@ -90,6 +93,23 @@ async def cancel_drive_retirement(node: Node, drive: KnownDrive) -> None:
             f"{drive.name} has already handed over its position: to move it back, retire the new drive"
         )
     await node.core.agreement.propose(node.table, partial(cancel_move, target=drive.position))
+
+
+async def cancel_node_retirement(core: Core, target: NodeId) -> None:
+    """Lets a node keep the positions that it still has. Raises ClusterError.
+
+    All its positions get their successors at the start of a retirement, so those moves have to be cancelled, too.
+    """
+    await core.agreement.propose(core.table, partial(set_node_state, node=target, state="active"))
+    moving = [
+        PositionRef(one.set_id, number)
+        for one in core.layout.sets
+        for number, position in enumerate(one.positions)
+        if position.node == target and position.learner is not None
+    ]
+    for position in moving:
+        with suppress(WrongStepError):  # it has been handed over in the meantime
+            await core.agreement.propose(core.table, partial(cancel_move, target=position))
 
 
 def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:

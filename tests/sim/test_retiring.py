@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from cluster.admin.retirement import cancel_node_retirement
 from cluster.layout.document import NodeEntry
 from cluster.topology.changes.members import add_node, remove_node, set_node_state, uses_of
 from cluster.topology.changes.positions import PositionRef
@@ -49,3 +50,28 @@ async def retire(rng, trace, *, is_dead):
 @pytest.mark.parametrize("is_dead", [False, True])
 def test_a_node_is_emptied_while_clients_go_on(is_dead):
     simulate(lambda rng, trace: retire(rng, trace, is_dead=is_dead), seed=1)
+
+
+async def stop_a_retirement(rng, trace):
+    async with quiet_changes(rng, trace) as (world, _):
+
+        def own_positions():
+            return [one for one in world.newest_layout.sets[0].positions if one.node == THIRD]
+
+        world.start(GUEST)
+        await world.propose(lambda now: add_node(now, NodeEntry(GUEST, "n4")))
+        for position in range(2):
+            world.add_drive(GUEST, PositionRef(0, position))
+        await world.propose(lambda now: set_node_state(now, THIRD, "draining"))
+        with trio.fail_after(300):
+            while not own_positions()[-1].learner:  # noqa: ASYNC110 - a simulator may poll
+                await trio.sleep(0.01)
+        await cancel_node_retirement(world.processes[FIRST].core, THIRD)
+        kept = [one.drive for one in own_positions()]
+        await trio.sleep(60)
+        assert kept
+        assert [one.drive for one in own_positions()] == kept
+
+
+def test_a_node_whose_retirement_is_stopped_keeps_its_remaining_drives():
+    simulate(stop_a_retirement, seed=1)

@@ -17,6 +17,7 @@ class NodeInfo(AdminResponse, frozen=True):
     is_excluded: bool  # by a forced recovery
     is_up: bool
     in_maintenance: bool
+    is_retiring: bool  # its data is moving to other nodes, or has moved
     reason: str  # why it is down
     connected_over: dict[str, str]  # the protocol for each kind of traffic
     clock_ahead_ms: int | None  # the offset of its wall clock; null if it is unknown
@@ -107,7 +108,7 @@ class RetireNode(AdminRequest[NodeRetirement], frozen=True):
 
 
 class CancelNodeRetirement(AdminRequest[NodeRetirement], frozen=True):
-    """Stops the retirement of a node. Moves that have begun are completed."""
+    """Stops the retirement of a node. It keeps the positions that it has not handed over yet."""
 
     route = "POST /node/keep"
     node: Name

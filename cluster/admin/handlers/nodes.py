@@ -6,7 +6,11 @@ import trio
 from msgspec.structs import asdict, replace
 
 from cluster.admin.api import nodes as api
-from cluster.admin.retirement import check_node_retirement, describe_node_retirement
+from cluster.admin.retirement import (
+    cancel_node_retirement,
+    check_node_retirement,
+    describe_node_retirement,
+)
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
@@ -44,6 +48,7 @@ def _describe_node(node: Node, entry: NodeEntry, name: str) -> api.NodeInfo:
         is_excluded=entry.node in node.layout.excluded,
         is_up=peer is None or peer.is_up,
         in_maintenance=notices.is_in_maintenance(entry.node, trio.current_time()),
+        is_retiring=entry.state == "draining",
         reason="" if peer is None else with_node_names(node.layout, peer.reason),
         connected_over={kind.value: media[kind].value for kind in Traffic if kind in media},
         clock_ahead_ms=None if peer is None else node.core.clock_watch.ahead_ms(entry.node),
@@ -115,8 +120,7 @@ async def _cancel_retirement(
     context: AdminContext, request: api.CancelNodeRetirement
 ) -> api.NodeRetirement:
     node, target = context.node, context.find_node(request.node)
-    change = partial(set_node_state, node=target, state="active")
-    await node.core.agreement.propose(node.table, change)
+    await cancel_node_retirement(node.core, target)
     return describe_node_retirement(node, target)
 
 

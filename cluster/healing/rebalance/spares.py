@@ -128,7 +128,7 @@ class SpareAssigner:
                     p.drive for p in _retired_positions(layout) if states[p.drive] in ANSWERING
                 ]
                 await self._use_free_drives(layout, gone, begin_replacement)
-                await self._use_free_drives(layout, moving, begin_move)
+                await self._use_free_drives(layout, moving, _begin_move_if_retired)
 
     async def _use_free_drives(
         self, layout: Layout, drives: Collection[DriveId], begin: Callable[..., Layout]
@@ -142,6 +142,12 @@ class SpareAssigner:
             change = partial(_begin, begin=begin, position_ref=position_ref, old=old, new=new)
             with suppress(ClusterError):  # no quorum, or another change: the next check tries again
                 await self._agreement.propose(self._table, change)
+
+
+def _begin_move_if_retired(layout: Layout, target: PositionRef, new: DriveRef) -> Layout:
+    if position_at(layout, target) not in _retired_positions(layout):
+        raise WrongStepError(f"{target} is moving already, or its node's retirement was stopped")
+    return begin_move(layout, target, new)
 
 
 def _begin(
