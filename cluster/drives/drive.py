@@ -67,6 +67,9 @@ class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
     total: int
     free: int
     available: int  # bytes available for new shards: `free` minus the reserve
+    file_system: int = (
+        0  # equal for drives that share their space, on any nodes; 0 if it is unknown
+    )
 
 
 class ScrubStatus(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

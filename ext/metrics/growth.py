@@ -12,6 +12,7 @@ import trio
 from msgspec.structs import asdict, replace
 
 from cluster.admin.api.traffic import MAX_GROWTH_DAYS, GetGrowth, GrowthPoint
+from cluster.admin.known_drives import divide_shared_space
 from cluster.admin.service import AdminContext
 from cluster.base.errors import ClusterError
 from cluster.metadata.document import Document
@@ -120,7 +121,8 @@ def _document(node: Node, bucket_id: bytes = b"") -> Document[SizeHistory]:
 async def _measure_store(node: Node, usage: BucketCounts) -> DailySize:
     """The space on the drives is unknown while one of them does not answer, because the sum would show a dip."""
     placed = {position.drive for one in node.layout.sets for position in one.positions}
-    spaces = [one.usage for one in await node.core.drive_statuses() if one.drive in placed]
+    statuses = [one for one in await node.core.drive_statuses() if one.drive in placed]
+    spaces = [one.usage for one in divide_shared_space(statuses)]
     known = [space for space in spaces if space is not None]
     is_known = len(known) == len(spaces)
     return DailySize(

@@ -84,7 +84,7 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
     GaugeMeter(
         "cluster_usable_free_bytes",
         "How much more object data fits, allowing for parity, the reserve and unequal drives.",
-    ): lambda status: sum(one.largest_object_bytes for one in status.sets),
+    ): lambda status: sum(one.free_bytes for one in status.sets),
 }
 _OF_SET: Measures[SetHealth] = {
     GaugeMeter(

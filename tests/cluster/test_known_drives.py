@@ -2,7 +2,13 @@
 
 import pytest
 
-from cluster.admin.known_drives import KnownDrive, find_known_drive, large_enough_spares, most_used
+from cluster.admin.known_drives import (
+    KnownDrive,
+    divide_shared_space,
+    find_known_drive,
+    large_enough_spares,
+    most_used,
+)
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
@@ -13,11 +19,11 @@ from tests.topology.layouts import drive_ref, make_layout
 ME = NodeId(1)
 
 
-def known(node, index, path, *, place=None, total=100, free=50):
+def known(node, index, path, *, place=None, total=100, free=50, file_system=0):
     ref = drive_ref(node, index)
     status = DriveStatus(
         drive=ref.drive, path=path, set_id=0, position=0, state=DriveState.ACTIVE, reason="", missing_shards=0,
-        usage=DriveUsage(total=total, free=free, available=free),
+        usage=DriveUsage(total=total, free=free, available=free, file_system=file_system),
     )  # fmt: skip
     return KnownDrive(
         ref=ref,
@@ -61,3 +67,10 @@ def test_a_spare_holds_what_the_fullest_drive_of_the_set_holds():
     assert large_enough_spares(layout, spares, 0) == {2: [large.ref.drive]}
     assert large_enough_spares(set_node_state(layout, NodeId(2), "draining"), spares, 0) == {}
     assert most_used(DRIVES, 1) == 0
+
+
+def test_a_file_system_that_drives_share_counts_once():
+    statuses = [known(1, 0, "/mnt/d1", file_system=one).status for one in (7, 7, 8, 0, 0)]
+    shares = [one.usage for one in divide_shared_space(statuses)]
+    assert [one.total for one in shares] == [50, 50, 100, 100, 100]
+    assert [one.available for one in shares] == [25, 25, 50, 50, 50]

@@ -63,7 +63,7 @@ def check_mounts(
             yield CheckResult(
                 "mounts",
                 "warning",
-                f"{paths} share one file system, so they fail together and its space is counted {len(group)} times: "
+                f"{paths} share one file system, so they fail together: "
                 "give each drive its own disk",
             )
         yield from _check_file_system(paths, *group[0])

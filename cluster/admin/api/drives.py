@@ -33,6 +33,7 @@ class DriveInfo(AdminResponse, frozen=True):
     reason: str  # why the drive is not active, and what to do about it
     votes: bool  # it has copied the object metadata of its set, and counts for quorums
     is_complete: bool  # it has received all shards of its position
+    is_retiring: bool  # it still has its position, but another drive is about to take that over
     total_bytes: int | None
     used_bytes: int | None
     free_bytes: int | None

@@ -8,7 +8,7 @@ from cluster.admin.api import status as api
 from cluster.admin.handlers.healing import describe_background, find_unreadable, summarize_scrubs
 from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
-from cluster.admin.known_drives import describe_drives
+from cluster.admin.known_drives import describe_drives, divide_shared_space
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.base.ids import DriveId
@@ -36,7 +36,9 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)
     missing = [None if status.holds_hints else status.missing_shards for status in statuses]
-    sets = [_describe_set(node, erasure_set, statuses) for erasure_set in layout.sets]
+    placed = {position.drive for one in layout.sets for position in one.positions}
+    shares = divide_shared_space([status for status in statuses if status.drive in placed])
+    sets = [_describe_set(node, erasure_set, statuses, shares) for erasure_set in layout.sets]
     remaining = remaining_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
@@ -73,7 +75,10 @@ def _describe_tolerance(counts: RemainingTolerance) -> api.FaultTolerance:
 
 
 def _describe_set(
-    node: Node, erasure_set: ErasureSet, drives: Sequence[DriveStatus]
+    node: Node,
+    erasure_set: ErasureSet,
+    drives: Sequence[DriveStatus],
+    shares: Sequence[DriveStatus],
 ) -> api.SetHealth:
     set_id, code = erasure_set.set_id, node.layout.code_of(erasure_set.set_id)
     members = {position.drive for position in erasure_set.positions}
@@ -81,6 +86,7 @@ def _describe_set(
     counts = remaining_tolerance(
         node.layout, drives, set_id=set_id, can_read=node.waits is None, can_write=not refusal
     )
+    sizes = [one.usage.total for one in shares if one.drive in members and one.usage is not None]
     return api.SetHealth(
         set=set_id,
         code=str(code),
@@ -89,6 +95,8 @@ def _describe_set(
         can_write=not refusal,
         is_full=is_full,
         largest_object_bytes=_largest_object(code, members, drives, erasure_set.lost),
+        total_bytes=code.k * min(filter(None, sizes), default=0) or None,
+        free_bytes=_largest_object(code, members, shares, erasure_set.lost),
         refusal=refusal,
         tolerates=_describe_tolerance(counts),
     )

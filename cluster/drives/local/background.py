@@ -122,12 +122,16 @@ class DriveTasks:
 
     async def measure(self) -> None:
         """Measures the free space and updates the drive's state accordingly. See FreeSpace."""
-        root, spare = self._directory.root, None
+        root, files, spare = self._directory.root, self._files, None
         with suppress(DriveError):  # the index is busy; try again next time
             spare = await self._rows.read(lambda index: index.spare_bytes())
         try:  # query the file system last, because the update clears all reservations
-            (total, free), inodes = await self._threads.run(
-                lambda: (self._files.free_bytes(root), self._files.free_inodes(root))
+            (total, free), inodes, file_system = await self._threads.run(
+                lambda: (
+                    files.free_bytes(root),
+                    files.free_inodes(root),
+                    files.file_system_id(root),
+                )
             )
         except OSError as error:
             if not is_shortage(error):  # a resource shortage is retried next time
@@ -135,7 +139,7 @@ class DriveTasks:
                 self._health.take_out(DriveState.MISSING, reason)
             return
         if spare is not None:
-            self._space.update(total, free, spare, inodes)
+            self._space.update(total, free, spare, inodes, file_system)
         state = self._space.decide_state(self._health.state)
         if state is not self._health.state or state in FULL:
             self._health.set_fullness(state, lacks_inodes=self._space.lacks_inodes)

@@ -2,8 +2,10 @@
 
 import errno
 import fcntl
+import functools
 import os
 import stat
+import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -125,6 +127,20 @@ class FileOps:
         """Returns the file system's total and free inodes, or (0, 0) if it has no fixed number, as with Btrfs."""
         stat = os.statvfs(path)
         return stat.f_files, stat.f_favail
+
+    def file_system_id(self, path: Path) -> int:
+        """Returns 63 bits that are equal for all paths of a file system, also across containers, or 0 if unknown."""
+        kernel = _kernel_id()
+        return kernel and (kernel ^ path.stat().st_dev) & (1 << 63) - 1
+
+
+@functools.cache
+def _kernel_id() -> int:
+    """Returns the random number that identifies the running kernel, or 0 if it has none."""
+    try:
+        return uuid.UUID(Path("/proc/sys/kernel/random/boot_id").read_text().strip()).int
+    except (OSError, ValueError):
+        return 0
 
 
 def make_private(path: Path) -> None:

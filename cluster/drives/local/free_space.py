@@ -27,13 +27,22 @@ class FreeSpace:
         self.usage: DriveUsage | None = None
         self.counts_as_full = False  # fault injection: simulate a full drive
 
-    def update(self, total: int, free: int, spare: int, inodes: tuple[int, int] = (0, 0)) -> None:
-        """Records the file system's bytes, the `spare` bytes inside the index, and the (total, free) inodes."""
+    def update(
+        self,
+        total: int,
+        free: int,
+        spare: int,
+        inodes: tuple[int, int] = (0, 0),
+        file_system: int = 0,
+    ) -> None:
+        """Records the file system's bytes, the `spare` bytes inside the index, the (total, free) inodes, and its id."""
         if self.counts_as_full:
             total, free, spare = total or UNLIMITED, 0, 0
         self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
         available = max(0, free - self._reserve(total)) if total else UNLIMITED
-        self.usage = DriveUsage(total=total, free=free, available=available)
+        self.usage = DriveUsage(
+            total=total, free=free, available=available, file_system=file_system
+        )
         self._spare_bytes, self._reserved_bytes = spare, 0
 
     def reserve(self, size: int, *, for_repair: bool = False) -> bool:

@@ -313,7 +313,7 @@ class Status(Wire, frozen=True, tag=6):
     set_id: Uint32
     position: Uint16
     reason: Text
-    usage: tuple[Uint63, Uint63, Uint63] | None  # total, free, and available for shards
+    usage: tuple[Uint63, Uint63, Uint63, Uint63] | None  # the fields of DriveUsage
     missing_shards: Uint63 | None
     holds_hints: bool
     scrub: ScrubStatus | None
@@ -325,8 +325,8 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
     """Converts a Status reply to a DriveStatus."""
     usage = None
     if status.usage is not None:
-        total, free, available = status.usage
-        usage = DriveUsage(total=total, free=free, available=available)
+        total, free, available, file_system = status.usage
+        usage = DriveUsage(total=total, free=free, available=available, file_system=file_system)
     return DriveStatus(
         drive=drive, path=status.path, set_id=status.set_id, position=status.position, state=status.state,
         reason=status.reason, usage=usage, missing_shards=status.missing_shards, holds_hints=status.holds_hints,
@@ -339,8 +339,8 @@ def pack_status(status: DriveStatus) -> Status:
     usage = status.usage
     return Status(
         status.state, status.path[:1024], status.set_id, status.position, status.reason[:1024],
-        None if usage is None else (usage.total, usage.free, usage.available), status.missing_shards,
-        status.holds_hints, status.scrub, status.is_quarantined, status.backlog,
+        None if usage is None else (usage.total, usage.free, usage.available, usage.file_system),
+        status.missing_shards, status.holds_hints, status.scrub, status.is_quarantined, status.backlog,
     )  # fmt: skip
 
 

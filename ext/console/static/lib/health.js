@@ -30,6 +30,7 @@ export function driveState(drive, nodes) {
     const label = isCutOff ? "Unreachable" : drive.state[0].toUpperCase() + drive.state.slice(1);
     return { tone: "danger", label };
   }
+  if (drive.is_retiring) return { tone: "info", label: "Retiring" };
   if (drive.state === "active" && isRebuilding(drive)) return OTHER_STATES.rebuilding;
   if (drive.state === "active" && drive.missing_shards) return { tone: "info", label: "Repairing" };
   return OTHER_STATES[drive.state];
@@ -39,9 +40,8 @@ export function driveState(drive, nodes) {
 export function nodeState(node) {
   if (node.is_excluded) return { tone: "neutral", label: "Excluded" };
   if (!node.is_up) return { tone: "danger", label: "Down" };
-  return node.in_maintenance
-    ? { tone: "warning", label: "Maintenance" }
-    : { tone: "ok", label: "Up" };
+  if (node.in_maintenance) return { tone: "warning", label: "Maintenance" };
+  return node.is_retiring ? { tone: "info", label: "Retiring" } : { tone: "ok", label: "Up" };
 }
 
 /** Returns the drives that have failed although their nodes are up, and so may need replacing. */
@@ -57,19 +57,18 @@ export function verdict(status) {
 }
 
 /**
- * Returns the `total` and the `free` space for objects in bytes, after erasure coding, or null if no
- * drive of some set answers. A set holds only as much as its smallest drive allows.
+ * Returns the `total` and the `free` space for objects in bytes, after erasure coding, and the
+ * fraction of the drives that is `used`. Returns null if too few drives of some set answer.
  */
-export function capacity(status) {
-  const sum = { total: 0, free: 0 };
-  for (const set of status.sets) {
-    const known = status.drives.filter((drive) => drive.set === set.set && drive.total_bytes);
-    if (!known.length) return null;
-    const dataShards = parseInt(set.code, 10);
-    sum.total += dataShards * Math.min(...known.map((drive) => drive.total_bytes));
-    sum.free += dataShards * Math.min(...known.map((drive) => drive.free_bytes));
-  }
-  return sum;
+export function capacity({ sets, drives }) {
+  if (sets.some((set) => !set.total_bytes || !(set.can_write || set.is_full))) return null;
+  const placed = drives.filter((drive) => drive.set !== null && drive.total_bytes);
+  const sum = (rows, name) => rows.reduce((bytes, row) => bytes + row[name], 0);
+  return {
+    total: sum(sets, "total_bytes"),
+    free: sum(sets, "free_bytes"),
+    used: sum(placed, "used_bytes") / sum(placed, "total_bytes"),
+  };
 }
 
 function isNodeUp(drive, nodes) {

@@ -7,7 +7,7 @@ import { hasFailed } from "../../lib/health.js";
 import { pollNow } from "../../lib/poll.js";
 import { may } from "../../lib/session.js";
 import { loadStatus } from "../../lib/status.js";
-import { formDialog } from "../../ui/dialog.js";
+import { formDialog, openDialog } from "../../ui/dialog.js";
 import { checkbox, field, select } from "../../ui/form.js";
 import { banner } from "../../ui/layout.js";
 import { toast } from "../../ui/toast.js";
@@ -45,7 +45,9 @@ export function driveActions(drive, status) {
     !isOut && isPlaced && item("admin:StartScrub", "Scrub now", "refresh", scrub),
     !(isOut && isPlaced) &&
       !isMoving &&
-      item("admin:RetireDrive", "Retire…", "signOut", () => retireDrive(drive)),
+      item("admin:RetireDrive", drive.is_retiring ? "Retirement…" : "Retire…", "signOut", () =>
+        retireDrive(drive),
+      ),
   ];
 }
 
@@ -193,6 +195,10 @@ async function retireDrive(drive) {
       return [
         h("p", `Position ${drive.position} of set ${drive.set} moves to ${successor}.`),
         h("p", "The old drive serves its data until the new one has all of it."),
+        h(
+          "p.hint",
+          "You can stop the retirement only until the new drive has copied the metadata, which may take just seconds.",
+        ),
       ];
     },
     submit: "Retire the drive",
@@ -201,12 +207,19 @@ async function retireDrive(drive) {
 }
 
 function showRetirement(drive, plan) {
+  const title = `${fullName(drive)} is being retired`;
+  const body = h(
+    "p",
+    `Its data is moving to drive ${plan.drive.slice(0, 8)} of node ${plan.node_name}.`,
+  );
+  if (plan.old.state === "leaving") {
+    const advice =
+      "It is too late to stop this. To move the data back, retire the new drive afterwards.";
+    return openDialog({ title, body: [body, h("p", advice)] }).closed;
+  }
   return formDialog({
-    title: `${fullName(drive)} is being retired`,
-    body: h(
-      "p",
-      `Its data is moving to drive ${plan.drive.slice(0, 8)} of node ${plan.node_name}.`,
-    ),
+    title,
+    body,
     submit: "Stop the retirement",
     action: () => change("/drive/keep", { drive: drive.drive }, "The drive keeps its position."),
   });

@@ -27,7 +27,7 @@ export function nodeActions(node) {
     node.is_up &&
       node.in_maintenance &&
       item("admin:SetMaintenance", "End maintenance", "play", endMaintenance),
-    item("admin:RetireNode", "Retire…", "signOut", retireNode),
+    item("admin:RetireNode", node.is_retiring ? "Retirement…" : "Retire…", "signOut", retireNode),
     !node.is_asked && item("admin:RemoveNode", "Remove…", "trash", removeNode, "danger"),
   ];
 }
@@ -125,14 +125,12 @@ async function retireNode(node) {
 }
 
 function showRetirement(node, { positions, is_empty: isEmpty }) {
+  const rest = isEmpty
+    ? "It holds no data any more. Stop it, and then remove it."
+    : "Its last drives serve their data until the new ones have all of it.";
   return formDialog({
     title: `Node ${node.name} is being retired`,
-    body: h(
-      "p",
-      isEmpty
-        ? "It holds no data any more. Stop it, and then remove it."
-        : `The data of ${plural(positions, "drive")} has yet to move.`,
-    ),
+    body: h("p", positions ? `The data of ${plural(positions, "drive")} has yet to move.` : rest),
     submit: "Stop the retirement",
     action: () =>
       change(

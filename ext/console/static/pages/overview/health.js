@@ -67,7 +67,7 @@ function verdictCard(status) {
 function capacityFigure(status) {
   const space = capacity(status);
   if (!space) return figure("Free for objects", "–", "Unknown until more drives answer");
-  const used = 1 - space.free / space.total;
+  const { used } = space;
   return card(
     {},
     stat(
