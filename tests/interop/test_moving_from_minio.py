@@ -226,6 +226,6 @@ def test_the_job_sets_up_an_empty_store_twice_and_mc_gets_the_answers_of_minio(d
         in deployment.shell("mc --json admin accesskey info store backup").stdout
     )
     assert (
-        "storectl export"
-        in deployment.shell("mc admin cluster iam export store", check=False).stderr
+        "storectl config show"
+        in deployment.shell("mc admin config get store region", check=False).stderr
     )
