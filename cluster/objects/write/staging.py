@@ -19,6 +19,7 @@ from cluster.layout.quorum import data_shards, needed_shards
 from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.write.set_choice import Target
+from cluster.transport.mux.stream import Waiter
 
 
 class _Shard:
@@ -34,7 +35,7 @@ class _Shard:
         self._has_written = False
         self._capacity = capacity
         self._writing = False
-        self._wake = trio.Event()
+        self._wake = Waiter()
 
     @property
     def has_capacity(self) -> bool:
@@ -45,18 +46,17 @@ class _Shard:
         """Queues blocks, and holds the lease that backs them until they are written."""
         lease.hold()
         self.queue.append((blocks, lease))
-        self._wake.set()
+        self._wake.wake()
 
     def complete(self) -> None:
         """Marks the end of the shard. No more blocks will be queued."""
         self.is_complete = True
-        self._wake.set()
+        self._wake.wake()
 
     async def wait_for_blocks(self) -> bool:
         """Waits until blocks are queued. Returns False at the end of the shard."""
         while not self.queue and not self.is_complete:
-            self._wake = trio.Event()
-            await self._wake.wait()
+            await self._wake.sleep()
         return bool(self.queue)
 
     async def write_first(self) -> None:
@@ -99,7 +99,7 @@ class _Shard:
 
 @attrs.define(eq=False)
 class Staging:
-    """The shard writes of one body. The caller must call `abort` after any error."""
+    """The shard writes of one body, for one task. It must call `write` before `close`, and `abort` after any error."""
 
     _context: StoreContext
     _layout: Layout
@@ -113,7 +113,8 @@ class Staging:
     _usable: int = attrs.field(default=0, init=False)  # positions that another attempt may use
     _full: int = attrs.field(default=0, init=False)  # positions that are out of space
     _first_at: float = attrs.field(default=0.0, init=False)  # when the first shard was durable
-    _changed: trio.Event = attrs.field(factory=trio.Event, init=False)
+    _changed: Waiter = attrs.field(factory=Waiter, init=False)
+    _has_tasks: bool = attrs.field(default=False, init=False)
 
     def open(self, size_hint: int) -> None:
         """Opens a shard of about `size_hint` bytes on every usable drive. Raises StorageFullError or QuorumError."""
@@ -135,8 +136,6 @@ class Staging:
                 self._shards.append(_Shard(position, stage, self._context.settings.queue_chunks))
         self._usable = sum(1 << shard.position for shard in self._shards)
         self._require(self._usable)
-        for shard in self._shards:
-            self._context.nursery.start_soon(self._write_shard, shard)
 
     @property
     def failed(self) -> Target:
@@ -177,10 +176,10 @@ class Staging:
         if not all(shard.has_capacity for shard in self._active):
             with trio.move_on_after(settings.overflow_seconds):
                 while not all(shard.has_capacity for shard in self._active):
-                    await self._changed.wait()
+                    await self._changed.sleep()
             with trio.move_on_after(settings.stage_seconds):
                 while self._count_with_capacity() < self._needed <= len(self._active):
-                    await self._changed.wait()
+                    await self._changed.sleep()
         for shard in self._active:
             if shard.has_capacity:
                 shard.put(blocks[shard.position], lease)
@@ -188,6 +187,10 @@ class Staging:
                 shard.drop()
         self._usable = self._active_positions()
         self._require(self._usable)
+        if not self._has_tasks:  # started any earlier, they would only wait for their blocks
+            self._has_tasks = True
+            for shard in self._active:
+                self._context.nursery.start_soon(self._write_shard, shard)
 
     def _count_with_capacity(self) -> int:
         return sum(shard.has_capacity for shard in self._active)
@@ -201,7 +204,7 @@ class Staging:
         await self._wait_for_enough(lambda: self._written, settings.retry_seconds)
         with trio.move_on_after(settings.admission_seconds):
             while self._active_positions() & ~self._written and self._can_succeed:
-                await self._changed.wait()
+                await self._changed.sleep()
         self._require_done(self._written & self._active_positions())
 
     async def close(self, digests: bytes, limit_seconds: float) -> int:
@@ -222,13 +225,15 @@ class Staging:
             deadline = trio.current_time() + settings.straggler_max_seconds
             with trio.move_on_after(min(grace, settings.straggler_max_seconds)):
                 while self._durable.bit_count() < len(self._active):
-                    await self._changed.wait()
+                    await self._changed.sleep()
             with trio.move_on_at(deadline):
                 while not self._is_spread:
-                    await self._changed.wait()
+                    await self._changed.sleep()
         self._require_done(self._durable)  # a late drive may have proved to be full
         now = trio.current_time()
         for shard in self._active:
+            if self._durable >> shard.position & 1:
+                continue
             shard.scope.deadline = now + settings.straggler_feed_seconds
             if shard.queue:
                 # If another request needs the memory, the shard is dropped and left to repair. A shard that is already
@@ -248,7 +253,7 @@ class Staging:
         while True:
             with trio.move_on_after(seconds):
                 while done().bit_count() < self._needed and self._can_succeed:
-                    await self._changed.wait()
+                    await self._changed.sleep()
                 return
             k = data_shards(code.k, code.m, live=done().bit_count(), full=0, lost=lost)
             if k is not None or len(self._layout.sets) > 1 or trio.current_time() >= give_up:
@@ -286,10 +291,6 @@ class Staging:
                 raise StorageFullError(f"{have} of {self._needed} needed drives have free space")
             raise QuorumError(self._needed, have, "can take shards")
 
-    def _wake(self) -> None:
-        changed, self._changed = self._changed, trio.Event()
-        changed.set()
-
     async def _write_shard(self, shard: _Shard) -> None:
         bit, is_done = 1 << shard.position, False
         try:
@@ -297,7 +298,7 @@ class Staging:
                 while await shard.wait_for_blocks() and not shard.is_whole:
                     await shard.write_first()
                     self._written |= bit
-                    self._wake()
+                    self._changed.wake()
                 await shard.close(self._digests)
                 if not self._durable:
                     self._first_at = trio.current_time()
@@ -310,7 +311,7 @@ class Staging:
             if not is_done:
                 shard.drop()
             self._context.buffers.withdraw(shard)
-            self._wake()
+            self._changed.wake()
 
 
 def is_spread(durable: int, expected: int, machines: Sequence[str], k: int) -> bool:
