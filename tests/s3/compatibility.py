@@ -34,6 +34,7 @@ server's routes, and a test keeps it up to date.
 storectl also supports uploads from HTML forms, presigned URLs of both signature versions, and anonymous access through
 policies and ACLs. Conditional requests may use all forms of RFC 9110, including those that AWS refuses. A write that
 would exceed a quota fails with 403 QuotaExceeded.
+The S3 port also serves [part of STS](reference/access-control.md#sts).
 
 ## What is refused
 
@@ -55,6 +56,23 @@ A bucket key and the minimum object size for transitions are stored and reported
 and the tags of the request unless their directive is `REPLACE`. Unknown headers of GET and HEAD, and unknown query
 parameters, are ignored. So are response headers that a client sends back, and the `x-amz-copy-source-*` headers that
 the AWS Common Runtime repeats with the other requests of a multipart copy.
+
+## Conditional uploads
+
+`If-Match` and `If-None-Match` are also accepted on CreateMultipartUpload, where minio-go sends them. They are evaluated
+at once, and again when the upload is completed.
+
+## Applications
+
+`make interop` runs these programs against real nodes. The last three use a key that is limited to one bucket.
+
+| Program | What is verified |
+|---|---|
+| mc | mirror, copy, lifecycle rules, encryption and tags |
+| OpenTofu with the AWS provider | buckets are created, changed and destroyed without drift |
+| Docker registry, with skopeo | an image with a multipart layer is pushed, pulled with equal digests, deleted and garbage-collected |
+| pgBackRest, over HTTPS | full and incremental backups, WAL archiving, expiry, `verify`, and a restore with equal rows |
+| delta-rs | three processes append through three nodes with conditional PUTs, and lose no commit; optimize and vacuum |
 
 ## Checksums
 
