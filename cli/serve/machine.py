@@ -17,7 +17,6 @@ import trio
 
 from cluster.base.errors import OverloadedError
 from cluster.base.runtime import lacks_thread_or_memory
-from cluster.base.threads import run_in_thread
 
 _T = TypeVar("_T")
 _THREADS = 8  # mostly for CPU-bound work; drives have their own threads
@@ -175,7 +174,7 @@ class Machine:
     async def offload(self, work: Callable[[], _T]) -> _T:
         """See Runtime."""
         try:
-            return await run_in_thread(work, self._threads)
+            return await trio.to_thread.run_sync(work, limiter=self._threads)
         except (RuntimeError, MemoryError) as error:
             if lacks_thread_or_memory(error):
                 raise OverloadedError(f"the machine is at its limits: {error!r}") from error

@@ -26,8 +26,10 @@ class SizedCache(Generic[_K, _V]):
         self._used = 0
         self._values: OrderedDict[_K, _V] = OrderedDict()
         self._sizes: dict[_K, int] = {}
-        # Returns the value of a key, or None. A request looks up about twenty, so this is not a Python method.
-        self.get: Callable[[_K], _V | None] = self._values.get
+
+    def get(self, key: _K) -> _V | None:
+        """Returns the value of a key, or None if it is not cached."""
+        return self._values.get(key)
 
     def put(self, key: _K, value: _V, size: int) -> None:
         """Stores a value that takes `size` bytes together with its key. A value above the budget is not stored."""

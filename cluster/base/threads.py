@@ -1,9 +1,8 @@
-"""Runs work in threads, and schedules callbacks from them onto the event loop."""
+"""Schedules callbacks from worker threads onto the event loop, and starts threads without waiting for them."""
 
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import TypeVar
 
 import outcome
@@ -58,40 +57,3 @@ async def start_thread(
             return
         except (RuntimeError, MemoryError):
             await trio.sleep(_SHORTAGE_SECONDS)
-
-
-async def run_in_thread(
-    work: Callable[[], _T], limiter: trio.CapacityLimiter, *, abandon_on_cancel: bool = False
-) -> _T:
-    """Runs `work` in one of Trio's worker threads, like `trio.to_thread.run_sync`, but at half the CPU time.
-
-    It does not rename the thread or yield before the call, and threads that finish together wake the event loop once.
-    `work` cannot use context variables or `trio.from_thread`. Raises RuntimeError if no thread can be started.
-    """
-    await trio.lowlevel.checkpoint_if_cancelled()
-    loop, borrower = loop_calls(), object()
-    waiting: trio.lowlevel.Task | None = trio.lowlevel.current_task()
-
-    def finish(result: outcome.Outcome[_T]) -> None:
-        limiter.release_on_behalf_of(borrower)
-        if waiting is not None:
-            trio.lowlevel.reschedule(waiting, result)
-
-    def abort(_: object) -> trio.lowlevel.Abort:
-        nonlocal waiting
-        if not abandon_on_cancel:
-            return trio.lowlevel.Abort.FAILED
-        waiting = None
-        return trio.lowlevel.Abort.SUCCEEDED
-
-    try:
-        limiter.acquire_on_behalf_of_nowait(borrower)
-    except trio.WouldBlock:
-        await limiter.acquire_on_behalf_of(borrower)
-    try:
-        trio.lowlevel.start_thread_soon(work, partial(loop.soon, finish))
-    except BaseException:
-        limiter.release_on_behalf_of(borrower)
-        raise
-    value: _T = await trio.lowlevel.wait_task_rescheduled(abort)
-    return value

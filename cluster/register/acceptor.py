@@ -25,7 +25,6 @@ from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import BucketId, RowKey, data_id_hlc
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import DropFences, Install, RowAt, RowChanged
-from cluster.register.counts import Counts, count_register
 from cluster.register.eras import EVERY_BUCKET, find_fence, pack_bucket_epoch
 from cluster.register.keys import bucket_of
 from cluster.register.messages import (
@@ -92,7 +91,6 @@ class WriteRow(_Decision, frozen=True):
     message: Accept | Install
     register: Register
     encoded: bytes  # the encoded state of `register`
-    counts: Counts  # what that state adds to the usage of its bucket
     missed: bool  # this drive missed states between the replaced one and this one
     ceiling_ms: int | None
     drop_bodies: frozenset[BodyId]  # body rows of the replaced state that the new one does not use
@@ -263,7 +261,6 @@ class Acceptor:
             message=message,
             register=stored.register,
             encoded=stored.encoded,
-            counts=stored.counts,
             missed=missed,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed if bodies_held else _NOTHING,
@@ -320,7 +317,6 @@ class Acceptor:
             message=message,
             register=Register(ballot=ballot, state=state, chosen=message.chosen),
             encoded=encode_state(state),
-            counts=count_register(message.row, state),
             missed=True,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed,

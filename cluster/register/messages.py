@@ -39,7 +39,7 @@ from cluster.register.anti_entropy import (
     Sync,
     SyncPage,
 )
-from cluster.register.counts import Counts, DriveCounts, ReadCounts, count_register
+from cluster.register.counts import DriveCounts, ReadCounts
 from cluster.register.records import BodyId, KeyState, Register, encode_state
 
 
@@ -59,7 +59,6 @@ class StoredState(msgspec.Struct, frozen=True):
     encoded: bytes
     body_ids: frozenset[BodyId]
     names_data: bool
-    counts: Counts
 
 
 class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
@@ -81,11 +80,7 @@ class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
         """The state in its stored form, computed once for all drives that receive this message."""
         state = self.state
         return StoredState(
-            Register(self.ballot, state),
-            encode_state(state),
-            state.body_ids(),
-            state.names_data,
-            count_register(self.row, state),
+            Register(self.ballot, state), encode_state(state), state.body_ids(), state.names_data
         )
 
 

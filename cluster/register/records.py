@@ -150,8 +150,8 @@ class KeyState(_Record, frozen=True):
     @property
     def live(self) -> Version | None:
         """The version that a plain GET returns, or None if the key is absent or hidden by a delete marker."""
-        versions = self.versions
-        return versions[0] if versions and not versions[0].delete_marker else None
+        head = self.head
+        return head if head is not None and not head.delete_marker else None
 
     @property
     def is_tombstone(self) -> bool:

@@ -14,7 +14,6 @@ from typing import TypeVar
 import trio
 
 from cluster.base.runtime import lacks_thread_or_memory
-from cluster.base.threads import run_in_thread
 from cluster.drives.drive import DriveError
 from cluster.drives.running import DiskFaultInjector, RunningCalls
 
@@ -67,7 +66,9 @@ class FileThreads:
                 raise DriveError(self._failed)
             self._waiting.add(scope)
             try:
-                return await run_in_thread(job, self._limiter, abandon_on_cancel=True)
+                return await trio.to_thread.run_sync(
+                    job, limiter=self._limiter, abandon_on_cancel=True
+                )
             except (RuntimeError, MemoryError) as error:
                 if lacks_thread_or_memory(error):
                     raise DriveError(f"no thread is available for the drive: {error!r}") from error

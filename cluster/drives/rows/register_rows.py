@@ -24,7 +24,7 @@ from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.queues.undecided_rows import UndecidedRows
 from cluster.drives.rows.superseded import SupersededData
 from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
-from cluster.register.counts import Counts, count_register
+from cluster.register.counts import count_register
 from cluster.register.keys import is_object, owner_row
 from cluster.register.messages import CHOSEN, GONE, LIVE, Failed, Reply, ReplyTo
 from cluster.register.records import BOTTOM, KeyState, Register, encode_state
@@ -153,7 +153,8 @@ class RegisterRows:
                 row.body_data.pop(body, None)
             batch = self._commits.batch
             batch.drop_bodies.add(rowid)
-            batch.heads[key] = _encode_head_row(key, row.register, row)
+            encoded = encode_state(row.register.state)
+            batch.heads[key] = _head_row(key, row.register, encoded, row)
             row.seq = self._commits.seq
             self.missing.add(key, None)
             self._commits.schedule()
@@ -204,7 +205,7 @@ class RegisterRows:
         if row.has_old_lists and register.chosen:
             self.bodies.drop_old_lists(row, state)
         encoded = write.encoded
-        batch.heads[key] = _head_row(key, register, encoded, write.counts, row)
+        batch.heads[key] = _head_row(key, register, encoded, row)
         batch.chosen.discard(key)
         self.chosen_flags.drop(key)
         self._gaps.add_row(key)
@@ -252,7 +253,7 @@ class RegisterRows:
         row.register = register
         head = batch.heads.get(key)
         if row.has_old_lists and self.bodies.drop_old_lists(row, register.state):
-            batch.heads[key] = _encode_head_row(key, register, row)
+            batch.heads[key] = _head_row(key, register, encode_state(register.state), row)
             row.flag_seq = self._commits.seq
             self._commits.schedule()
         elif head is not None:
@@ -280,12 +281,7 @@ class RegisterRows:
         self.cache.put(key, Row(BOTTOM, {}, self._commits.seq, 0))
 
 
-def _encode_head_row(key: RowKey, register: Register, row: Row) -> HeadRow:
-    state = register.state
-    return _head_row(key, register, encode_state(state), count_register(key, state), row)
-
-
-def _head_row(key: RowKey, register: Register, encoded: bytes, counts: Counts, row: Row) -> HeadRow:
+def _head_row(key: RowKey, register: Register, encoded: bytes, row: Row) -> HeadRow:
     state, rowids = register.state, row.body_rowids
     if state.versions:
         flags = 0 if state.versions[0].delete_marker else LIVE
@@ -294,4 +290,4 @@ def _head_row(key: RowKey, register: Register, encoded: bytes, counts: Counts, r
     if register.chosen:
         flags |= CHOSEN
     bodies = pack_bodies(rowids.items()) if rowids else b""
-    return HeadRow(key, register.ballot, flags, encoded, bodies, counts)
+    return HeadRow(key, register.ballot, flags, encoded, bodies, count_register(key, state))
