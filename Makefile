@@ -11,7 +11,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test quick check fmt lint types sim e2e interop bench fuzz env clients debian-packages lock clean
+.PHONY: start cluster chaos docs test quick check fmt lint types sim e2e interop bench fuzz env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -58,7 +58,7 @@ debian-packages:
 	[ -n "$$missing" ] || exit 0; \
 	[ "$$(id -u)" = 0 ] || sudo="sudo --non-interactive"; \
 	echo "installing Debian packages:$$missing"; \
-	$$sudo sh -c "apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install --yes $$missing" >/dev/null \
+	$$sudo sh -c "apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install --yes --no-install-recommends $$missing" >/dev/null \
 	  || echo "could not install them; to run all tests, do that as root: apt-get install$$missing"
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
@@ -110,22 +110,18 @@ e2e: $(STAMP) clients debian-packages
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/kubernetes --override-channels --channel conda-forge \
 	  kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose bubblewrap
 
-interop: .cache/kubernetes/bin/helm
-interop: $(STAMP) .cache/interop/bin/tofu .cache/minio/bin/minio
-	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
+.cache/minio/bin/minio:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge \
+	  minio-server=2025.01.20.14.49.07
 
-# The applications of tests/interop. Debian's packages start services, so `make test` does not install them.
-interop: .cache/clients/deltalake/.installed application-packages
-
-.PHONY: application-packages
 application-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="docker-registry skopeo pgbackrest"
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 \
 	  || $(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES=postgresql
 
-.cache/minio/bin/minio:
-	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge \
-	  minio-server=2025.01.20.14.49.07
+INTEROP_PROGRAMS := .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio
+interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
+	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 
 # BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.
 bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)
