@@ -12,11 +12,16 @@ from typing import Any
 import msgspec
 from msgspec import UNSET
 
+from cli.client import send_request
 from cli.declared import current, identities
 from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.buckets import plan_buckets
 from cli.declared.model import Declaration
 from cli.declared.steps import DeclarationPlan, PlanStep
+from cluster.admin.api.base import AdminError, AdminRequest
+from cluster.admin.api.groups import ListGroups
+from cluster.admin.api.iam import ListPolicies
+from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 
 # In an order in which everything exists before it is referred to.
@@ -47,7 +52,28 @@ def plan_declaration(
     for section, planner in _PLANNERS.items():
         if (declared := getattr(declaration, section)) is not UNSET:
             planner(plan, declared)
+    _check_references(plan, declaration)
     return plan.steps
+
+
+def _check_references(plan: DeclarationPlan, declaration: Declaration) -> None:
+    """Raises ConfigError if a step attaches a policy or a group that neither is declared nor exists.
+
+    A caller who may not list them finds out when the step runs.
+    """
+    listings: dict[str, AdminRequest[Any]] = {"policy": ListPolicies(), "group": ListGroups()}
+    declared = {"policy": {*(declaration.policies or ())}, "group": {*(declaration.groups or ())}}
+    for noun, request in listings.items():
+        subjects = plan.references.get(noun, {})
+        if undeclared := subjects.keys() - declared[noun]:
+            try:
+                found = {getattr(one, noun) for one in send_request(plan.state, request)}
+            except AdminError as error:
+                if error.status == 403:
+                    continue
+                raise
+            for name in sorted(undeclared - found):
+                raise ConfigError(f"{subjects[name]}: there is no {noun} {name}")
 
 
 def export_declaration(state: Path | None) -> Declaration:

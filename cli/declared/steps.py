@@ -50,6 +50,7 @@ class DeclarationPlan:
         now: The time of the planning.
         changes: The steps that create and change, in an order in which everything exists before it is referred to.
         deletions: The steps that delete, in the same order. They must run last, and in reverse.
+        references: For "policy" and "group", the names that the steps attach, each with a subject that gets it.
     """
 
     state: Path | None
@@ -59,6 +60,7 @@ class DeclarationPlan:
     now: datetime = attrs.field(factory=lambda: datetime.now(UTC))  # noqa: TID251 - the clock enters here
     changes: list[PlanStep] = attrs.field(factory=list)
     deletions: list[PlanStep] = attrs.field(factory=list)
+    references: dict[str, dict[str, str]] = attrs.field(factory=dict)
 
     @property
     def steps(self) -> list[PlanStep]:
@@ -122,6 +124,7 @@ class DeclarationPlan:
         before, after = {*(old or ())}, {*new}
         for name in sorted(after - before):
             self.add("change", subject, attach(name), f"+ {noun} {name}")
+            self.references.setdefault(noun, {})[name] = subject
         for name in sorted(before - after):
             self.add("change", subject, detach(name), f"- {noun} {name}")
 

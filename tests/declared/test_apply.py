@@ -168,6 +168,8 @@ def test_an_invalid_file_changes_nothing(node):
         "users: {ann: {keys: {k: }}}": "needs a `secret`",
         "users: {ann: {keys: {k: {secret: hush-in-the-file}}}}": "Expected `object`",
         "users: {ann: {password: {env: NOT_SET_ANYWHERE}}}": "$NOT_SET_ANYWHERE",
+        "users: {ann: {policies: [readonly, absent]}}": "user ann: there is no policy absent",
+        "users: {ann: {groups: [first, absent]}}": "user ann: there is no group absent",
         "policies: {p: {Statement: []}}": "policy p: the policy is invalid",
         "buckets: {bkt: {quota: {bytes: much}}}": "is not a size",
         "buckets: {bkt: {object_lock: {days: 1}}}": "bucket bkt: object_lock",
