@@ -8,6 +8,7 @@ import pytest
 from s3.operations import S3_OPERATIONS
 from tests.fuzz.bodies import DOCUMENTS
 from tests.fuzz.harness import FuzzTarget, run_with_repetitions, run_within_budget
+from tests.fuzz.identities import verify_token
 from tests.fuzz.targets import TARGETS
 
 
@@ -23,6 +24,10 @@ def test_repetitions_cost_in_proportion_to_their_size(name):
     target, rng = TARGETS[name], Random(0)
     for number, seed in enumerate(rng.choices(list(target.seeds()), k=3)):
         run_with_repetitions(target, seed, number)
+
+
+def test_a_signed_claim_that_is_not_unicode_is_refused():
+    assert not verify_token(rb'{"iss": "i", "aud": "a", "sub": "s", "exp": 9, "email": ["\ud800"]}')
 
 
 def test_every_operation_that_takes_xml_has_a_seed():

@@ -70,6 +70,7 @@ def verify_id_token(
     )
     try:
         rules.validate(claims)
+        json.dumps(claims, ensure_ascii=False).encode()  # refuses lone surrogates
     except ExpiredTokenError:
         raise IdTokenExpiredError("the token has expired") from None
     except _MALFORMED as error:
