@@ -90,7 +90,8 @@ async def _remove_key(call: MinioCall) -> None:
 async def _get_key(call: MinioCall) -> object:
     key = await _find_key(call)
     about = {"policy": key.policy or "", "userType": "Service Account", "userProvider": "builtin"}
-    return _describe_key(key) | about
+    # Unlike in a listing, mc takes 1970 for a real time here.
+    return _describe_key(key) | about | ({} if key.expires_ms else {"expiration": None})
 
 
 async def _list_keys(call: MinioCall) -> object:

@@ -8,6 +8,8 @@ import attrs
 import msgspec
 
 from cluster.admin.api.base import AdminError, AdminRequest
+from cluster.admin.api.iam import LAST_EXPIRY_MS
+from cluster.admin.encoding import decode_admin_request
 from ext.site import S3PortSite, WebCaller
 
 _T = TypeVar("_T")
@@ -38,6 +40,8 @@ class MinioCall:
         """Executes an admin operation if the caller may. `if_missing` is MinIO's code for its status 404."""
         if refusal := self.caller.refusal_of(type(request)):
             raise AdminError(403, refusal)
+        # Only decoding checks the limits of the fields, and the storage process would not decode its own request.
+        request = decode_admin_request(type(request), msgspec.json.encode(request))
         try:
             return await self._site.execute(request, self.caller.admin)
         except AdminError as error:
@@ -97,4 +101,5 @@ def minio_expiry_ms(expiration: datetime | None) -> int | None:
     """Returns the expiry of a service account, or None if it has none. A time without a zone is in UTC."""
     if expiration is None or expiration.year <= 1970:
         return None
-    return round(expiration.replace(tzinfo=expiration.tzinfo or UTC).timestamp() * 1000)
+    seconds = expiration.replace(tzinfo=expiration.tzinfo or UTC).timestamp()
+    return min(round(seconds * 1000), LAST_EXPIRY_MS)

@@ -57,6 +57,11 @@ async def _add_user(call: MinioCall) -> None:
     owners = {key.access_key: key.user for key in await call.run(iam.ListAccessKeys())}
     if owners.get(name, name) != name:
         raise AdminError(400, f"the access key {name} belongs to user {owners[name]}")
+    # Such a user was not made by `mc admin user add`. It may hold the service accounts of a former root.
+    if name not in owners and name in owners.values():
+        raise AdminError(
+            400, f"user {name} exists with other access keys: use `storectl key create`"
+        )
     is_new = await ensure_exists(call, iam.AddUser(name))
     if new.status == "disabled":
         await call.run(iam.DisableUser(name))

@@ -59,6 +59,12 @@ assert (can_write("of-root", "its-secret", "in/a"), can_write("of-root", "its-se
     False,
 )
 assert "belongs to user" in refusal(root.user_add, "of-root", "another-secret")
+assert "other access keys" in refusal(root.user_add, root_key, "another-secret")
+root.add_service_account(
+    access_key="lasting", secret_key="its-secret", expiration="9999-12-31T23:59:59-05:00"
+)
+assert json.loads(root.get_service_account("lasting"))["expiration"] == "9999-12-31T23:59:59Z"
+assert json.loads(root.get_service_account("of-root"))["expiration"] is None
 assert "admin:AddUser" in refusal(admin_as("of-root", "its-secret").user_add, "eve", "eve-secret")
 assert "admin:ListUsers" in refusal(
     admin_as("app", "second-secret").attach_policy, ["consoleAdmin"], user="app"

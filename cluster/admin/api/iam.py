@@ -7,9 +7,8 @@ import msgspec
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.buckets import QuotaUsage
 
-Expiry = Annotated[
-    int, msgspec.Meta(ge=1, le=253_402_300_799_000)
-]  # up to the end of the year 9999
+LAST_EXPIRY_MS = 253_402_300_799_000  # the end of the year 9999
+Expiry = Annotated[int, msgspec.Meta(ge=1, le=LAST_EXPIRY_MS)]
 
 
 class UserInfo(QuotaUsage, frozen=True):
