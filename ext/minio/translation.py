@@ -1,8 +1,10 @@
 """Rewrites a policy of MinIO so that it allows no more here than it did there. Pure.
 
-MinIO reads the same language differently in three ways, which are written out: an action on an object covers its
-versions, the resource BUCKET/* covers the bucket, and aws:userid is the user's name. Its admin actions are others than
-ours. What cannot be expressed is left out of an Allow, and makes a Deny wider.
+MinIO reads the same language differently in some ways, which are written out: an action on an object covers its
+versions, s3:GetObjectVersion covers s3:GetObject, the resource BUCKET/* covers the bucket, and aws:userid is the user's
+name. Its admin actions are others than ours.
+
+What cannot be expressed is left out of an Allow, and makes a Deny wider.
 """
 
 import json
@@ -26,6 +28,12 @@ _OF_VERSIONS = {
     "s3:PutObjectTagging": "s3:PutObjectVersionTagging",
     "s3:DeleteObjectTagging": "s3:DeleteObjectVersionTagging",
 }
+_LISTING = (
+    "s3:GetBucketLocation",
+    "s3:ListBucket",
+    "s3:ListBucketMultipartUploads",
+    "s3:ListBucketVersions",
+)
 _ADMIN_ACTIONS = {
     "admin:*": "admin:*",
     "admin:GetPolicy": "admin:GetPolicy",
@@ -52,7 +60,10 @@ class _Statement(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
     condition: _Json | None = None
 
 
-class _Policy(msgspec.Struct, rename="pascal"):
+class _Policy(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
+    version: str = ""
+    id: str = ""
+    minio_id: str = msgspec.field(default="", name="ID")
     statement: list[_Statement] | _Statement | None = None
 
 
@@ -83,8 +94,11 @@ def translate_policy(original: object) -> TranslatedPolicy:
 
 
 def inherits_policy(policy: _Json | None) -> bool:
-    """Returns whether MinIO takes this policy of a service account to mean that it has none."""
-    return not policy or not (policy.get("Version") or policy.get("Statement"))
+    """Returns whether MinIO takes this policy of a service account to mean that it has none.
+
+    MinIO ignores the case of field names, so a field that is unknown here may hold statements.
+    """
+    return not any(value for name, value in (policy or {}).items() if name not in {"ID", "Id"})
 
 
 def _split(statement: _Statement, losses: list[str]) -> Iterator[_Json]:
@@ -99,20 +113,46 @@ def _split(statement: _Statement, losses: list[str]) -> Iterator[_Json]:
     admin = [action for action in named if action.startswith(ADMIN_SERVICE)]
     if statement.action and (ours := _admin_actions(admin, statement.effect, losses)):
         yield head | {"Action": ours, "Resource": ["*"]} | tail
-    actions = [one for one in named if not one.startswith((ADMIN_SERVICE, *_OTHER_SERVICES))]
-    actions += [
+    actions = _with_implied_actions(
+        [one for one in named if not one.startswith((ADMIN_SERVICE, *_OTHER_SERVICES))],
+        are_exempt=statement.effect == "Deny" and bool(statement.not_action),
+    )
+    if actions or statement.not_action:
+        for fields in _with_buckets(statement, actions):
+            yield head | fields | tail
+
+
+def _with_implied_actions(actions: list[str], *, are_exempt: bool) -> list[str]:
+    """Adds the actions that MinIO takes these to include. `are_exempt` means that a Deny covers all others."""
+    if "s3:GetObjectVersion" in actions and not _matches(actions, "s3:GetObject"):
+        actions = [*actions, "s3:GetObject"]
+    return actions + [
         of_version
         for action, of_version in _OF_VERSIONS.items()
-        if _matches(actions, action) and not _matches(actions, of_version)
+        if _matches(actions, action)
+        and not _matches(actions, of_version)
+        # This is the only action on versions of which MinIO looks for a Deny.
+        and not (are_exempt and of_version == "s3:DeleteObjectVersion")
     ]
-    if not actions and statement.action:
-        return
-    fields = {"NotAction" if statement.not_action and actions else "Action": actions or ["s3:*"]}
+
+
+def _with_buckets(statement: _Statement, actions: list[str]) -> Iterator[_Json]:
+    """Yields the actions and resources of statements in which BUCKET/* covers the bucket.
+
+    A pattern such as *-logs also matches objects of other buckets, so it gets no action on objects.
+    """
+    is_negated, is_allow = bool(statement.not_action and actions), statement.effect == "Allow"
+    fields = {"NotAction" if is_negated else "Action": actions or ["s3:*"]}
+    listing = [one for one in _LISTING if _matches(actions or ["s3:*"], one) != is_negated]
     for name, given in (("Resource", statement.resource), ("NotResource", statement.not_resource)):
         if resources := _as_list(given):
-            buckets = [one.rpartition("/")[0] for one in resources if _ALL_OBJECTS.fullmatch(one)]
-            fields[name] = sorted({*resources, *buckets})
-    yield head | fields | tail
+            buckets = {one.rpartition("/")[0] for one in resources if _ALL_OBJECTS.fullmatch(one)}
+            permits = is_allow == (name == "Resource")
+            loose = {one for one in buckets if permits and {"*", "?"} & {*one.rstrip("*")}}
+            fields[name] = sorted({*resources, *(buckets - loose)})
+            if is_allow and listing and loose - {*resources} and not statement.not_resource:
+                yield {"Action": listing, "Resource": sorted(loose)}
+    yield fields
 
 
 def _admin_actions(actions: list[str], effect: str, losses: list[str]) -> list[str]:

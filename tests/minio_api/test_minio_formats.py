@@ -2,6 +2,7 @@
 
 import json
 import zipfile
+from base64 import b64decode
 
 import msgspec
 import pytest
@@ -10,7 +11,8 @@ from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.identities import convert_export
 from cluster.base.errors import ConfigError
 from ext.minio.encryption import decrypt_message, encrypt_message
-from ext.minio.translation import translate_policy
+from ext.minio.translation import inherits_policy, translate_policy
+from s3.policies.conditions import PolicyError
 from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import ARN, Statements, grants_of
 from s3.policies.patterns import NO_FACTS
@@ -21,6 +23,10 @@ EVERYTHING = [{"Effect": "Allow", "Action": ["admin:*", "kms:*", "s3:*"], "Resou
 
 def statement(effect, action, resource="*", **more):
     return {"Effect": effect, "Action": [action], "Resource": [ARN + resource], **more}
+
+
+def all_but(effect, action):
+    return {"Effect": effect, "NotAction": [action], "Resource": [f"{ARN}*"]}
 
 
 def policy(*statements):
@@ -34,6 +40,23 @@ def test_a_message_of_several_fragments_cannot_be_truncated():
         decrypt_message("secret", message[: 41 + 16400])
     with pytest.raises(ValueError, match="not an encrypted message"):
         decrypt_message("secret", b"{}")
+
+
+def test_a_message_of_mc_on_a_processor_without_aes_is_decrypted():
+    message = b64decode(  # from `GODEBUG=cpu.aes=off mc admin user add`, which uses ChaCha20-Poly1305
+        "1MIYK58VER3rSX+tYkDKavn5CLiDpfgZ0O6fQDIJAYEBB3cY5n15P05zo+s8HvRX1D06Q5f1Jq44DGtwLZQ8PtsF"
+        "wcLCLu3NRSWCK25XhQZGochrlIiqGbonJDZoLPyDrzhnNnZF"
+    )
+    assert json.loads(decrypt_message("the-secret", message))["secretKey"] == "app-secret"
+
+
+@pytest.mark.parametrize("field", ["statement", "Statements"])
+def test_a_policy_with_an_unknown_field_is_not_taken_for_an_empty_one(field):
+    document = {field: [statement("Allow", "s3:GetObject")]}
+    assert not inherits_policy(document)
+    with pytest.raises(PolicyError, match=field):
+        translate_policy(document)
+    assert inherits_policy({"ID": "", "Version": "", "Statement": None})
 
 
 @pytest.mark.parametrize(
@@ -69,6 +92,32 @@ def test_a_message_of_several_fragments_cannot_be_truncated():
         ),
         ([statement("Allow", "s3:*", "b/*")], "s3:ListBucket", "b", True, False),
         ([statement("Allow", "s3:*", "b/in/*")], "s3:ListBucket", "b", False, False),
+        ([statement("Allow", "s3:*", "*-logs/*")], "s3:GetObject", "b/a-logs", False, False),
+        ([statement("Allow", "s3:*", "*-logs/*")], "s3:ListBucket", "a-logs", True, False),
+        ([statement("Allow", "s3:Get*", "*-logs/*")], "s3:ListBucket", "a-logs", False, False),
+        (
+            [*EVERYTHING, statement("Deny", "s3:*", "*-logs/*")],
+            "s3:DeleteBucket",
+            "a-logs",
+            False,
+            False,
+        ),
+        (
+            [*EVERYTHING, statement("Deny", "s3:GetObjectVersion")],
+            "s3:GetObject",
+            "b/k",
+            False,
+            False,
+        ),
+        ([statement("Allow", "s3:GetObjectVersion")], "s3:GetObject", "b/k", True, False),
+        ([all_but("Allow", "s3:GetObjectVersion")], "s3:GetObject", "b/k", False, False),
+        (
+            [*EVERYTHING, all_but("Deny", "s3:DeleteObject")],
+            "s3:DeleteObjectVersion",
+            "b/k",
+            False,
+            False,
+        ),
     ],
 )
 def test_a_translated_policy_allows_no_more(statements, action, resource, is_allowed, loses):
@@ -101,7 +150,8 @@ def test_whoever_might_gain_permissions_is_left_out_and_reported():
             "of-former-root": secret | {"parent": "former"},
             "of-ldap": secret | {"parent": "ann", "claims": {"ldapUser": "ann"}},
             "expired": secret | {"parent": "ann", "expiration": "2001-01-01T00:00:00Z"},
-            "of-root": secret | {"parent": "root-key"},
+            "of-root": secret
+            | {"parent": "root-key", "name": "nightly", "expiration": "9999-12-31T23:59:59-05:00"},
         },
     }
     imported = convert_export(
@@ -118,6 +168,7 @@ def test_whoever_might_gain_permissions_is_left_out_and_reported():
         *("policy odd name", "group restricted", "user bob", "user eve", "user uid=x"),
         *("key of-bob", "key of-former-root", "key of-ldap"),
     }
+    assert "key of-root" in {one.subject for one in imported.findings if "name" in one.reason}
 
 
 def test_another_zip_file_is_refused(tmp_path):

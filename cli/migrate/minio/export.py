@@ -41,6 +41,8 @@ class ExportedKey(_Exported, frozen=True):
     claims: dict[str, Any] | None = None
     session_policy: dict[str, Any] | None = None
     expiration: datetime | None = None
+    name: str = ""
+    description: str = ""
 
 
 class ExportedMapping(_Exported, frozen=True):

@@ -176,6 +176,11 @@ class _Conversion:
             reason = f"The service accounts of the root belong to this user, which has the policy {ROOT_USER_POLICY}."
             self._report(f"user {key.parent}", reason, is_loss=False)
         self._keys[key.parent][name] = declared
+        if key.name or key.description:
+            reason = (
+                f"Its name {key.name!r} and its description {key.description!r} are not stored."
+            )
+            self._report(f"key {name}", reason, is_loss=False)
 
     def _add_user(
         self, name: str, policies: tuple[str, ...], groups: tuple[str, ...], *, is_disabled: bool
