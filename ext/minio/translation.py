@@ -1,6 +1,6 @@
 """Rewrites a policy of MinIO so that it allows no more here than it did there. Pure.
 
-MinIO reads the same language differently in some ways, which are written out: an action on an object covers its
+MinIO reads the same language differently in some ways, which are written out: an action on objects covers their
 versions, s3:GetObjectVersion covers s3:GetObject, the resource BUCKET/* covers the bucket, and aws:userid is the user's
 name. Its admin actions are others than ours.
 
@@ -24,6 +24,7 @@ _VERSION = "2012-10-17"
 _OF_VERSIONS = {
     "s3:GetObject": "s3:GetObjectVersion",
     "s3:DeleteObject": "s3:DeleteObjectVersion",
+    "s3:ListBucket": "s3:ListBucketVersions",
     "s3:GetObjectTagging": "s3:GetObjectVersionTagging",
     "s3:PutObjectTagging": "s3:PutObjectVersionTagging",
     "s3:DeleteObjectTagging": "s3:DeleteObjectVersionTagging",

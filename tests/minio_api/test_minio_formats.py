@@ -110,6 +110,7 @@ def test_a_policy_with_an_unknown_field_is_not_taken_for_an_empty_one(field):
             False,
         ),
         ([statement("Allow", "s3:GetObjectVersion")], "s3:GetObject", "b/k", True, False),
+        ([statement("Allow", "s3:ListBucket", "b")], "s3:ListBucketVersions", "b", True, False),
         ([all_but("Allow", "s3:GetObjectVersion")], "s3:GetObject", "b/k", False, False),
         (
             [*EVERYTHING, all_but("Deny", "s3:DeleteObject")],
