@@ -14,7 +14,7 @@ from cli.declared.planning import plan_declaration
 from cli.s3_client import S3Refusal
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
-from cluster.base.supervision import Emit
+from cluster.base.supervision import Emit, keep_all_running
 
 _FIRST_SECONDS = 20.0  # the longest that the first attempts delay the opening of the S3 port
 _FIRST_DELAY_SECONDS, _MAX_DELAY_SECONDS = 0.25, 60.0
@@ -44,6 +44,7 @@ class DeclarationApplier:
     _emit: Emit
     _is_settled: trio.Event = attrs.field(init=False, factory=trio.Event)
     _is_due: trio.Event = attrs.field(init=False, factory=trio.Event)
+    _scope: trio.CancelScope = attrs.field(init=False, factory=trio.CancelScope)
 
     def apply_again(self) -> None:
         """Makes `run` read the file again."""
@@ -55,7 +56,15 @@ class DeclarationApplier:
             await self._is_settled.wait()
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Runs until `stop` is called."""
+        with self._scope:
+            await keep_all_running({"declaration": self._keep_applied}, self._emit)
+
+    def stop(self) -> None:
+        """Ends `run`."""
+        self._scope.cancel()
+
+    async def _keep_applied(self) -> None:
         delay, last_reason = _FIRST_DELAY_SECONDS, ""
         while True:
             self._is_due = trio.Event()

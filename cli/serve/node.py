@@ -214,9 +214,9 @@ class _Running:
             admin_socket.AdminHandler(self._operations, service.execute, front_end.delegated)
         )
         self._s3_servers = self._make_s3_servers(service, front_end)
-        async with trio.open_nursery() as nursery, trio.open_nursery() as applying:
+        async with trio.open_nursery() as nursery:
             await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
-            await self._start_applier(applying)
+            await self._start_applier(nursery)
             for server in self._s3_servers:
                 copies = [trio.SocketListener(listener.socket.dup()) for listener in listeners]
                 await nursery.start(server.serve, copies)
@@ -227,8 +227,7 @@ class _Running:
                 listener.socket.close()
             tune_garbage_collector()
             await self._is_stopping.wait()
-            applying.cancel_scope.cancel()
-            for one in (admin, self._admin_listener, *self._s3_servers):
+            for one in (self._applier, admin, self._admin_listener, *self._s3_servers):
                 if one is not None:
                     one.stop()
             # The drives stay open for the uploads of other nodes that are in flight.
@@ -241,7 +240,7 @@ class _Running:
         from cli.serve.declaration import DeclarationApplier  # noqa: PLC0415 - other nodes need not load it
 
         self._applier = DeclarationApplier(Path(self._config.apply_file), self._state, self._emit)
-        nursery.start_soon(keep_all_running, {"declaration": self._applier.run}, self._emit)
+        nursery.start_soon(self._applier.run)
         await self._applier.wait_settled()
 
     async def _start_admin_listener(
