@@ -9,6 +9,7 @@ import contextlib
 import attrs
 import trio
 
+from cluster.access.access_keys import AccessKeys
 from cluster.access.editor import notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ClusterError, ExistsError, OutcomeUnknownError, UnavailableError
@@ -78,6 +79,7 @@ class AccessWorld(ClusterWorld):
         core.vault.open(MASTER_KEY)
         if not self._push:
             core.directory.editor = attrs.evolve(core.directory.editor, notify=notify_no_peers)
+            core.directory.access_keys = AccessKeys(core.directory.editor)
         if self._mutate is not None:
             self._mutate(core)
         self.access[node] = core
