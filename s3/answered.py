@@ -30,9 +30,7 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     bucket: str | None
     key: str | None
     access_key: str | None
-    status: (
-        int  # NO_RESPONSE if the request was cancelled, by a time limit or because the node stops
-    )
+    status: int  # NO_RESPONSE if a time limit or the node's stop has cancelled the request
     code: str | None  # of an S3 error
     seconds: float  # from the end of the request's head until the kernel had the whole response
     reason: str | None = None  # set for every 5xx status

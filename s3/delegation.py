@@ -89,7 +89,7 @@ NO_BODY: RequestBody = _NoBody()
 class DelegatedS3:
     """The S3 API of one process, for admin callers. Its coroutines answer errors with S3's error responses.
 
-    Whoever gets a response must pass it to `send_body`, which frees its buffers and publishes the event of the request.
+    The caller must pass each response to `send_body`, which frees its buffers and publishes the event of the request.
     """
 
     def __init__(self, service: S3Service, context: Context) -> None:

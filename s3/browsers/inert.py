@@ -1,6 +1,6 @@
 """Makes S3 responses safe to serve from the console's origin, where a script could act as the signed-in user.
 
-Whoever writes an object chooses its content and several of its response headers. Four independent measures keep a
+The writer of an object chooses its content and several of its response headers. Four independent measures keep a
 browser from running it: a fixed content type, `nosniff`, `attachment`, and a sandbox (ADR 39).
 """
 

@@ -166,7 +166,7 @@ class BodyError(Exception):
 class Response:
     """A response. `length` is the Content-Length of a streamed `body`, or of a HEAD.
 
-    Whoever receives a response from a Handler must close its body and call `end`, whatever happens to the client.
+    The caller of a Handler must close the body of its response and call `end`, whatever happens to the client.
     """
 
     status: int

@@ -1,6 +1,6 @@
 """Turns MinIO's export into a declaration that gives nobody more permissions than they had. Pure.
 
-Whoever holds a policy or belongs to a group that cannot be carried over is left out, because that may contain a Deny.
+A user is left out if one of its policies or groups cannot be carried over, because that may contain a Deny.
 """
 
 import json

@@ -21,7 +21,7 @@ from cluster.node.join.tokens import TokenError, decode_token
 
 QUERY_PREFIX: Final = b"storectl-seed/1"
 _NONCE_BYTES = 12
-# Whoever receives a query can test guesses offline, so a secret must be random. These limits catch what is clearly not.
+# The recipient of a query can test guesses offline, so a secret must be random. These limits catch the obvious cases.
 _MIN_LENGTH, _MIN_DISTINCT = 32, 8
 
 
