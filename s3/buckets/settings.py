@@ -47,6 +47,7 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     policy_ids: PrincipalIds = ()
     has_block: bool = False  # `block` was set, perhaps to all false
     owner_id: str = ""  # of the bucket's account; "" if that is the same as its name
+    extensions: dict[str, bytes] = {}  # by name; see s3.buckets.extension_settings
 
 
 _encoder = msgspec.msgpack.Encoder()
