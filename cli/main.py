@@ -32,6 +32,7 @@ _GROUPS = {
     "oidc": ("cli.commands.sessions", "oidc"),
     "policy": ("cli.commands.access", "policy"),
     "profile": ("cli.commands.remote", "profile"),
+    "remote": ("cli.commands.data.remotes", "remote"),
     "salvage": ("cli.salvage.command", "salvage_command"),
     "scrub": ("cli.commands.healing", "scrub"),
     "share": ("cli.commands.data.share", "share"),

@@ -16,6 +16,7 @@ BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "console": "ext.console.extension:setup_console",
     "metrics": "ext.metrics.extension:setup_metrics",
     "oidc": "ext.identity.oidc.extension:setup",
+    "remotes": "ext.remotes.operations:setup_remotes",
 }
 
 

@@ -112,6 +112,14 @@ class KeySource(Protocol):
         ...
 
 
+class FindRegistered(Protocol):
+    """A function that looks up what administrators have registered, such as remotes. It raises UnavailableError."""
+
+    def __call__(self, kind: str, settings: type[_T], /) -> Awaitable[Mapping[str, _T]]:
+        """Returns the settings of all entries of a kind by their names, without their secrets."""
+        ...
+
+
 DEFAULT_S3_REGION = "us-east-1"  # S3's default region
 EXPECTED_OWNER = b"x-amz-expected-bucket-owner"
 EXPECTED_SOURCE_OWNER = b"x-amz-source-expected-bucket-owner"
@@ -120,6 +128,10 @@ LARGE_COPIES, SMALL_COPIES = 4, 16
 
 async def _name_as_id(account: str, user: str) -> str | None:
     return (user or account) if account == DEFAULT_ACCOUNT else None
+
+
+async def _nothing_registered(_kind: str, _type: type[_T]) -> Mapping[str, _T]:
+    return {}
 
 
 def _slots(count: int) -> Callable[[], trio.CapacityLimiter]:
@@ -143,6 +155,7 @@ class Context:
     key_encryption_keys: KeySource | None = None  # None disables encryption
     # Maps (account, user) to an id, or to None if unknown. User "" is the account itself. Raises UnavailableError.
     find_id: Callable[[str, str], Awaitable[str | None]] = _name_as_id
+    find_registered: FindRegistered = _nothing_registered
     large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))
     # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
     long_parses: trio.CapacityLimiter = attrs.field(factory=_slots(1))

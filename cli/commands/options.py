@@ -87,7 +87,7 @@ def quota_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for option in (
         click.option("--none", "unlimited", is_flag=True, help="Remove the quota."),
         click.option("--objects", type=click.IntRange(1), help="The maximum number of objects."),
-        click.option("--bytes", "size", callback=_parse_size, help="The maximum size, such as 10G or 1.5T."),
+        click.option("--bytes", "size", callback=parse_size_option, help="The maximum size, such as 10G or 1.5T."),
     ):  # fmt: skip
         command = option(command)
     return command
@@ -123,7 +123,8 @@ def _parse_duration(
     return int(found[1]) * _TIME_UNITS[found[2]]
 
 
-def _parse_size(_context: click.Context, _option: click.Parameter, text: str | None) -> int:
+def parse_size_option(_context: click.Context, _option: click.Parameter, text: str | None) -> int:
+    """Converts the text of an option, such as 10G, to bytes. An absent option gives 0."""
     if text is None:
         return 0
     try:

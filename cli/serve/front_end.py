@@ -59,6 +59,7 @@ class FrontEnd:
             offload=machine.offload,
             key_encryption_keys=core.key_encryption_keys,
             find_id=core.directory.find_id,
+            find_registered=core.registries.find_settings,
         )
         credentials = Authenticator(core, refusal=refusal)
         site = S3PortSite(

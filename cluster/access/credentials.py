@@ -13,6 +13,7 @@ from cluster.access.leases import NEVER, KnownKey, KnownRecord, LeaseEntry, Leas
 from cluster.access.records import (
     KEYS,
     PROVIDERS,
+    REGISTRIES,
     ROOT,
     AccessKey,
     Provider,
@@ -184,7 +185,8 @@ class AccessKeyLookup:
                     changed, self.root_changed = self.root_changed, trio.Event()
                     changed.set()
         except ClusterError as error:
-            read.error = f"the access key cannot be looked up: {error}"
+            what = name.decode() if name.startswith(REGISTRIES) else "the access key"
+            read.error = f"{what} cannot be looked up: {error}"
             if isinstance(error, SealedError) or not isinstance(error, UnavailableError):
                 self.leases.invalidate(
                     [name]

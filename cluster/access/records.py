@@ -24,6 +24,7 @@ USERS, KEYS, POLICIES = b"access/user/", b"access/key/", b"access/policy/"
 ACCOUNTS, GROUPS = b"access/account/", b"access/group/"
 TOKENS, SIGN_OUTS = b"access/token/", b"access/sign-out/"
 PROVIDERS = b"access/providers"
+REGISTRIES = b"access/registry/"
 _NAME = re.compile(r"[A-Za-z0-9._+=@-]{1,64}")
 # A comma or a space would end the access key in an Authorization header.
 _KEY_ID = re.compile(r"[!-+\--~]{3,128}")
@@ -143,7 +144,33 @@ class Providers(_Record, frozen=True, tag="providers"):
     providers: tuple[Provider, ...] = ()  # sorted by name
 
 
-Record = Account | User | UserGroup | AccessKey | Policy | AdminToken | SignOut | Providers
+class StoredEntry(_Record, frozen=True):
+    """An entry of a registry. See cluster.access.registries."""
+
+    name: str
+    settings: bytes  # MessagePack, which only the extension understands
+    secret: bytes  # encrypted like the secret of a key; empty if there is none
+    holders: tuple[str, ...]  # sorted
+
+
+class RegistryEntries(_Record, frozen=True, tag="registry"):
+    """All entries of one kind, such as "remote". They share one register, so that an unknown name causes no read."""
+
+    kind: str
+    entries: tuple[StoredEntry, ...] = ()  # sorted by name
+
+
+Record = (
+    Account
+    | User
+    | UserGroup
+    | AccessKey
+    | Policy
+    | AdminToken
+    | SignOut
+    | Providers
+    | RegistryEntries
+)
 _decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Record)
 _PREFIXES: dict[type[Record], bytes] = {
     Account: ACCOUNTS,
@@ -154,6 +181,7 @@ _PREFIXES: dict[type[Record], bytes] = {
     AdminToken: TOKENS,
     SignOut: SIGN_OUTS,
     Providers: PROVIDERS,
+    RegistryEntries: REGISTRIES,
 }
 
 

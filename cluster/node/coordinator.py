@@ -16,6 +16,7 @@ from cluster.access.editor import notify_peers
 from cluster.access.key_encryption_keys import KeyEncryptionKeys
 from cluster.access.leases import LeaseSettings
 from cluster.access.passwords import Passwords
+from cluster.access.registries import Registries
 from cluster.access.sessions import Sessions
 from cluster.base.clock import HybridClock
 from cluster.base.ids import DriveId, NodeId
@@ -138,6 +139,7 @@ class Coordinator(abc.ABC):
             table=self.table, runtime=runtime, vault=self.vault, credentials=self.credentials, notify=self._notify,
         )  # fmt: skip
         self.passwords = Passwords(self.directory.editor)
+        self.registries = Registries(self.directory.editor, self.credentials)
         self.sessions = Sessions(self.directory.editor, self.clock_doubt)
 
     @property

@@ -1,0 +1,112 @@
+"""`storectl remote`: the other S3 servers that replication and tiering write to."""
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import IO, Any
+
+import click
+
+from cli.client import call_node
+from cli.commands.options import JSON, STATE, parse_size_option, read_secret, read_text
+from cli.output.console import paragraph, show, table
+from cli.output.text import escaped, format_size
+from cluster.admin.api import remotes as api
+
+_FILE = click.File(encoding="utf-8")
+
+
+@click.group()
+def remote() -> None:
+    """Name other S3 servers, for replication and for the cold tier."""
+
+
+@remote.command("add")
+@click.argument("name")
+@click.argument("url")
+@click.option("--access-key", required=True, metavar="ID", help="An access key of that server.")
+@click.option(
+    "--secret-file", required=True, type=_FILE, help="A file with its secret key, or - for stdin."
+)
+@click.option("--region", default="us-east-1", show_default=True, help="The region to sign for.")
+@click.option(
+    "--trust",
+    type=_FILE,
+    help="A PEM file with the certificate authorities to trust, instead of those of the system.",
+)
+@click.option(
+    "--account",
+    "accounts",
+    multiple=True,
+    help="Let the buckets of this account replicate to it, besides those of root. May be repeated.",
+)
+@click.option(
+    "--bucket",
+    "buckets",
+    multiple=True,
+    metavar="PATTERN",
+    help="Allow replication only to its buckets that match, such as 'backup-*'. May be repeated.",
+)
+@click.option(
+    "--bandwidth",
+    metavar="SIZE",
+    callback=parse_size_option,
+    help="Replicate at most this much per second to it, such as 50M.",
+)
+@click.option("--replace", is_flag=True, help="Replace all settings of a remote with this name.")
+@STATE
+def remote_add(
+    *,
+    name: str,
+    url: str,
+    secret_file: IO[str],
+    trust: IO[str] | None,
+    replace: bool,
+    state: Path | None,
+    **fields: Any,
+) -> None:
+    """Add the S3 server at URL under a name. Its secret key is stored encrypted with the master key."""
+    settings = api.RemoteSettings(url=url.rstrip("/"), ca_certificates=read_text(trust), **fields)
+    done = call_node(state, api.AddRemote(name, settings, read_secret(secret_file), replace))
+    paragraph(f"remote {name} added; replication rules name it as arn:storectl:remote:::{name}")
+    if done.problem:
+        print(f"storectl: warning: {escaped(done.problem)}", file=sys.stderr)
+
+
+@remote.command("list")
+@STATE
+@JSON
+def remote_list(*, state: Path | None, as_json: bool) -> None:
+    """List the remotes, and what uses them."""
+    show(call_node(state, api.ListRemotes()), _print_remotes, as_json=as_json)
+
+
+@remote.command("remove")
+@click.argument("name")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Remove it even if it is in use. Until it is added again, replication to it waits, and data that was moved "
+    "to it cannot be read.",
+)
+@STATE
+def remote_remove(*, name: str, force: bool, state: Path | None) -> None:
+    """Remove a remote that is not in use. Nothing is deleted on that server."""
+    call_node(state, api.RemoveRemote(name, force))
+    paragraph(f"remote {name} removed")
+
+
+def _print_remotes(remotes: Sequence[api.RemoteInfo]) -> None:
+    table(
+        ("remote", "url", "access key", "bandwidth", "used by"),
+        (
+            (
+                one.remote,
+                one.settings.url,
+                one.settings.access_key,
+                f"{format_size(one.settings.bandwidth)}/s" if one.settings.bandwidth else "-",
+                ", ".join(one.used_by) or "-",
+            )
+            for one in remotes
+        ),
+    )

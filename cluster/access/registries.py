@@ -1,0 +1,195 @@
+"""Named settings with an encrypted secret, which administrators register with an extension for the whole cluster.
+
+An extension declares a kind of entry once, and opens its registry in any process:
+
+    TARGETS = EntryKind("target", TargetSettings)
+
+    await core.registries.of(TARGETS).put("audit", TargetSettings(url=url), secret=token)
+    entry = await core.registries.of(TARGETS).find("audit")
+
+Lookups are cached like those of access keys (ADR 9). Every process sees a change at once if it is reachable, and after
+two seconds otherwise. Nothing is read until the first lookup.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Generic, TypeAlias, TypeVar
+
+import attrs
+import msgspec
+from msgspec.structs import replace
+
+from cluster.access.credentials import AccessKeyLookup
+from cluster.access.editor import RecordEditor
+from cluster.access.records import REGISTRIES, RegistryEntries, StoredEntry, check_name
+from cluster.access.registers import read_record
+from cluster.base.errors import ConfigError, ExistsError, NotEmptyError, NotFoundError, SealedError
+from cluster.state.secrets import KeyPair
+
+MAX_REGISTRY_BYTES = 256 * 1024  # of all entries of one kind
+_S = TypeVar("_S")
+_Stored: TypeAlias = dict[str, StoredEntry]
+
+
+@attrs.frozen
+class EntryKind(Generic[_S]):
+    """A kind of entry.
+
+    Attributes:
+        name: Names the register, and appears in messages such as "no such remote".
+        settings: A frozen msgspec.Struct. Fields that are added later need defaults.
+    """
+
+    name: str
+    settings: type[_S]
+
+
+@attrs.frozen
+class RegistryEntry(Generic[_S]):
+    """An entry. It compares equal to an earlier result as long as it has not been changed.
+
+    Attributes:
+        name: The name that the administrator has given it.
+        settings: Its settings.
+        holders: Descriptions of what keeps it from being removed; see Registry.hold.
+        stored_secret: The encrypted secret, or empty if there is none; see Registry.secret_of.
+    """
+
+    name: str
+    settings: _S
+    holders: tuple[str, ...]
+    stored_secret: bytes = attrs.field(repr=False)
+
+
+class Registry(Generic[_S]):
+    """The entries of one kind. Every coroutine raises UnavailableError if the system set has no quorum."""
+
+    def __init__(self, kind: EntryKind[_S], editor: RecordEditor, lookup: AccessKeyLookup) -> None:
+        self._kind, self._editor, self._lookup = kind.name, editor, lookup
+        self._register = REGISTRIES + kind.name.encode()
+        self._decoder = msgspec.msgpack.Decoder(kind.settings)
+        self._decoded: tuple[object, Mapping[str, RegistryEntry[_S]]] = (None, {})
+
+    async def all(self) -> Mapping[str, RegistryEntry[_S]]:
+        """Returns the cached entries, sorted by name. It is the same object for as long as none has changed."""
+        known = await self._lookup.find_record(self._register)
+        if known is not self._decoded[0]:
+            self._decoded = known, self._decode(known)
+        return self._decoded[1]
+
+    async def read(self) -> Mapping[str, RegistryEntry[_S]]:
+        """Like `all`, but reads from a quorum."""
+        found = await read_record(self._editor.table, self._register, RegistryEntries)
+        return self._decode(found and found[0])
+
+    async def find(self, name: str) -> RegistryEntry[_S]:
+        """Returns a cached entry. Raises NotFoundError with the name of the kind."""
+        entry = (await self.all()).get(name)
+        if entry is None:
+            raise NotFoundError(self._kind, name)
+        return entry
+
+    def secret_of(self, entry: RegistryEntry[_S]) -> str:
+        """Decrypts the secret of an entry, or returns "" if it has none. Raises SealedError."""
+        if not entry.stored_secret:
+            return ""
+        try:
+            pair = self._editor.vault.unseal(entry.stored_secret)
+        except SealedError as error:
+            raise SealedError(f"{self._kind} {entry.name}: {error}") from error
+        if pair.access_key != f"{self._kind} {entry.name}":
+            raise SealedError(f"{self._kind} {entry.name} holds the secret of something else")
+        return pair.secret_key
+
+    async def put(self, name: str, settings: _S, secret: str = "", *, may_replace: bool) -> None:
+        """Adds or replaces an entry. A replaced entry keeps its holders, but not its secret.
+
+        Raises:
+            ExistsError: The name is taken, and `may_replace` is false.
+            ConfigError: The name is invalid, or the entries would exceed MAX_REGISTRY_BYTES.
+        """
+        pair = KeyPair(access_key=f"{self._kind} {check_name(self._kind, name)}", secret_key=secret)
+        sealed = self._editor.vault.seal(pair, self._editor.runtime.rng) if secret else b""
+
+        def add(entries: _Stored) -> None:
+            old = entries.get(name)
+            if old is not None and not may_replace:
+                raise ExistsError(f"{self._kind} {name} exists")
+            holders = old.holders if old else ()
+            entries[name] = StoredEntry(name, msgspec.msgpack.encode(settings), sealed, holders)
+            if len(msgspec.msgpack.encode(list(entries.values()))) > MAX_REGISTRY_BYTES:
+                raise ConfigError(f"all {self._kind}s together may have {MAX_REGISTRY_BYTES} bytes")
+
+        await self._change(add)
+
+    async def remove(self, name: str, *, force: bool = False) -> None:
+        """Removes an entry. Raises NotFoundError, or NotEmptyError if it has holders and `force` is false."""
+
+        def drop(entries: _Stored) -> None:
+            holders = self._require(entries, name).holders
+            if holders and not force:
+                raise NotEmptyError(f"{self._kind} {name} is used by {', '.join(holders)}")
+            del entries[name]
+
+        await self._change(drop)
+
+    async def hold(self, name: str, holder: str) -> None:
+        """Keeps an entry from being removed, for a holder such as "storage class COLD". Raises NotFoundError.
+
+        Call it before anything comes to depend on the entry. It is idempotent.
+        """
+
+        def add(entries: _Stored) -> None:
+            entry = self._require(entries, name)
+            entries[name] = replace(entry, holders=tuple(sorted({*entry.holders, holder})))
+
+        await self._change(add)
+
+    async def release(self, name: str, holder: str) -> None:
+        """Undoes `hold`. It does nothing if there is no such entry or holder."""
+
+        def drop(entries: _Stored) -> None:
+            if (entry := entries.get(name)) is not None:
+                others = tuple(one for one in entry.holders if one != holder)
+                entries[name] = replace(entry, holders=others)
+
+        await self._change(drop)
+
+    def _decode(self, record: object) -> Mapping[str, RegistryEntry[_S]]:
+        return {
+            one.name: RegistryEntry(
+                one.name, self._decoder.decode(one.settings), one.holders, one.secret
+            )
+            for one in (record.entries if isinstance(record, RegistryEntries) else ())
+        }
+
+    def _require(self, entries: _Stored, name: str) -> StoredEntry:
+        if name not in entries:
+            raise NotFoundError(self._kind, name)
+        return entries[name]
+
+    async def _change(self, change: Callable[[_Stored], None]) -> None:
+        def make(old: RegistryEntries | None) -> RegistryEntries:
+            entries = {one.name: one for one in (old.entries if old else ())}
+            change(entries)
+            return RegistryEntries(self._kind, tuple(entries[name] for name in sorted(entries)))
+
+        await self._editor.put(self._register, RegistryEntries, make)
+
+
+class Registries:
+    """The registries of one process."""
+
+    def __init__(self, editor: RecordEditor, lookup: AccessKeyLookup) -> None:
+        self._editor, self._lookup = editor, lookup
+        self._opened: dict[EntryKind[Any], Registry[Any]] = {}
+
+    def of(self, kind: EntryKind[_S]) -> Registry[_S]:
+        """Returns the registry of a kind, without reading it."""
+        if kind not in self._opened:
+            self._opened[kind] = Registry(kind, self._editor, self._lookup)
+        return self._opened[kind]
+
+    async def find_settings(self, kind: str, settings: type[_S], /) -> Mapping[str, _S]:
+        """Returns the cached settings of all entries of a kind. S3 operations get it as Context.find_registered."""
+        entries = await self.of(EntryKind(kind, settings)).all()
+        return {name: entry.settings for name, entry in entries.items()}

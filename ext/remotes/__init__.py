@@ -1,0 +1,1 @@
+"""Remotes: other S3 servers, which administrators name so that replication and tiering can use them."""

@@ -1,0 +1,76 @@
+"""The built-in extension `remotes`, which handles the admin operations on remotes."""
+
+import re
+from contextlib import aclosing
+from typing import TYPE_CHECKING
+
+import trio
+
+from cluster.access.records import is_key_id
+from cluster.admin.api import remotes as api
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ConfigError
+from ext.api import Extension
+from ext.remotes.registry import REMOTES, make_client
+
+if TYPE_CHECKING:
+    from s3.remote import RemoteS3
+
+_CHECK_SECONDS = 10.0
+_URL = re.compile(r"https?://([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::([0-9]{1,5}))?")
+_REGION = re.compile(r"[A-Za-z0-9._-]{1,64}")
+
+
+def setup_remotes() -> Extension:
+    """Returns the extension."""
+    return Extension(
+        admin_operations=[
+            AdminOperation(api.ListRemotes, _list),
+            AdminOperation(api.AddRemote, _add),
+            AdminOperation(api.RemoveRemote, _remove),
+        ]
+    )
+
+
+async def _list(context: AdminContext, _: api.ListRemotes) -> list[api.RemoteInfo]:
+    entries = await context.node.core.registries.of(REMOTES).read()
+    return [api.RemoteInfo(name, one.settings, list(one.holders)) for name, one in entries.items()]
+
+
+async def _add(context: AdminContext, request: api.AddRemote) -> api.RemoteCheck:
+    core, settings = context.node.core, request.settings
+    _check_settings(settings)
+    if not request.secret_key.isprintable():
+        raise ConfigError("the secret key must be one line of text")
+    async with aclosing(await make_client(settings, request.secret_key, core.runtime)) as client:
+        await core.registries.of(REMOTES).put(
+            request.remote, settings, request.secret_key, may_replace=request.replace
+        )
+        return api.RemoteCheck(await _find_problem(client))
+
+
+async def _remove(context: AdminContext, request: api.RemoveRemote) -> None:
+    await context.node.core.registries.of(REMOTES).remove(request.remote, force=request.force)
+
+
+def _check_settings(settings: api.RemoteSettings) -> None:
+    url = _URL.fullmatch(settings.url)
+    if url is None or not 0 < int(url[2] or 1) < 1 << 16:
+        raise ConfigError("the URL must look like https://HOST:PORT or http://HOST:PORT")
+    if not is_key_id(settings.access_key):
+        raise ConfigError("an access key has 3 to 128 ASCII characters, without spaces and commas")
+    if not _REGION.fullmatch(settings.region):
+        raise ConfigError("a region has 1 to 64 letters, digits and ._-")
+
+
+async def _find_problem(client: "RemoteS3") -> str | None:
+    """Returns why a remote cannot be used now, or None. Its key need not be allowed to list the buckets."""
+    from s3.remote import RemoteError, RemoteRequest  # noqa: PLC0415 - see make_client
+
+    with trio.move_on_after(_CHECK_SECONDS):
+        try:
+            await client.document(RemoteRequest("GET"), "ListAllMyBucketsResult")
+        except RemoteError as error:
+            return None if error.code == "AccessDenied" else str(error)
+        return None
+    return f"{client.url} has not answered within {_CHECK_SECONDS:.0f} seconds"

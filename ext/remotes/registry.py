@@ -1,0 +1,65 @@
+"""The registry of remotes, and the clients with which a process talks to them."""
+
+import ssl
+from functools import partial
+from typing import TYPE_CHECKING
+
+from cluster.access.registries import EntryKind, RegistryEntry
+from cluster.admin.api.remotes import RemoteSettings
+from cluster.base.errors import ConfigError
+from cluster.base.runtime import Runtime
+from cluster.node.coordinator import Coordinator
+
+if TYPE_CHECKING:
+    from s3.remote import RemoteS3
+
+REMOTES = EntryKind("remote", RemoteSettings)
+
+
+class RemoteClients:
+    """The clients of one user of remotes in one process, each with its pool of connections. Close it with `aclose`."""
+
+    def __init__(self, core: Coordinator) -> None:
+        self._registry, self._runtime = core.registries.of(REMOTES), core.runtime
+        self._clients: dict[str, tuple[RegistryEntry[RemoteSettings], RemoteS3]] = {}
+
+    async def find(self, name: str) -> "RemoteS3":
+        """Returns the client of a remote. It is cheap, so call it for each transfer to follow changes of the remote.
+
+        Raises:
+            NotFoundError: There is no such remote.
+            UnavailableError: The system set has no quorum, or the secret key cannot be decrypted.
+        """
+        entry = await self._registry.find(name)
+        known = self._clients.get(name)
+        if known is not None and known[0] == entry:
+            return known[1]
+        client = await make_client(entry.settings, self._registry.secret_of(entry), self._runtime)
+        replaced, self._clients[name] = self._clients.get(name), (entry, client)
+        if replaced is not None:
+            await replaced[1].aclose()
+        return client
+
+    async def aclose(self) -> None:
+        """Closes the idle connections."""
+        while self._clients:
+            await self._clients.popitem()[1][1].aclose()
+
+
+async def make_client(settings: RemoteSettings, secret_key: str, runtime: Runtime) -> "RemoteS3":
+    """Returns a client that has not connected yet. Raises ConfigError if the certificates cannot be read."""
+    from s3.remote import RemoteS3  # noqa: PLC0415 - a node without remotes need not load it
+
+    trust = partial(ssl.create_default_context, cadata=settings.ca_certificates or None)
+    try:
+        tls = await runtime.offload(trust)
+    except (ssl.SSLError, TypeError, ValueError) as error:
+        raise ConfigError(f"the certificate authorities are not in PEM: {error}") from error
+    return RemoteS3(
+        settings.url,
+        settings.access_key,
+        secret_key,
+        now=lambda: runtime.wall_ms() / 1000,
+        region=settings.region,
+        tls=tls,
+    )
