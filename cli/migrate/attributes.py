@@ -3,46 +3,25 @@
 from collections.abc import Mapping
 from urllib.parse import quote, urlencode
 
-import attrs
-
 from cli.migrate.context import BucketMigration
-from cli.migrate.plan import ListedVersion
+from ext.remotes.attributes import (
+    VersionAttributes,
+    date_ms,
+    lock_of_response,
+    read_subresource,
+    shows_tags,
+    tags_of_tagging,
+)
+from ext.remotes.listing import ListedVersion
 from s3.encryption.kms import kms_key_name
 from s3.objects.imports import IMPORTED_ETAG, IMPORTED_TIME
 from s3.objects.lock import Lock, date_text, lock_headers
 from s3.objects.metadata import STANDARD, STORAGE_CLASSES
-from s3.protocol.dates import parse_date
-from s3.protocol.xml import Element, document, element
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteRequest
 
 _ENCRYPTION = "x-amz-server-side-encryption"
 _KEY_ID = "x-amz-server-side-encryption-aws-kms-key-id"
 _STORAGE_CLASS = "x-amz-storage-class"
-_CONTENT_HEADERS = frozenset({
-    "cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires",
-})  # fmt: skip
-
-
-@attrs.frozen
-class VersionAttributes:
-    """What a version has besides its data. Only its tags and its lock can change.
-
-    Attributes:
-        headers: Those of a GET or HEAD of the version.
-    """
-
-    headers: Mapping[str, str]
-    tags: Mapping[str, str]
-    lock: Lock
-
-    @property
-    def metadata(self) -> dict[str, str]:
-        """The content headers and the user metadata."""
-        return {
-            name: value
-            for name, value in self.headers.items()
-            if name.startswith("x-amz-meta-") or (name in _CONTENT_HEADERS and value)
-        }
 
 
 async def source_attributes(
@@ -55,28 +34,18 @@ async def source_attributes(
     """
     source, request = bucket.run.source, RemoteRequest("GET", bucket.name, key, version.query)
     tags: Mapping[str, str] = {}
-    if _has_tags(headers) or not bucket.counts_tags:
-        tags = _tags_of(await _subresource(source, request, "tagging"))
-        bucket.counts_tags = _has_tags(headers) == bool(tags)
-    lock = _lock_of(headers)
+    if shows_tags(headers) or not bucket.counts_tags:
+        tags = tags_of_tagging(await read_subresource(source, request, "tagging"))
+        bucket.counts_tags = shows_tags(headers) == bool(tags)
+    lock = lock_of_response(headers)
     if bucket.has_lock and not lock.mode:
-        retention = await _subresource(source, request, "retention")
+        retention = await read_subresource(source, request, "retention")
         if until := retention.get("RetainUntilDate"):
-            lock = Lock(retention.get("Mode") or "", _milliseconds(until), lock.hold)
+            lock = Lock(retention.get("Mode") or "", date_ms(until), lock.hold)
     if bucket.has_lock and "x-amz-object-lock-legal-hold" not in headers:
-        hold = await _subresource(source, request, "legal-hold")
+        hold = await read_subresource(source, request, "legal-hold")
         lock = Lock(lock.mode, lock.until_ms, hold.get("Status") == "ON")
     return VersionAttributes(headers, tags, lock if lock.mode else Lock(hold=lock.hold))
-
-
-async def target_attributes(
-    bucket: BucketMigration, key: str, copy: ListedVersion
-) -> VersionAttributes:
-    """Reads the attributes of a version in the target. Raises RemoteError."""
-    target, request = bucket.run.target, RemoteRequest("GET", bucket.name, key, copy.query)
-    headers, _ = await target.call(attrs.evolve(request, method="HEAD"))
-    tags = _tags_of(await _subresource(target, request, "tagging")) if _has_tags(headers) else {}
-    return VersionAttributes(headers, tags, _lock_of(headers))
 
 
 def import_headers(version: ListedVersion, attributes: VersionAttributes) -> dict[str, str]:
@@ -114,67 +83,3 @@ def report_dropped(
     if (storage_class := headers.get(_STORAGE_CLASS, STANDARD)) not in STORAGE_CLASSES:
         reason = f"The storage class {storage_class} does not exist here; the copy has {STANDARD}."
         bucket.report(reason, key, version, is_loss=False)
-
-
-def attribute_updates(
-    bucket: str,
-    key: str,
-    copy: ListedVersion,
-    wanted: VersionAttributes,
-    found: VersionAttributes,
-    now: float,
-) -> list[RemoteRequest]:
-    """Returns the requests that give a copy the tags, the legal hold and the retention of its original."""
-    bodies = {}
-    if wanted.tags != found.tags:
-        tags = "".join(
-            f"<Tag>{element('Key', name)}{element('Value', value)}</Tag>"
-            for name, value in wanted.tags.items()
-        )
-        bodies["tagging"] = document("Tagging", f"<TagSet>{tags}</TagSet>")
-    lock = wanted.lock
-    if lock.hold != found.lock.hold:
-        bodies["legal-hold"] = document(
-            "LegalHold", element("Status", "ON" if lock.hold else "OFF")
-        )
-    if lock.is_retained(now) and (
-        lock.until_ms > found.lock.until_ms or lock.mode != found.lock.mode
-    ):
-        until = element("RetainUntilDate", date_text(max(lock.until_ms, found.lock.until_ms)))
-        bodies["retention"] = document("Retention", element("Mode", lock.mode) + until)
-    # Changing the mode from GOVERNANCE to COMPLIANCE requires the header. The date never becomes earlier.
-    headers = {"x-amz-bypass-governance-retention": "true"}
-    return [
-        RemoteRequest("PUT", bucket, key, {name: ""} | copy.query, headers, body)
-        for name, body in bodies.items()
-    ]
-
-
-async def _subresource(server: RemoteS3, request: RemoteRequest, name: str) -> Element:
-    """Returns a document about a version, which is empty if the version or the server has no such thing."""
-    try:
-        return await server.document(attrs.evolve(request, query={name: "", **request.query}))
-    except RemoteError as error:
-        if error.status == 501 or error.code in {"NoSuchObjectLockConfiguration", "NoSuchTagSet"}:
-            return Element("")
-        raise
-
-
-def _has_tags(headers: Mapping[str, str]) -> bool:
-    return headers.get("x-amz-tagging-count", "0") != "0"
-
-
-def _tags_of(tagging: Element) -> dict[str, str]:
-    tags = tagging.child("TagSet").all("Tag")
-    return {tag.child("Key").text: tag.child("Value").text for tag in tags}
-
-
-def _lock_of(headers: Mapping[str, str]) -> Lock:
-    is_held = headers.get("x-amz-object-lock-legal-hold") == "ON"
-    mode = headers.get("x-amz-object-lock-mode")
-    until = headers.get("x-amz-object-lock-retain-until-date")
-    return Lock(mode, _milliseconds(until), is_held) if mode and until else Lock(hold=is_held)
-
-
-def _milliseconds(date: str) -> int:
-    return int(parse_date(date) * 1000)

@@ -6,11 +6,10 @@ import trio
 
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.keys import migrate_key
-from cli.migrate.listing import KeyListing, ListedKey, list_key
-from cli.migrate.plan import ListedVersion
 from cli.migrate.report import Finding
 from cli.migrate.settings import copy_settings, prepare_bucket
-from cli.migrate.steps import run_all
+from ext.remotes.listing import KeyListing, ListedKey, ListedVersion, list_key
+from ext.remotes.steps import run_all
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies

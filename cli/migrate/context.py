@@ -3,8 +3,8 @@
 import attrs
 import trio
 
-from cli.migrate.plan import ListedVersion
 from cli.migrate.report import Finding, MigrationReport
+from ext.remotes.listing import ListedVersion
 from s3.remote import RemoteS3
 
 

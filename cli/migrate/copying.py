@@ -18,8 +18,8 @@ import trio
 
 from cli.migrate.attributes import import_headers, report_dropped, source_attributes
 from cli.migrate.context import BucketMigration
-from cli.migrate.plan import ListedVersion
-from cli.migrate.steps import run_all, with_retries
+from ext.remotes.listing import ListedVersion
+from ext.remotes.steps import run_all, with_retries
 from s3.ops.objects import MAX_PARTS
 from s3.protocol.checksums import ALGORITHMS
 from s3.protocol.xml import document, element

@@ -2,12 +2,13 @@
 
 from collections.abc import Sequence
 
-from cli.migrate.attributes import attribute_updates, source_attributes, target_attributes
+from cli.migrate.attributes import source_attributes
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
-from cli.migrate.listing import list_key
-from cli.migrate.plan import ListedVersion, plan_key
-from cli.migrate.steps import with_retries
+from cli.migrate.plan import plan_key
+from ext.remotes.attributes import attribute_updates, read_attributes
+from ext.remotes.listing import ListedVersion, list_key
+from ext.remotes.steps import with_retries
 from s3.objects.imports import IMPORTED_TIME
 from s3.objects.lock import date_text
 from s3.remote import RemoteError, RemoteRequest
@@ -143,7 +144,7 @@ async def _update(
     run = bucket.run
     headers, _ = await run.source.call(RemoteRequest("HEAD", bucket.name, key, original.query))
     wanted = await source_attributes(bucket, key, original, headers)
-    found = await target_attributes(bucket, key, copy)
+    found = await read_attributes(bucket.run.target, bucket.name, key, copy)
     if not wanted.metadata.items() <= found.metadata.items():
         if not bucket.is_versioned:  # it was replaced within the second, by the same data
             await _copy(bucket, key, original, [copy])

@@ -9,32 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from s3.objects.imports import ETAG_FORMAT
-
-
-class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
-    """A version or a delete marker as a listing shows it. `version_id` is empty if the server has no versions."""
-
-    version_id: str
-    mtime_ms: int
-    etag: str = ""  # without quotes
-    size: int = 0
-    is_marker: bool = False
-
-    @property
-    def query(self) -> dict[str, str]:
-        """The query parameter that addresses it."""
-        return {"versionId": self.version_id} if self.version_id else {}
-
-    @property
-    def second(self) -> int:
-        """Its time in whole seconds, which is all that a listing of storectl or AWS shows."""
-        return self.mtime_ms // 1000
-
-    @property
-    def keeps_etag(self) -> bool:
-        """Whether its ETag has a form that can be imported."""
-        return ETAG_FORMAT.fullmatch(self.etag) is not None
+from ext.remotes.listing import ListedVersion
 
 
 class KeyPlan(msgspec.Struct, frozen=True, kw_only=True):

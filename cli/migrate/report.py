@@ -6,7 +6,7 @@ from typing import TextIO
 import attrs
 import msgspec
 
-from cli.migrate.plan import ListedVersion
+from ext.remotes.listing import ListedVersion
 
 EXAMPLES_KEPT = 10  # for each reason
 _MAX_REASONS = 200  # the messages of a server may differ for each object

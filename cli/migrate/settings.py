@@ -5,7 +5,7 @@ from functools import partial
 from cli.migrate.attributes import portable_key_id
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.report import Finding
-from cli.migrate.steps import with_retries
+from ext.remotes.steps import with_retries
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 

@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cli.migrate.plan import ListedVersion, plan_key
+from cli.migrate.plan import plan_key
+from ext.remotes.listing import ListedVersion
 
 
 def versions(text):

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 import trio
 
-from cli.migrate.steps import with_retries
+from ext.remotes.steps import with_retries
 from s3.remote import RemoteError
 
 

@@ -14,11 +14,11 @@ from cli.migrate.context import Migration
 from cli.migrate.minio.export import IamExport
 from cli.migrate.minio.identities import convert_export
 from cli.migrate.report import Finding
-from cli.migrate.steps import with_retries
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import ListAllBuckets, SetBucketQuota
 from cluster.base.errors import ConfigError
 from ext.minio.capacity import MinioQuota
+from ext.remotes.steps import with_retries
 from s3.remote import RemoteError, RemoteRequest
 
 _NOT_IN_EXPORT = "This exists only in the target. If it was removed from MinIO since an earlier run, remove it here, too."

@@ -5,12 +5,38 @@ from functools import partial
 from urllib.parse import unquote_plus
 
 import attrs
+import msgspec
 
-from cli.migrate.plan import ListedVersion
-from cli.migrate.steps import with_retries
+from ext.remotes.steps import with_retries
+from s3.objects.imports import ETAG_FORMAT
 from s3.protocol.dates import parse_date
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
+
+
+class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
+    """A version or a delete marker as a listing shows it. `version_id` is empty if the server has no versions."""
+
+    version_id: str
+    mtime_ms: int
+    etag: str = ""  # without quotes
+    size: int = 0
+    is_marker: bool = False
+
+    @property
+    def query(self) -> dict[str, str]:
+        """The query parameter that addresses it."""
+        return {"versionId": self.version_id} if self.version_id else {}
+
+    @property
+    def second(self) -> int:
+        """Its time in whole seconds, which is all that a listing of storectl or AWS shows."""
+        return self.mtime_ms // 1000
+
+    @property
+    def keeps_etag(self) -> bool:
+        """Whether its ETag has a form that can be imported."""
+        return ETAG_FORMAT.fullmatch(self.etag) is not None
 
 
 @attrs.frozen
@@ -43,6 +69,13 @@ class KeyListing:
         found = self._keys.popleft()
         found.versions.reverse()
         return found
+
+    async def newest(self) -> ListedVersion | None:
+        """Returns the newest version of the key that equals the prefix, from the first page alone."""
+        await self._read_page({})
+        return (
+            self._keys[0].versions[0] if self._keys and self._keys[0].key == self._prefix else None
+        )
 
     async def _read_page(self, position: dict[str, str]) -> None:
         kind = {"versions": ""} if self._has_versions else {"list-type": "2"}

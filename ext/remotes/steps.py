@@ -1,4 +1,4 @@
-"""Runs the steps of a migration: again after a transient error, or several at once."""
+"""Runs steps that talk to other S3 servers: again after a transient error, or several at once."""
 
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
