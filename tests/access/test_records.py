@@ -12,7 +12,9 @@ from cluster.access.records import (
     Provider,
     Providers,
     RecordError,
+    RegistryEntries,
     SignOut,
+    StoredEntry,
     User,
     UserGroup,
     check_account_name,
@@ -53,6 +55,7 @@ PROVIDER = Provider(
 PINNED = {
     GROUP: "534341430195a567726f7570a36f7073c291a46d696e6501",
     TOKEN: "534341430197a5746f6b656ea3535431a161a3616e6e0102a24151",
+    RegistryEntries("k", (StoredEntry("n", b"s", b"x", ("h",)),)): "534341430193a87265676973747279a16b9194a16ec40173c4017891a168",
     SignOut("ST1"): "534341430192a87369676e2d6f7574a3535431",
     Providers((PROVIDER,)): "534341430192a970726f76696465727391dc0010a170c40167a16991a1619192a46d696e659192a3737562a12aa16391a165a4726f6f74c400a164c4017391a16fa16ca174a16bc3",
     USER: "53434143019ba475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c40090c400c400",
