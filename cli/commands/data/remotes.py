@@ -7,8 +7,10 @@ from typing import IO, Any
 
 import click
 
+from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, STATE, parse_size_option, read_secret, read_text
+from cli.exits import fail
 from cli.output.console import paragraph, show, table
 from cli.output.text import escaped, format_size
 from cluster.admin.api import remotes as api
@@ -66,7 +68,10 @@ def remote_add(
     **fields: Any,
 ) -> None:
     """Add the S3 server at URL under a name. Its secret key is stored encrypted with the master key."""
-    settings = api.RemoteSettings(url=url.rstrip("/"), ca_certificates=read_text(trust), **fields)
+    pem = read_text(trust)
+    if pem and ("BEGIN CERTIFICATE" not in pem or "PRIVATE KEY" in pem):  # settings are logged
+        fail("the file of --trust must contain certificates in PEM, and no key", exits.CONFIG)
+    settings = api.RemoteSettings(url=url.rstrip("/"), ca_certificates=pem, **fields)
     done = call_node(state, api.AddRemote(name, settings, read_secret(secret_file), replace))
     paragraph(f"remote {name} added; replication rules name it as arn:storectl:remote:::{name}")
     if done.problem:
