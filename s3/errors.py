@@ -74,6 +74,7 @@ CODES: Mapping[str, tuple[int, str]] = {
     "OwnershipControlsNotFoundError": (404, "The bucket ownership controls were not found."),
     "PreconditionFailed": (412, "At least one of the preconditions that you specified did not hold."),
     "QuotaExceeded": (403, "The quota of the bucket or of its account does not allow this object."),
+    "ReplicaDeleted": (409, "This version was permanently deleted here. Only a resync stores it again."),
     "ReplicationConfigurationNotFoundError": (404, "The replication configuration was not found."),
     "RequestHeaderSectionTooLarge": (400, "Your request header section exceeds the maximum allowed size."),
     "RequestTimeTooSkewed": (403, "The difference between the request time and the server's time is too large."),

@@ -11,7 +11,17 @@ from typing import Any, Generic, TypeVar
 import attrs
 
 from s3.authorization.access import RequestAccess
-from s3.objects.imports import IMPORTED_ETAG, IMPORTED_TIME, MAY_IMPORT, MAY_IMPORT_MARKER
+from s3.objects.imports import (
+    CHANGED,
+    IMPORTED_ETAG,
+    IMPORTED_TIME,
+    IMPORTED_VERSION,
+    MAY_IMPORT,
+    MAY_IMPORT_MARKER,
+    MAY_IMPORT_TAGS,
+    REPLICA,
+    REPLICA_ATTRIBUTES,
+)
 from s3.objects.lock import MAY_BYPASS
 from s3.ops import (
     acl,
@@ -26,6 +36,7 @@ from s3.ops import (
     object_attributes,
     object_lock,
     objects,
+    replicas,
     tagging,
 )
 from s3.protocol.messages import Headers, Response
@@ -126,7 +137,8 @@ def _is_list_v2(query: QueryString, _headers: Headers) -> bool:
     return query.get("list-type") == "2"
 
 
-_IMPORT = frozenset({IMPORTED_TIME, IMPORTED_ETAG})
+_IMPORT_MARKER = frozenset({IMPORTED_TIME, IMPORTED_VERSION, REPLICA})
+_IMPORT = _IMPORT_MARKER | {IMPORTED_ETAG, CHANGED}
 _OF_VERSION = BODY_CHECKSUMS | {"versionId"}
 _NEW_BUCKET = (
     BODY_CHECKSUMS | GRANTS | {"x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"}
@@ -138,7 +150,8 @@ _DELETE_OBJECT = (
     _OF_VERSION
     | NEW_OBJECT
     | ETAG_CONDITIONS
-    | {"x-amz-if-match-last-modified-time", "x-amz-if-match-size", IMPORTED_TIME}
+    | {"x-amz-if-match-last-modified-time", "x-amz-if-match-size"}
+    | _IMPORT_MARKER
 )
 # A caller who may upload can send large bodies anyway, so it is admitted. As in AWS, it gets an error for each key.
 _MAY_SEND_KEYS = ("s3:DeleteObject", "s3:DeleteObjectVersion", "s3:PutObject")
@@ -303,6 +316,9 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 action="s3:DeleteObjectTagging", version_action="s3:DeleteObjectVersionTagging",
                 run=tagging.delete_object_tagging,
                 accepts=_OF_VERSION),
+    S3Operation("PutReplicaAttributes", "PUT", OBJECT, query=REPLICA_ATTRIBUTES,
+                action=MAY_IMPORT, parse=replicas.parse_replica_attributes, run=replicas.put_replica_attributes,
+                accepts=BODY_CHECKSUMS | replicas.ATTRIBUTE_HEADERS),
     S3Operation("GetObjectAcl", "GET", OBJECT, query="acl",
                 action="s3:GetObjectAcl", version_action="s3:GetObjectVersionAcl", run=acl.get_object_acl),
     S3Operation("PutObjectAcl", "PUT", OBJECT, query="acl",
@@ -317,4 +333,4 @@ def all_actions(operations: Sequence[S3Operation[Any]] = S3_OPERATIONS) -> Seque
     actions = {
         action for one in operations for action in (one.action, one.version_action) if action
     }
-    return sorted(actions | {MAY_BYPASS, MAY_IMPORT, MAY_IMPORT_MARKER, "s3:TagResource"})
+    return sorted(actions | {MAY_BYPASS, MAY_IMPORT_MARKER, MAY_IMPORT_TAGS, "s3:TagResource"})

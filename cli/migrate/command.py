@@ -111,8 +111,9 @@ def migrate_command(
     """Copy buckets from another S3 server into this store, with all versions and settings.
 
     SOURCE is the URL of the other server, and TARGET that of the S3 port of any node. Without BUCKET, all buckets are
-    copied. Versions and delete markers keep their order, times, ETags, metadata, tags, retention and legal holds, but
-    get new ids. All data is verified before it becomes visible. SOURCE is only read.
+    copied. Versions and delete markers keep their order, times, ETags, metadata, tags, retention and legal holds. They
+    get new ids, unless SOURCE is another storectl cluster. All data is verified before it becomes visible. SOURCE is
+    only read.
 
     Run the command again to resume it, or to catch up with SOURCE. It ends with a report, and exits with status 1 if
     something was not carried over.

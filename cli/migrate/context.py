@@ -41,6 +41,7 @@ class BucketMigration:
     Attributes:
         is_versioned: The target bucket keeps versions.
         has_lock: The source bucket has Object Lock.
+        has_order_keys: The source is a storectl cluster, so its version ids can be kept.
         counts_tags: The source is known to allow reading tags, and to announce them in x-amz-tagging-count.
     """
 
@@ -48,6 +49,7 @@ class BucketMigration:
     name: str
     is_versioned: bool
     has_lock: bool
+    has_order_keys: bool = False
     counts_tags: bool = False
 
     def report(

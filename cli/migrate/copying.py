@@ -39,12 +39,13 @@ class _ETagMismatchError(Exception):
 
 @attrs.frozen
 class VersionCopy:
-    """The transfer of one version. `conditions` are the preconditions of the write, as headers."""
+    """The transfer of one version. `conditions` and `identity` are the headers for preconditions and a kept id."""
 
     bucket: BucketMigration
     key: str
     version: ListedVersion
     conditions: Mapping[str, str]
+    identity: Mapping[str, str]
 
     async def run(self) -> str:
         """Returns the id of the copy, which is empty in an unversioned bucket. Raises RemoteError."""
@@ -190,7 +191,7 @@ class VersionCopy:
 
     async def _describe(self, headers: Mapping[str, str]) -> dict[str, str]:
         attributes = await source_attributes(self.bucket, self.key, self.version, headers)
-        return import_headers(self.version, attributes)
+        return {**import_headers(self.version, attributes), **self.identity}
 
     def _require_size(self, headers: Mapping[str, str]) -> None:
         if headers.get("content-length") != str(self.version.size):

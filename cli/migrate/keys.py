@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from cli.migrate.attributes import source_attributes
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
-from cli.migrate.plan import plan_key
+from cli.migrate.plan import may_keep_ids, plan_key
 from ext.remotes.attributes import attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
 from ext.remotes.steps import with_retries
-from s3.objects.imports import IMPORTED_TIME
+from s3.objects.imports import IMPORTED_TIME, IMPORTED_VERSION
 from s3.objects.lock import date_text
 from s3.remote import RemoteError, RemoteRequest
 
@@ -83,9 +83,10 @@ async def _reconcile(
             await _update(bucket, key, original, copy)
         await _record(bucket, key, original, copy.version_id)
         run.report.counts.present_versions += 1
+    keeps_id = bucket.has_order_keys and may_keep_ids(originals, copies)
     for original in plan.missing:
         try:
-            await _copy(bucket, key, original, copies)
+            await _copy(bucket, key, original, copies, keeps_id=keeps_id)
         except RemoteError as error:
             # After any other error the newer versions are left out too, so that the next run can keep the order.
             if not _needs_customer_key(bucket, error):
@@ -118,20 +119,28 @@ async def _find_unreadable(
 
 
 async def _copy(
-    bucket: BucketMigration, key: str, original: ListedVersion, copies: Sequence[ListedVersion]
+    bucket: BucketMigration,
+    key: str,
+    original: ListedVersion,
+    copies: Sequence[ListedVersion],
+    *,
+    keeps_id: bool = False,
 ) -> None:
     """Adds a version or a delete marker to the target, which had the versions `copies` when it was listed."""
     run, counts = bucket.run, bucket.run.report.counts
+    identity = {IMPORTED_VERSION: original.version_id} if keeps_id else {}
     if run.is_dry_run:
         counts.copied_bytes += original.size
     elif original.is_marker:
-        headers = {IMPORTED_TIME: date_text(original.mtime_ms)}
+        headers = {IMPORTED_TIME: date_text(original.mtime_ms), **identity}
         stored, _ = await run.target.call(RemoteRequest("DELETE", bucket.name, key, {}, headers))
         await _record(bucket, key, original, stored.get("x-amz-version-id", ""))
     else:
         # Without versioning, the write would destroy what a client has written since the listing.
         unchanged = {"if-match": f'"{copies[-1].etag}"'} if copies else {"if-none-match": "*"}
-        transfer = VersionCopy(bucket, key, original, {} if bucket.is_versioned else unchanged)
+        transfer = VersionCopy(
+            bucket, key, original, {} if bucket.is_versioned else unchanged, identity
+        )
         await _record(bucket, key, original, await transfer.run())
     counts.copied_markers += original.is_marker
     counts.copied_versions += not original.is_marker

@@ -62,3 +62,13 @@ def plan_key(
         overtaken=[source[position] for position in range(first) if position not in copies],
         surplus=surplus if is_versioned or not missing else [],
     )
+
+
+def may_keep_ids(source: Sequence[ListedVersion], target: Sequence[ListedVersion]) -> bool:
+    """Returns whether the versions of a key in another storectl cluster can keep their ids.
+
+    The ids also determine the order. A version with a new id would end up above them, and a listing does not show
+    where the null version belongs.
+    """
+    ids = {version.version_id for version in source}
+    return "null" not in ids and all(copy.version_id in ids for copy in target)

@@ -6,6 +6,7 @@ from cli.migrate.attributes import portable_key_id
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.report import Finding
 from ext.remotes.steps import with_retries
+from s3.objects.imports import TAKES_IMPORTS
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
@@ -41,7 +42,20 @@ async def prepare_bucket(run: Migration, name: str) -> BucketMigration:
         enabled = document("ObjectLockConfiguration", element("ObjectLockEnabled", "Enabled"))
         await _write(run, name, "object-lock", enabled)
     is_versioned = is_versioned or bool(status)
-    return BucketMigration(run=run, name=name, is_versioned=is_versioned, has_lock=has_lock)
+    bucket = BucketMigration(run=run, name=name, is_versioned=is_versioned, has_lock=has_lock)
+    if is_versioned:
+        bucket.has_order_keys = await with_retries(partial(_takes_imports, run.source, name))
+    return bucket
+
+
+async def _takes_imports(server: RemoteS3, name: str) -> bool:
+    try:
+        headers, _ = await server.call(RemoteRequest("HEAD", name))
+    except RemoteError as error:
+        if error.is_transient:
+            raise
+        return False
+    return TAKES_IMPORTS in headers
 
 
 async def copy_settings(run: Migration, name: str) -> None:

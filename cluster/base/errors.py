@@ -18,6 +18,7 @@ ClusterError
   NotEmptyError           the bucket cannot be deleted because it is not empty
   PreconditionError       the state did not meet the caller's precondition
   QuotaExceededError      a bucket or an account would exceed its quota
+  ReplicaDeletedError     the replica was permanently deleted here
   TooManyUploadsError     the key has reached the limit on open uploads
   TooManyVersionsError    the key has reached the limit on versions
   CorruptError            stored bytes fail their checksum and cannot be reconstructed
@@ -133,6 +134,10 @@ class TooManyUploadsError(ClusterError):
 
     def __init__(self, uploads: int) -> None:
         super().__init__(f"the object has {uploads} open uploads: complete or abort some first")
+
+
+class ReplicaDeletedError(ClusterError):
+    """A replica is not stored again, because it was permanently deleted in this cluster."""
 
 
 class TooManyVersionsError(ClusterError):

@@ -35,8 +35,8 @@ async def read_parts(
         return found
     # A version is usually committed soon after its data id was generated, so the search starts at that time.
     soon = max(map(data_id_hlc, wanted)) + _LONG_PUT_MS
-    first, stop = spills_from(ref.row, Ballot(MAX_HLC, 0, 0))
-    middle, _ = spills_from(ref.row, Ballot(min(soon, MAX_HLC), 0, 0))
+    first, stop = spills_from(ref.row)
+    middle, _ = spills_from(ref.row, Ballot(min(soon, MAX_HLC), 0, 0).pack())
     for low, high in ((middle, stop), (first, middle)):
         cursor: RowKey | None = low
         while cursor is not None and not _has_all(found, wanted):
@@ -125,7 +125,7 @@ def _may_be_a_copy(check: ReferenceCheck, verdict: BodyVerdict) -> bool:
 async def _fence_spills(table: Table, ref: RegisterRef) -> None:
     """Rewrites a key's spill registers at a fresh ballot, which decides any move that only a minority accepted."""
     cursor: RowKey | None
-    cursor, stop = spills_from(ref.row, Ballot(MAX_HLC, 0, 0))
+    cursor, stop = spills_from(ref.row)
     while cursor is not None:
         span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch)
         rows, cursor = await Scanner(table).scan(

@@ -126,4 +126,4 @@ def position_after(last: VersionEntry) -> VersionPosition | None:
     if last.version is None:
         end = successor(last.key)
         return VersionPosition(end) if end is not None else None
-    return VersionPosition(last.key, last.version.version_ballot.pack())
+    return VersionPosition(last.key, last.version.order)

@@ -19,11 +19,13 @@ from cluster.register.mutations import (
     Present,
     SizeIs,
 )
+from cluster.register.order import MAX_FOREIGN_ORDER
 from cluster.register.records import Part, Upload, Version, VersionOutline
 
 _Blob = bytes | bytearray | memoryview
 
 __all__ = [  # The S3 layer imports only this module, so it re-exports types of lower layers.
+    "MAX_FOREIGN_ORDER",
     "NULL_VERSION",
     "Absent",
     "AttributesAre",
@@ -34,6 +36,7 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "Entry",
     "HeadIs",
     "HeadIsNot",
+    "Imported",
     "Listing",
     "ModifiedAt",
     "Object",
@@ -128,12 +131,26 @@ class Digest(Protocol):
         ...
 
 
+class Imported(msgspec.Struct, frozen=True, array_like=True):
+    """What a new version keeps from another store.
+
+    With an order key, the version is inserted at that position and replaces nothing. If the key has it already, the
+    write returns the stored version. If it was a replica and was deleted, the write raises ReplicaDeletedError.
+    """
+
+    mtime_ms: int
+    order: bytes = b""  # see Version.order; empty if the version becomes the current one
+    is_null: bool = False  # it stays the null version, unless the key has another
+    is_replica: bool = False
+    revives: bool = False  # it is stored even if it was deleted
+
+
 class Seal(msgspec.Struct, frozen=True, kw_only=True):
     """The ETag and attributes that the S3 layer assigns to a body after it has hashed and verified the last byte."""
 
     etag: str  # the ETag, without quotes
     attributes: bytes
-    imported_ms: int | None = None  # the time of a version that is imported from another store
+    imported: Imported | None = None
 
 
 # Computes the Seal of a multipart object from the upload and its ordered parts, or raises to reject them.
@@ -209,7 +226,7 @@ class VersionPosition(msgspec.Struct, frozen=True):
 
     Attributes:
         key: The first key to list.
-        behind: The packed version ballot after which the key's versions continue, or None to start at the newest. This
+        behind: The order key after which the key's versions continue, or None to start at the newest. This
             equals the version's id if it has one, and remains a valid position after the version is deleted.
             NULL_VERSION stands for the key's null version; if there is none, the listing starts at the newest version.
     """
@@ -368,13 +385,13 @@ class Objects(Protocol):
         expect: tuple[Precondition, ...] = (),
         *,
         version_id: bytes | None = None,
-        imported_ms: int | None = None,
+        imported: Imported | None = None,
     ) -> Version | None:
         """Deletes the version `version_id`, or the object if that is None.
 
         In a versioned bucket, deleting the object inserts a delete marker. `expect` is checked against the current
         version. If there is none, the call succeeds without effect, as in S3, unless `version_id` names an existing
-        version. `imported_ms` is the time of a marker that is imported from another store.
+        version. `imported` describes a marker that is imported from another store.
 
         Returns:
             The inserted marker or the removed version. None if nothing was removed, or if a retried proposal found that
@@ -400,6 +417,15 @@ class Objects(Protocol):
         """Replaces the attributes of a version with `change(attributes)`.
 
         `change` is called again after each conflicting write. Raises UnavailableError and the errors of `get`.
+        """
+        ...
+
+    async def merge_attributes(
+        self, bucket: Bucket, key: bytes, order: bytes, merge: Callable[[bytes], bytes]
+    ) -> Version:
+        """Like `change_attributes`, for changes from another cluster to the version with this order key.
+
+        A delete marker is returned unchanged. Raises NotFoundError("version") and UnavailableError.
         """
         ...
 

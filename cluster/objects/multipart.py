@@ -1,6 +1,7 @@
 """Multipart uploads. Each part has its own register, and one compare-and-set on the key completes the upload."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 
 import trio
@@ -21,7 +22,13 @@ from cluster.objects.model import (
     UploadInfo,
 )
 from cluster.objects.spill.registers import find_register, start_move
-from cluster.objects.write.put import committed_version, imported_at, put_body
+from cluster.objects.write.imported import (
+    commit_version,
+    committed_version,
+    imported_as,
+    insertion_of,
+)
+from cluster.objects.write.put import put_body
 from cluster.register.keys import object_key, part_row
 from cluster.register.mutations import (
     AbortUpload,
@@ -122,7 +129,7 @@ async def complete_upload(
     state = (await context.table.read(ref)).state
     opened = find_upload(state, upload)
     if opened is None:
-        return await _find_completed(context, bucket, ref, state, upload)
+        return await _find_completed(context, ref, state, upload)
     stored = await _stored_parts(context, bucket, key, upload)
     present = {(part.number, part.etag): part for part in stored}
     try:
@@ -130,16 +137,18 @@ async def complete_upload(
     except KeyError as error:
         again = (await context.table.read(ref)).state
         if find_upload(again, upload) is None:
-            return await _find_completed(context, bucket, ref, again, upload)
+            return await _find_completed(context, ref, again, upload)
         raise NotFoundError("part", str(error.args[0][0])) from None
     work = partial(seal, opened, parts)
     sealed = work() if len(parts) <= _BATCH_PARTS else await context.runtime.offload(work)
     version, bodies = _make_version(context, upload, parts, sealed)
-    named = bucket.names_versions
+    insertion = insertion_of(sealed.imported)
+    named = insertion is not None or bucket.names_versions
     limit = (BelowVersionLimit(),) if named else ()
-    mutation = CompleteUpload(upload_id=upload, version=version, named=named)
+    mutation = CompleteUpload(upload_id=upload, version=version, named=named, insertion=insertion)
     write = partial(
-        context.table.commit,
+        commit_version,
+        context.table,
         ref,
         mutation,
         expect=(UploadOpen(upload_id=upload), *expect, *limit),
@@ -153,9 +162,12 @@ async def complete_upload(
         if error.kind != "upload":
             raise
         state = (await context.table.read(ref)).state
-        return await _find_completed(context, bucket, ref, state, upload)
+        return await _find_completed(context, ref, state, upload)
     start_move(context, ref, done)
-    return committed_version(done, version, named=named)
+    if not done.wrote:  # the key has the imported version already
+        with suppress(NotFoundError):
+            await abort_upload(context, bucket, key, upload)
+    return committed_version(done, mutation)
 
 
 def _make_version(
@@ -168,7 +180,7 @@ def _make_version(
         attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(), body=body,
         parts=() if body is not None else parts, upload_id=upload_id,
     )  # fmt: skip
-    return imported_at(version, seal.imported_ms), bodies
+    return imported_as(version, seal.imported), bodies
 
 
 async def abort_upload(context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId) -> None:
@@ -230,19 +242,18 @@ def _live(item: ScannedRow) -> Version:
 
 
 async def _find_completed(
-    context: StoreContext, bucket: Bucket, ref: RegisterRef, state: KeyState, upload_id: UploadId
+    context: StoreContext, ref: RegisterRef, state: KeyState, upload_id: UploadId
 ) -> Version:
     """Returns the result of an earlier completion, given the key's `state`. Raises NotFoundError("upload")."""
     done = next((done for done in state.done if done.upload_id == upload_id), None)
     if done is None:
         raise NotFoundError("upload")
-    _, holder = await find_register(context.table, ref, state, done.version_ballot.pack())
+    _, holder = await find_register(context.table, ref, state, done.version_id)
     for version in holder.versions:
         if version.upload_id == upload_id:
             return version
-    # The object has since been overwritten or deleted. Only its ETag and version ballot are still known.
-    version_id = done.version_ballot.pack() if bucket.names_versions else None
+    # The object has since been overwritten or deleted. Only its ETag, id and version ballot are still known.
     return Version(
-        version_id=version_id, delete_marker=False, version_ballot=done.version_ballot, op_hlc=0, size=0,
+        version_id=done.version_id, delete_marker=False, version_ballot=done.version_ballot, op_hlc=0, size=0,
         etag=done.etag, attributes=b"", mtime_ms=context.runtime.wall_ms(), upload_id=upload_id,
     )  # fmt: skip

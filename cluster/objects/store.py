@@ -24,6 +24,7 @@ from cluster.objects.hedging import ReadTimes
 from cluster.objects.listing import list_objects, list_versions
 from cluster.objects.model import (
     Bucket,
+    Imported,
     Listing,
     Object,
     PartChoice,
@@ -44,7 +45,7 @@ from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
 from cluster.objects.usage import read_usage
-from cluster.objects.write.attributes import change_attributes
+from cluster.objects.write.attributes import change_attributes, merge_attributes
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.set_choice import SetChoice
@@ -250,10 +251,10 @@ class ObjectStore:
         expect: tuple[Precondition, ...] = (),
         *,
         version_id: bytes | None = None,
-        imported_ms: int | None = None,
+        imported: Imported | None = None,
     ) -> Version | None:
         """See Objects."""
-        return await self._run(delete_key, bucket, key, expect, version_id, imported_ms)
+        return await self._run(delete_key, bucket, key, expect, version_id, imported)
 
     async def change_attributes(
         self,
@@ -264,6 +265,12 @@ class ObjectStore:
     ) -> Version:
         """See Objects."""
         return await self._run(change_attributes, bucket, key, version_id, change)
+
+    async def merge_attributes(
+        self, bucket: Bucket, key: bytes, order: bytes, merge: Callable[[bytes], bytes]
+    ) -> Version:
+        """See Objects."""
+        return await self._run(merge_attributes, bucket, key, order, merge)
 
     async def list(
         self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int

@@ -161,8 +161,9 @@ def _list_versions(
     yield from zip(repeat(record), record.state.versions)
     spilled = record.state.spilled
     if spilled is not None:
+        own = {version.order for version in record.state.versions}
         start, stop = spills_from(record.row, spilled.below)
         for spill in registers.scan(start, stop):
             # The record itself has the versions of a spill register that is being filled or emptied.
             if spill_oldest(spill.row) < spilled.below:
-                yield from zip(repeat(spill), spill.state.versions)
+                yield from ((spill, v) for v in spill.state.versions if v.order not in own)

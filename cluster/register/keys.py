@@ -2,11 +2,11 @@
 
     object   bucket_id(16) ‖ b"o" ‖ key
     part     bucket_id(16) ‖ b"p" ‖ upload_id(16) ‖ part_number(2, big-endian) ‖ key of the upload
-    spill    bucket_id(16) ‖ b"v" ‖ BLAKE2b(key)(16) ‖ ~oldest version ballot(16) ‖ ballot of the move(16) ‖ key
+    spill    bucket_id(16) ‖ b"v" ‖ BLAKE2b(key)(16) ‖ ~oldest version id(16) ‖ ballot of the move(16) ‖ key
     system   sixteen zero bytes ‖ b"s" ‖ name        (b"layout", b"bucket/NAME", b"root-key", b"access/user/NAME")
 
 Within a bucket, object rows sort in the byte order of their keys, which is the order of S3 listings. The spill
-registers of a key are adjacent, and the complemented ballot sorts those with newer versions first.
+registers of a key are adjacent, and the complemented id sorts those with newer versions first.
 """
 
 from hashlib import blake2b
@@ -18,6 +18,7 @@ BUCKET_ID_BYTES = 16
 _OBJECT, _PART, _SYSTEM, _SPILL = b"o", b"p", b"s", b"v"
 KINDS = frozenset({_OBJECT, _PART, _SYSTEM, _SPILL})
 SPILL_ROW_BYTES = BUCKET_ID_BYTES + 1 + 16 + 2 * BALLOT_BYTES  # without the key
+LAST_ORDER = b"\xff" * 16  # above the order key of every version
 AFTER_SYSTEM = RowKey(SYSTEM_BUCKET + b"t")  # sorts after system rows, before all others
 
 
@@ -52,23 +53,23 @@ def part_upload(row: RowKey) -> UploadId:
     return UploadId(row[17:33])
 
 
-def spill_row(owner: RowKey, oldest: Ballot, moved: Ballot) -> RowKey:
-    """Returns the row key of a spill register of `owner`, from the ballots of its oldest version and of the move."""
+def spill_row(owner: RowKey, oldest: bytes, moved: Ballot) -> RowKey:
+    """Returns the row key of a spill register of `owner`, from its oldest version's id and the move's ballot."""
     return RowKey(_spill_prefix(owner) + _complement(oldest) + moved.pack() + object_key(owner))
 
 
-def spills_from(owner: RowKey, version_ballot: Ballot) -> tuple[RowKey, RowKey]:
-    """Returns the half-open range of `owner`'s spill registers whose oldest version ballot is at most `version_ballot`."""
+def spills_from(owner: RowKey, order: bytes = LAST_ORDER) -> tuple[RowKey, RowKey]:
+    """Returns the half-open range of `owner`'s spill registers whose oldest version id is at most `order`."""
     prefix = _spill_prefix(owner)
     stop = successor(prefix)
     assert stop is not None  # the prefix contains a kind byte, so it is not all 0xff
-    return RowKey(prefix + _complement(version_ballot)), RowKey(stop)
+    return RowKey(prefix + _complement(order)), RowKey(stop)
 
 
-def spill_oldest(row: RowKey) -> Ballot:
-    """Returns the ballot of the oldest version that a spill register was created with."""
+def spill_oldest(row: RowKey) -> bytes:
+    """Returns the id of the oldest version that a spill register was created with."""
     assert row[16:17] == _SPILL
-    return Ballot.unpack(bytes(255 - byte for byte in row[33:49]))
+    return _complement(row[33:49])
 
 
 def spill_ballot(row: RowKey) -> Ballot:
@@ -81,8 +82,8 @@ def _spill_prefix(owner: RowKey) -> bytes:
     return bucket_of(owner) + _SPILL + blake2b(object_key(owner), digest_size=16).digest()
 
 
-def _complement(version_ballot: Ballot) -> bytes:
-    return bytes(255 - byte for byte in version_ballot.pack())
+def _complement(order: bytes) -> bytes:
+    return bytes(255 - byte for byte in order)
 
 
 def owner_row(row: RowKey) -> RowKey:

@@ -10,8 +10,17 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from cluster.base.clock import MAX_SKEW_MS, Ballot
+from cluster.base.clock import Ballot
 from cluster.base.ids import DataId, UploadId
+from cluster.register.order import (
+    Insertion,
+    NoteDeletion,
+    add_version,
+    may_insert,
+    note_deletion,
+    place_version,
+    remove_version,
+)
 from cluster.register.records import (
     BodyRef,
     CompletedUpload,
@@ -31,7 +40,6 @@ from cluster.register.spill import (
     has_moved,
     may_change,
     may_delete,
-    spill_when_long,
 )
 
 
@@ -123,12 +131,14 @@ Precondition: TypeAlias = (
 class PutVersion(_Data, frozen=True):
     """Adds the newest version of a key, possibly a delete marker, or sets the value of a part or system register.
 
-    The ballot of the commit becomes the version ballot, and the `intro` of the version's parts. If `named` is true, it
-    also becomes the version id, and older versions are kept. Otherwise the version replaces the null version.
+    The ballot of the commit becomes the version ballot, and the `intro` of the version's parts. If `named` is true, the
+    version gets an id, and older versions are kept. Otherwise it replaces the null version. With an `insertion`, it
+    keeps the id and the position that it has in another cluster, and replaces nothing.
     """
 
     version: Version
     named: bool = False
+    insertion: Insertion | None = None
 
 
 class DeleteVersion(_Data, frozen=True):
@@ -201,11 +211,13 @@ class CompleteUpload(_Data, frozen=True):
     upload_id: UploadId
     version: Version  # its parts keep the intro ballots of their own registers
     named: bool = False  # as in PutVersion
+    insertion: Insertion | None = None
 
 
 Mutation: TypeAlias = (
     PutVersion
     | DeleteVersion
+    | NoteDeletion
     | SetAttributes
     | MovePart
     | MoveListedParts
@@ -246,8 +258,13 @@ def check_preconditions(conditions: tuple[Precondition, ...], base: KeyState) ->
 
 
 def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None:
-    """Returns a refusal if the mutation targets a version that is in, or is moving to, another register."""
+    """Returns a refusal if the mutation targets a version that is in, or is moving to, another register.
+
+    An insertion is refused in the same way whenever its caller has to look at the key's versions first.
+    """
     match mutation:
+        case PutVersion(insertion=insertion) | CompleteUpload(insertion=insertion):
+            is_here = insertion is None or may_insert(insertion, base)
         case DeleteVersion(version_id=version_id):
             is_here = may_delete(version_id, base)
         case (
@@ -331,14 +348,16 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
     `ballot` becomes the ballot of a new version, and the `intro` of its parts.
     """
     match mutation:
-        case PutVersion(version=version, named=named):
+        case PutVersion(version=version):
             if version.parts:
                 parts = tuple(replace(part, intro=ballot) for part in version.parts)
                 version = replace(version, parts=parts)
-            return _introduce(version, base, ballot, named=named)
+            return _introduce(version, base, ballot, mutation)[1]
         case DeleteVersion(version_id=version_id):
-            left = _without(base, version_id)
-            return Unchanged() if len(left) == len(base.versions) else replace(base, versions=left)
+            left = remove_version(base, version_id, ballot)
+            return Unchanged() if left is base else left
+        case NoteDeletion(order=order):
+            return note_deletion(base, order)
         case SetAttributes(version_ballot=version_ballot, attributes=attributes):
             versions = (
                 replace(v, attributes=attributes) if v.version_ballot == version_ballot else v
@@ -351,9 +370,9 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return replace(base, uploads=_change_uploads(mutation, base.uploads, ballot))
         case AbortUpload(upload_id=upload_id):
             return _close(base, upload_id)
-        case CompleteUpload(upload_id=upload_id, version=version, named=named):
-            new = _introduce(version, _close(base, upload_id), ballot, named=named)
-            done = CompletedUpload(upload_id, ballot, version.etag)
+        case CompleteUpload(upload_id=upload_id, version=version):
+            made, new = _introduce(version, _close(base, upload_id), ballot, mutation)
+            done = CompletedUpload(upload_id, ballot, made.etag, made.version_id)
             return replace(new, done=(*base.done, done)[-DONE_KEPT:])
         case MoveVersions() | FillSpill() | CloseSpill():
             return apply_spill(mutation, base, ballot) or Unchanged()
@@ -390,40 +409,11 @@ def _move(move: MovePart | MoveListedParts, base: KeyState, ballot: Ballot) -> K
     return Unchanged() if versions == base.versions else replace(base, versions=versions)
 
 
-def _introduce(version: Version, base: KeyState, ballot: Ballot, *, named: bool) -> KeyState:
-    head = base.head
-    # A promise only returns states with lower ballots, so version ballots increase strictly.
-    assert head is None or head.version_ballot < ballot
-    mtime_ms, misdated_ms = _date_after(head, version)
-    introduced = replace(
-        version,
-        version_id=ballot.pack() if named else None,
-        version_ballot=ballot,
-        mtime_ms=mtime_ms,
-        misdated_ms=misdated_ms,
-    )
-    versions = (introduced, *_without(base, introduced.version_id))
-    return spill_when_long(replace(base, versions=versions), ballot)
-
-
-def _date_after(head: Version | None, version: Version) -> tuple[int, int]:
-    """Returns the `mtime_ms` and `misdated_ms` of a version that is written over `head`.
-
-    A small clock skew must not make the new version look older than its predecessor, so it inherits a slightly later
-    date. A date far in the future is not inherited, because all writes would then share it until it is reached. An
-    imported version keeps its date.
-    """
-    wall_ms = version.mtime_ms
-    if head is None:
-        return wall_ms, 0
-    is_skew = wall_ms < head.mtime_ms <= wall_ms + MAX_SKEW_MS and not version.is_imported
-    latest_ms = max(head.mtime_ms, head.misdated_ms)
-    is_misdated = latest_ms > wall_ms + 1000  # HTTP dates have a resolution of one second
-    return head.mtime_ms if is_skew else wall_ms, latest_ms if is_misdated else 0
-
-
-def _without(base: KeyState, version_id: bytes | None) -> tuple[Version, ...]:
-    return tuple(v for v in base.versions if v.version_id != version_id)
+def _introduce(
+    version: Version, base: KeyState, ballot: Ballot, mutation: PutVersion | CompleteUpload
+) -> tuple[Version, KeyState]:
+    placed = place_version(version, base, ballot, mutation.insertion, named=mutation.named)
+    return placed, add_version(placed, base, mutation.insertion)
 
 
 def _close(base: KeyState, upload_id: UploadId) -> KeyState:

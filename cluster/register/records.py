@@ -64,10 +64,10 @@ class BodyRef(_Record, frozen=True):
 class VersionOutline(_Record, frozen=True, forbid_unknown_fields=False):
     """The leading fields of a version, which are all that an object listing needs to decode."""
 
-    # The packed version ballot, or None for S3's "null" version, of which a key has at most one.
+    # The order key (see cluster.register.order), or None for S3's "null" version, of which a key has at most one.
     version_id: bytes | None
     delete_marker: bool
-    # The version ballot, at which the version was introduced. It never changes, and orders the versions of a key.
+    # The version ballot, at which the version was introduced. It never changes, and identifies it in this cluster.
     version_ballot: Ballot
     op_hlc: int  # hybrid time when the coordinator began to commit, for the age rule (I8)
     size: int
@@ -85,6 +85,13 @@ class Version(VersionOutline, frozen=True, forbid_unknown_fields=True):
     # The latest Last-Modified of an earlier version of the key, if a wrong clock put that date after this write.
     misdated_ms: int = 0
     is_imported: bool = False  # `mtime_ms` is the time at which another store received the version
+    is_replica: bool = False  # it was imported by replication
+    null_order: bytes = b""  # the order key of a null version, unless that is its packed ballot
+
+    @property
+    def order(self) -> bytes:
+        """The order key: 16 bytes that sort the versions of a key in the same way in every cluster."""
+        return self.version_id or self.null_order or self.version_ballot.pack()
 
 
 class Upload(_Record, frozen=True):
@@ -103,6 +110,7 @@ class CompletedUpload(_Record, frozen=True):
     upload_id: UploadId
     version_ballot: Ballot
     etag: str
+    version_id: bytes | None
 
 
 class Applied(_Record, frozen=True):
@@ -118,29 +126,31 @@ class Move(enum.IntEnum):
     """The phase of a move of versions between a key's record and a spill register."""
 
     NONE = 0
-    OUT = 1  # the record's versions from `below` up to `edge` are written to a new spill register
+    OUT = 1  # the record's named versions below `edge` are written to a new spill register
     BACK = 2  # the versions of the spill register `row` are copied back to the record
     DROP = 3  # the record has those versions, and `row` is being emptied
+    JOIN = 4  # like BACK, but `below` stays, so that they move out again with a late version
 
 
 class Spilled(_Record, frozen=True):
     """Describes which of a key's versions are in spill registers. See cluster.register.spill."""
 
-    below: Ballot  # named versions with lower ballots are in spill registers
-    edge: Ballot  # named versions with lower ballots must not be changed in this record
+    below: bytes  # named versions with lower ids are in spill registers, or on their way there
+    edge: bytes  # named versions with lower ids must not be changed in this record
     changed: Ballot  # the ballot at which this struct last changed
     move: Move = Move.NONE
-    row: RowKey = RowKey(b"")  # the spill register being emptied, in BACK and DROP
+    row: RowKey = RowKey(b"")  # the spill register being emptied, in BACK, JOIN and DROP
 
 
 class KeyState(_Record, frozen=True):
     """The value of one register. Without versions and uploads it is a tombstone."""
 
-    versions: tuple[Version, ...] = ()  # newest first, by version ballot
+    versions: tuple[Version, ...] = ()  # newest first, by order key
     uploads: tuple[Upload, ...] = ()  # in order of creation
     done: tuple[CompletedUpload, ...] = ()  # the last DONE_KEPT completions
     ring: tuple[Applied, ...] = ()  # the op ring, oldest first; the last entry produced this state
     spilled: Spilled | None = None  # None if all versions are in this record
+    deleted: tuple[bytes, ...] = ()  # order keys of deleted versions; see order.remove_version
 
     @property
     def head(self) -> Version | None:

@@ -15,37 +15,44 @@ several commits:
            spill register: CloseSpill(empty=True)
            record: MoveVersions to Move.NONE
 
+A version from another cluster may be *late*: its id is in the range of the spill registers. It is committed to the
+record like any other, and that commit starts to move it out. The ranges of spill registers must not overlap, so the
+register in whose range it falls is first brought back, by the steps of a move back that begin with Move.JOIN. A record
+with late versions is never in Move.NONE, and takes no further ones.
+
 Every step is idempotent, and any node that finds an unfinished move can finish it. At all times, the record alone
 determines which register is authoritative for a version. The null version never moves, because a write may have to
 replace it.
 """
 
+from collections.abc import Sequence
 from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
-from cluster.base.clock import BALLOT_ZERO, MAX_LOGICAL, MAX_PROPOSER, Ballot
-from cluster.base.ids import UploadId
-from cluster.base.wire import MAX_HLC
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey, UploadId
+from cluster.register.keys import LAST_ORDER
 from cluster.register.records import KeyState, Move, Spilled, Version
 
 MOST_VERSIONS = 16  # a record with more versions spills the older ones
 KEPT_VERSIONS = 8  # named versions that remain in the record after a spill
 MOST_BODY_BYTES = 1 << 20  # a record with more bytes in body rows spills early
 DONE_KEPT = 16  # completed uploads that a record remembers
-_CLOSED = Ballot(MAX_HLC, MAX_LOGICAL, MAX_PROPOSER)
+_NO_ROW = RowKey(b"")
 
 
 class MoveVersions(msgspec.Struct, frozen=True, kw_only=True):
     """Takes the next step of a move in the record, unless the move has advanced since the ballot `since`.
 
-    The record gains the versions in `brings`, and drops those that `spilled` assigns to spill registers.
+    The record gains the versions in `brings`, and drops those whose ids are in `drops`.
     """
 
     since: Ballot
     spilled: Spilled | None
     brings: tuple[Version, ...] = ()
+    drops: frozenset[bytes] = frozenset()
 
 
 class FillSpill(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,19 +82,20 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
         case MoveVersions():
             if spilled is None or spilled.changed != mutation.since:
                 return None
+            versions = [
+                v for v in (*base.versions, *mutation.brings) if v.order not in mutation.drops
+            ]
+            versions.sort(key=lambda v: v.order, reverse=True)
             after = mutation.spilled and replace(mutation.spilled, changed=ballot)
-            merged = sorted(
-                (*base.versions, *mutation.brings), key=lambda v: v.version_ballot, reverse=True
-            )
-            moved = replace(base, versions=(), spilled=after)
-            return replace(moved, versions=tuple(v for v in merged if not has_moved(v, moved)))
+            moved = replace(base, versions=tuple(versions), spilled=after)
+            return spill_late_version(moved, ballot)
         case FillSpill(versions=versions, until_ms=until_ms):
             is_new = not base.ring  # every write leaves an entry in the op ring
             return KeyState(versions=versions) if is_new and ballot.hlc <= until_ms else None
         case CloseSpill(empty=False):
             if spilled is not None or not base.versions:
                 return None
-            return replace(base, spilled=Spilled(_CLOSED, _CLOSED, ballot))
+            return replace(base, spilled=Spilled(LAST_ORDER, LAST_ORDER, ballot))
         case CloseSpill():
             return replace(base, versions=()) if spilled is not None and base.versions else None
 
@@ -98,34 +106,64 @@ def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
     if len(state.versions) == 1 or (spilled is not None and spilled.move is not Move.NONE):
         return state
     kept = KEPT_VERSIONS
-    if sum(v.body.size for v in state.versions if v.body is not None) > MOST_BODY_BYTES:
+    if _body_bytes(state.versions) > MOST_BODY_BYTES:
         kept = 1
     elif len(state.versions) <= MOST_VERSIONS:
         return state
-    named = [v.version_ballot for v in state.versions if v.version_id is not None]
+    named = [v.version_id for v in state.versions if v.version_id is not None]
     if len(named) <= kept:
         return state
-    below = spilled.below if spilled is not None else BALLOT_ZERO
+    below = spilled.below if spilled is not None else bytes(16)
     return replace(state, spilled=Spilled(below, named[kept - 1], ballot, Move.OUT))
 
 
+def spill_late_version(state: KeyState, ballot: Ballot, joins: RowKey = _NO_ROW) -> KeyState:
+    """Returns the state, with a move started if it has late versions. `joins` is a spill register to bring back."""
+    spilled = state.spilled
+    if spilled is None or spilled.move is not Move.NONE:
+        return state
+    if not any(has_moved(version, state) for version in state.versions):
+        return state
+    move = Move.JOIN if joins else Move.OUT
+    return replace(state, spilled=replace(spilled, changed=ballot, move=move, row=joins))
+
+
+def must_join(late: Version, spill: KeyState) -> bool:
+    """Returns whether a late version joins the versions of the newest spill register that begins below it.
+
+    It must if that register has a newer version. It also does if there is room, so that registers do not stay small.
+    """
+    return late.order < spill.versions[0].order or _fit_one_register((late, *spill.versions))
+
+
+def _fit_one_register(versions: Sequence[Version]) -> bool:
+    return len(versions) <= MOST_VERSIONS and _body_bytes(versions) <= MOST_BODY_BYTES
+
+
+def _body_bytes(versions: Sequence[Version]) -> int:
+    return sum(version.body.size for version in versions if version.body is not None)
+
+
 def leaving_versions(state: KeyState) -> tuple[Version, ...]:
-    """Returns the versions that the current outward move takes from the record."""
+    """Returns the versions that the current outward move takes from the record.
+
+    If late versions have overfilled a register, that is its older half. The next move takes the others.
+    """
     spilled = state.spilled
     assert spilled is not None
-    return tuple(
-        v for v in state.versions if v.version_id is not None and v.version_ballot < spilled.edge
-    )
+    leaving = tuple(v for v in state.versions if v.version_id and v.version_id < spilled.edge)
+    is_split = spilled.below == spilled.edge and not _fit_one_register(leaving)
+    return leaving[len(leaving) // 2 :] if is_split else leaving
+
+
+def find_by_order(state: KeyState, order: bytes) -> Version | None:
+    """Returns the version with this order key, if the register has it. It may be the null version."""
+    return next((version for version in state.versions if version.order == order), None)
 
 
 def has_moved(version: Version, state: KeyState) -> bool:
     """Returns whether a version that `state` lacks may be in a spill register, rather than deleted."""
-    spilled = state.spilled
-    return (
-        spilled is not None
-        and version.version_id is not None
-        and version.version_ballot < spilled.below
-    )
+    return is_spilled(version.version_id, state)
 
 
 def may_have_moved(upload: UploadId, state: KeyState) -> bool:
@@ -134,7 +172,7 @@ def may_have_moved(upload: UploadId, state: KeyState) -> bool:
         return False
     for done in state.done:
         if done.upload_id == upload:
-            return done.version_ballot < state.spilled.below
+            return is_spilled(done.version_id, state)
     return len(state.done) == DONE_KEPT  # its completion may have been evicted from `done`
 
 
@@ -142,7 +180,7 @@ def is_spilled(version_id: bytes | None, state: KeyState) -> bool:
     """Returns whether this version id belongs to the spill registers. The null and current versions never do."""
     if not version_id or state.spilled is None:
         return False
-    return version_id < state.spilled.below.pack()
+    return version_id < state.spilled.below
 
 
 def may_delete(version_id: bytes | None, state: KeyState) -> bool:
@@ -154,14 +192,18 @@ def may_delete(version_id: bytes | None, state: KeyState) -> bool:
     spilled = state.spilled
     if spilled is None:
         return True
-    if version_id is not None and version_id < spilled.edge.pack():
+    if version_id is not None and version_id < spilled.edge:
         return False
     left = next((v for v in state.versions if v.version_id != version_id), None)
-    return left is not None and left.version_ballot >= spilled.edge
+    return left is not None and left.order >= spilled.edge
 
 
 def may_change(version_ballot: Ballot, state: KeyState) -> bool:
-    """Returns whether the version with this ballot may be modified in this register."""
-    if state.spilled is None or version_ballot >= state.spilled.edge:
+    """Returns whether the version with this ballot may be modified in this register, and cannot be in another."""
+    if state.spilled is None:
         return True
-    return any(v.version_ballot == version_ballot and v.version_id is None for v in state.versions)
+    edge = state.spilled.edge
+    return any(
+        v.version_ballot == version_ballot and (v.version_id is None or v.version_id >= edge)
+        for v in state.versions
+    )

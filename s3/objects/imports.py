@@ -1,35 +1,77 @@
-"""Versions that are imported from another store, and keep the time and the ETag that they had there (ADR 43).
+"""Versions that are imported from another store, and keep the id, the time and the ETag that they had there.
 
-This is an extension of S3 that `storectl migrate` uses. The names of its headers begin with x-amz-, so that signatures
-must cover them, and so that all other operations refuse them.
+This is an extension of S3 for replication and for `storectl migrate`, which docs/formats/imports.md specifies. The
+names of its headers begin with x-amz-, so that signatures must cover them, and so that all other operations refuse
+them.
 """
 
 import re
 
 import msgspec
 
+from cluster.objects.model import MAX_FOREIGN_ORDER, Imported, Version
 from s3.errors import invalid_argument
+from s3.objects.lock import date_text
 from s3.protocol.dates import parse_date
 from s3.protocol.messages import Headers
 
 IMPORTED_TIME, IMPORTED_ETAG = "x-amz-storectl-last-modified", "x-amz-storectl-etag"
-# AWS uses these actions for the same purpose: a replica keeps the time and the ETag of its source.
+IMPORTED_VERSION, REPLICA = "x-amz-storectl-version", "x-amz-storectl-replica"
+CHANGED = "x-amz-storectl-changed"
+TAKES_IMPORTS = "x-amz-storectl-imports"  # in the response to HeadBucket
+REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
+# AWS uses these actions for the same purposes.
 MAY_IMPORT, MAY_IMPORT_MARKER = "s3:ReplicateObject", "s3:ReplicateDelete"
+MAY_IMPORT_TAGS = "s3:ReplicateTags"
 # It excludes the period, which marks an encrypted ETag, and all characters that a header or XML would have to escape.
 ETAG_FORMAT = re.compile(r"[0-9A-Za-z_-]{1,80}")
+_VERSION_FORMAT = re.compile(r"(null:)?([0-9a-f]{32})")
+_CHANGED_FORMAT = re.compile(r"([0-9]{1,18}),([0-9]{1,18}),([0-9]{1,18})")
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
     """What a version keeps from another store. If `etag` is empty, the version gets the ETag of its data."""
 
-    mtime_ms: int
+    imported: Imported
     etag: str = ""
+
+
+class ChangeTimes(msgspec.Struct, frozen=True, array_like=True):
+    """When a client last changed the attributes of a version, in milliseconds since 1970, or 0 if none has."""
+
+    tags_ms: int = 0
+    retention_ms: int = 0
+    hold_ms: int = 0
+
+
+def identity_headers(version: Version, changed: ChangeTimes) -> dict[str, str]:
+    """Returns the headers that name a version in PutReplicaAttributes, and that date its tags and its lock."""
+    headers = {IMPORTED_VERSION: ("" if version.version_id else "null:") + version.order.hex()}
+    if changed != ChangeTimes():
+        headers[CHANGED] = f"{changed.tags_ms},{changed.retention_ms},{changed.hold_ms}"
+    return headers
+
+
+def replica_headers(
+    version: Version, etag: str, changed: ChangeTimes, *, revives: bool = False
+) -> dict[str, str]:
+    """Returns the headers that make a PutObject, CreateMultipartUpload or DeleteObject store a replica of `version`.
+
+    `etag` is the ETag that clients see, or "" for a delete marker. With `revives`, the replica is stored even if it
+    was deleted on the target before.
+    """
+    headers = identity_headers(version, changed)
+    headers |= {IMPORTED_TIME: date_text(version.mtime_ms), REPLICA: "resync" if revives else "new"}
+    return headers | {IMPORTED_ETAG: etag} if etag else headers
 
 
 def origin_of_headers(headers: Headers) -> Origin | None:
     """Parses the headers of an import, or returns None for an ordinary write. Raises S3Error."""
-    date, etag = headers.get(IMPORTED_TIME.encode()), headers.get(IMPORTED_ETAG.encode())
-    if date is None and etag is None:
+    date, etag, version, replica, changed = (
+        headers.get(name.encode())
+        for name in (IMPORTED_TIME, IMPORTED_ETAG, IMPORTED_VERSION, REPLICA, CHANGED)
+    )
+    if date is etag is version is replica is changed is None:
         return None
     try:
         seconds = parse_date(date or "")
@@ -43,4 +85,30 @@ def origin_of_headers(headers: Headers) -> Origin | None:
         raise invalid_argument(
             IMPORTED_ETAG, etag, "An ETag has 1 to 80 letters, digits, hyphens and underscores."
         )
-    return Origin(round(seconds * 1000), etag or "")
+    if replica not in {None, "new", "resync"}:
+        raise invalid_argument(REPLICA, replica, 'The value must be "new" or "resync".')
+    order, is_null = (b"", False) if version is replica is None else order_of_headers(headers)
+    imported = Imported(
+        round(seconds * 1000), order, is_null, replica is not None, revives=replica != "new"
+    )
+    return Origin(imported, etag or "")
+
+
+def order_of_headers(headers: Headers) -> tuple[bytes, bool]:
+    """Parses the order key of a version in another cluster, and whether it is the null version. Raises S3Error."""
+    text = headers.get(IMPORTED_VERSION.encode())
+    found = _VERSION_FORMAT.fullmatch(text or "")
+    if found is None or not bytes(16) < bytes.fromhex(found[2]) <= MAX_FOREIGN_ORDER:
+        raise invalid_argument(
+            IMPORTED_VERSION, text, "The value must identify a version of a storectl cluster."
+        )
+    return bytes.fromhex(found[2]), bool(found[1])
+
+
+def change_times_of_headers(headers: Headers) -> ChangeTimes:
+    """Parses when the attributes of an imported version were changed. Raises S3Error."""
+    text = headers.get(CHANGED.encode())
+    found = _CHANGED_FORMAT.fullmatch("0,0,0" if text is None else text)
+    if found is None:
+        raise invalid_argument(CHANGED, text, "The value must be three times in milliseconds.")
+    return ChangeTimes(*map(int, found.groups()))

@@ -10,7 +10,7 @@ from s3.encryption.digests import DigestCipher
 from s3.encryption.kms import KEY_ID
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
-from s3.objects.imports import Origin
+from s3.objects.imports import ChangeTimes, Origin
 from s3.objects.lock import Lock
 from s3.objects.tags import parse_tagging_header
 from s3.policies.acl import Acl
@@ -56,11 +56,14 @@ class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     arguments: dict[str, str] = {}  # only in an open upload: the condition keys of its creation
     owner_id: str = ""  # the id of the owning account, or empty if that is the bucket's
     initiator: str = ""  # only in an open upload: the name of the account that has created it
-    origin: Origin | None = None  # only in an open upload: the time and ETag of an imported version
+    changed: ChangeTimes = ChangeTimes()  # see s3.objects.merging
+    origin: Origin | None = None  # only in an open upload: what an imported version keeps
     expect: tuple[Precondition, ...] = ()  # only in an open upload: see `conceal_conditions`
 
 
 _PLAIN = ObjectMeta()
+_USUAL_FIELDS = ObjectMeta.__struct_fields__.index("changed")
+_RARE_DEFAULTS = msgspec.structs.astuple(_PLAIN)[_USUAL_FIELDS:]
 
 
 class PartMeta(msgspec.Struct, frozen=True, array_like=True):
@@ -81,9 +84,11 @@ _part_decoder = msgspec.msgpack.Decoder(PartMeta)
 
 def encode(meta: ObjectMeta | PartMeta) -> bytes:
     """Encodes the attributes of a version, an upload or a part."""
-    if isinstance(meta, ObjectMeta) and meta.origin is None and not meta.expect:
-        # No version has these last two fields, so its record need not be longer for them.
-        return _encoder.encode(msgspec.structs.astuple(meta)[:-2])
+    if isinstance(meta, ObjectMeta):
+        # Most versions have none of the last fields, so their records need not be longer for them.
+        fields = msgspec.structs.astuple(meta)
+        if fields[_USUAL_FIELDS:] == _RARE_DEFAULTS:
+            return _encoder.encode(fields[:_USUAL_FIELDS])
     return _encoder.encode(meta)
 
 

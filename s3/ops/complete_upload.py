@@ -13,7 +13,7 @@ from cluster.base.ids import UploadId
 from cluster.objects.model import Bucket, Part, PartChoice, Precondition, Seal, Upload
 from s3.authorization.arguments import condition_arguments, condition_needs
 from s3.buckets.ownership import bucket_owner_id, check_acl
-from s3.buckets.settings import protected_by, settings_of
+from s3.buckets.settings import settings_of
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error, invalid_argument
 from s3.objects.encrypted import (
@@ -38,7 +38,7 @@ from s3.objects.metadata import (
     encryption_headers,
 )
 from s3.ops.multipart import upload_id, upload_meta
-from s3.ops.new_objects import CREATES
+from s3.ops.new_objects import CREATES, check_importable, with_default_retention
 from s3.ops.objects import MAX_PARTS
 from s3.protocol.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, combine
 from s3.protocol.documents import parse_document
@@ -126,7 +126,9 @@ async def complete_multipart_upload(
         needs_key = bool(opened.checksum or announced.checksums or announced.kind)
         cipher = await digest_cipher(context, encryption, request.headers, needs_key=needs_key)
     origin, opened = opened.origin, replace(opened, origin=None)
-    imported_etag = "" if origin is None else origin.etag
+    imported, imported_etag = (None, "") if origin is None else (origin.imported, origin.etag)
+    check_importable(origin, bucket)
+    opened = with_default_retention(context, request, opened, bucket, origin)
     codec = await codec_to_write(context, bucket, encryption, imported_etag)
 
     def seal(_upload: Upload, parts: Sequence[Part]) -> Seal:
@@ -142,9 +144,7 @@ async def complete_multipart_upload(
                 checksum_value=cipher.encrypt(meta.checksum_value),
             )
         etag = codec.for_store(request.key, imported_etag or _multipart_etag(cipher, parts))
-        if origin is not None:  # an imported version has exactly the retention that it had
-            return Seal(etag=etag, attributes=encode(meta), imported_ms=origin.mtime_ms)
-        return Seal(etag=etag, attributes=encode(protected_by(meta, bucket, context.now())))
+        return Seal(etag=etag, attributes=encode(meta), imported=imported)
 
     def choose() -> list[PartChoice]:
         return [

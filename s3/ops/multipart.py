@@ -29,7 +29,7 @@ from s3.objects.metadata import (
 )
 from s3.ops import objects
 from s3.ops.listing import ListParams, query_bytes
-from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
+from s3.ops.new_objects import PREPARES, check_importable, in_bucket, parse_new_object
 from s3.ops.objects import quoted
 from s3.protocol.checksums import (
     ALGORITHMS,
@@ -115,6 +115,7 @@ async def create_multipart_upload(
             "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.",
         )
     bucket = await find_bucket(request)
+    check_importable(meta.origin, bucket)
     meta = await in_bucket(context, request, meta, bucket)
     meta = msgspec.structs.replace(meta, initiator=request.identity.owner or "anonymous")
     if parsed.expect:

@@ -17,9 +17,9 @@ from s3.authorization.arguments import (
 )
 from s3.buckets.encryption import wanted_encryption
 from s3.buckets.ownership import with_owner
-from s3.buckets.settings import settings_of
+from s3.buckets.settings import protected_by, settings_of
 from s3.errors import S3Error, invalid_argument
-from s3.objects.imports import MAY_IMPORT, Origin, origin_of_headers
+from s3.objects.imports import MAY_IMPORT, Origin, change_times_of_headers, origin_of_headers
 from s3.objects.lock import lock_of_headers
 from s3.objects.metadata import STANDARD, ObjectMeta, from_headers
 from s3.policies.acl import acl_of_headers, names_grantees
@@ -33,7 +33,7 @@ class NewObject(msgspec.Struct, frozen=True):
         meta: Its attributes as the client wants them, before the defaults of the bucket are applied.
         arguments: The same as the values of condition keys, apart from the tags.
         actions: The actions that these attributes need in addition to s3:PutObject, apart from the one for tags.
-        origin: The time and the ETag that it keeps, if it is imported from another store.
+        origin: What it keeps, if it is imported from another store.
     """
 
     meta: ObjectMeta
@@ -63,6 +63,7 @@ class NewObject(msgspec.Struct, frozen=True):
         return self.needs(target, arguments) + condition_needs(target, expect)
 
 
+_MAY_REMOVE_DEFAULT = "s3:PutBucketObjectLockConfiguration"
 CREATES = {"s3:objectcreationoperation": "true"}
 PREPARES = {"s3:objectcreationoperation": "false"}
 
@@ -94,6 +95,7 @@ def parse_new_object(context: Context, request: S3Request) -> NewObject:
         actions.append("s3:PutObjectAcl")
     if origin is not None:
         actions.append(MAY_IMPORT)
+        meta = replace(meta, changed=change_times_of_headers(headers))
     if b"x-amz-storage-class" in headers:
         arguments["s3:x-amz-storage-class"] = meta.storage_class or STANDARD
     return NewObject(
@@ -111,3 +113,24 @@ async def in_bucket(
     if (meta.lock.mode or meta.lock.hold) and not settings.lock.enabled:
         raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
     return await with_owner(context, meta, bucket, request.identity)
+
+
+def check_importable(origin: Origin | None, bucket: Bucket) -> None:
+    """Raises S3Error if a version that keeps its id cannot be stored in the bucket."""
+    if origin is not None and origin.imported.order and not bucket.names_versions:
+        raise S3Error(
+            "InvalidRequest", "A version keeps its id only in a bucket with versioning enabled."
+        )
+
+
+def with_default_retention(
+    context: Context, request: S3Request, meta: ObjectMeta, bucket: Bucket, origin: Origin | None
+) -> ObjectMeta:
+    """Applies the bucket's default retention to a new object that has no retention of its own.
+
+    A migration keeps exactly the retention that a version had, but only for a caller who could remove the default.
+    """
+    is_migrated = origin is not None and not origin.imported.is_replica
+    if is_migrated and request.access.allows(Need(_MAY_REMOVE_DEFAULT, request.bucket)):
+        return meta
+    return protected_by(meta, bucket, context.now())

@@ -19,7 +19,7 @@ from cluster.objects.model import (
 )
 from s3.authorization.arguments import deletion_needs
 from s3.buckets.lifecycle import expiry, facts_of
-from s3.buckets.settings import protected_by, settings_of
+from s3.buckets.settings import settings_of
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error, invalid_argument
 from s3.objects.encrypted import decrypted, digest_cipher, store_object, with_key
@@ -40,7 +40,12 @@ from s3.objects.metadata import (
     tag_headers,
     with_checksum,
 )
-from s3.ops.new_objects import in_bucket, parse_new_object
+from s3.ops.new_objects import (
+    check_importable,
+    in_bucket,
+    parse_new_object,
+    with_default_retention,
+)
 from s3.ops.object_lock import remove
 from s3.protocol.messages import Response, http_date, is_replayable
 from s3.protocol.preconditions import (
@@ -65,6 +70,7 @@ _MAX_TRIES = 3
 MAX_PARTS = 10_000
 _INLINE_RESPONSE_BYTES = 64 * 1024  # smaller bodies go out with the head, in one send
 _NOT_IN_HEADERS = re.compile("[\\x00-\\x1f\\x7f\\ud800-\\udfff]")
+_REPLICA_STATUS = ((b"x-amz-replication-status", b"REPLICA"),)
 _DELETE_CONDITIONS = {
     "x-amz-if-match-size": size_condition,
     "x-amz-if-match-last-modified-time": time_condition,
@@ -98,7 +104,7 @@ async def parse_put_object(context: Context, request: S3Request) -> PutObject:
 async def put_object(context: Context, request: S3Request, parsed: PutObject) -> Response:
     """PutObject."""
     meta, expect, origin = parsed.meta, parsed.expect, parsed.origin
-    imported_ms, etag = (None, "") if origin is None else (origin.mtime_ms, origin.etag)
+    imported, etag = (None, "") if origin is None else (origin.imported, origin.etag)
     body = request.body()
     body.ensure_checksum()
     stored = meta
@@ -107,14 +113,12 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         nonlocal stored
         sealed = body.seal(size)
         stored = with_checksum(meta, sealed.checksum)
-        return Seal(
-            etag=etag or sealed.md5.hex(), attributes=encode(stored), imported_ms=imported_ms
-        )
+        return Seal(etag=etag or sealed.md5.hex(), attributes=encode(stored), imported=imported)
 
     bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
-    if origin is None:  # an imported version has exactly the retention that it had
-        meta = protected_by(meta, bucket, context.now())
+    check_importable(origin, bucket)
+    meta = with_default_retention(context, request, meta, bucket, origin)
     if expect:
         expect = await stored_conditions(context, bucket, request.key, expect)
         # Fail early to spare the client the upload. The commit checks the preconditions again.
@@ -289,6 +293,7 @@ def _common_headers(
         *_headers_of(version.attributes, tuple(overrides.items())),
         *_restricted_headers(request, version.attributes),
         *version_headers(bucket, version),
+        *(_REPLICA_STATUS if version.is_replica else ()),
     ]
 
 
@@ -370,7 +375,7 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
     if parsed.origin is None:
         done = await remove(context, request, bucket, request.key, parsed.expect, version_id)
     elif version_id is None and bucket.names_versions and not parsed.expect:
-        done = await context.objects.delete(bucket, request.key, imported_ms=parsed.origin.mtime_ms)
+        done = await context.objects.delete(bucket, request.key, imported=parsed.origin.imported)
     else:
         raise S3Error(
             "InvalidRequest",

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from s3.buckets.settings import BucketSettings, change_settings
+from s3.objects.merging import date_changes
 from s3.objects.metadata import ObjectMeta, decode, encode
 from s3.protocol.messages import Response
 from s3.protocol.version_ids import version_headers
@@ -35,7 +36,8 @@ async def write_attributes(
 
     def checked(attributes: bytes) -> bytes:
         request.access.check_version(need, attributes)
-        return encode(change(decode(attributes)))
+        old = decode(attributes)
+        return encode(date_changes(old, change(old), context.now()))
 
     bucket = await find_bucket(request)
     version = await context.objects.change_attributes(bucket, request.key, need.version_id, checked)

@@ -12,6 +12,7 @@ from cluster.base.errors import (
     OverloadedError,
     PreconditionError,
     QuotaExceededError,
+    ReplicaDeletedError,
     StorageFullError,
     TooManyUploadsError,
     TooManyVersionsError,
@@ -67,10 +68,11 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
             return S3Error("NoSuchKey", Key=about.key)
         case PreconditionError():
             return S3Error("PreconditionFailed", Condition=about.condition)
-        case ExistsError():
-            return S3Error("BucketAlreadyOwnedByYou", BucketName=about.bucket)
-        case NotEmptyError():
-            return S3Error("BucketNotEmpty", BucketName=about.bucket)
+        case ExistsError() | NotEmptyError():
+            code = "BucketAlreadyOwnedByYou" if isinstance(error, ExistsError) else "BucketNotEmpty"
+            return S3Error(code, BucketName=about.bucket)
+        case ReplicaDeletedError():
+            return S3Error("ReplicaDeleted")
         case TooManyVersionsError() | TooManyUploadsError():
             return S3Error("InvalidRequest", f"{error}.")
         case QuotaExceededError() | StorageFullError():

@@ -9,9 +9,11 @@ from cluster.drives.index.rows import CheckKind
 from cluster.drives.rows.superseded import SupersededData
 from cluster.metadata.table import Table
 from cluster.objects.spill.registers import change_version, finish_move
+from cluster.objects.write.imported import commit_version, committed_version
 from cluster.register import spill
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind
 from cluster.register.mutations import DeleteVersion, PutVersion
+from cluster.register.order import Insertion
 from cluster.register.records import BodyId, BodyRef, Move, Version, encode_parts
 from cluster.register.remote_bodies import first_check
 from tests.healing.test_references import DAY, make_worker, places_of, run
@@ -26,7 +28,7 @@ def short_records(monkeypatch):
     monkeypatch.setattr(spill, "KEPT_VERSIONS", 1)
 
 
-async def put(w, *, listed):
+async def put(w, *, listed, insertion=None):
     """Puts a further version with a body of its own. Returns its id and its part."""
     part, body, bodies = await w.stage(), None, {}
     if listed:
@@ -38,8 +40,9 @@ async def put(w, *, listed):
         version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=10, etag="v", attributes=b"",
         mtime_ms=0, body=body, parts=() if listed else (part,),
     )  # fmt: skip
-    done = await w.table.commit(w.ref(), PutVersion(version=version, named=True), bodies=bodies)
-    return done.version_ballot.pack(), part
+    mutation = PutVersion(version=version, named=True, insertion=insertion)
+    done = await commit_version(w.table, w.ref(), mutation, expect=(), bodies=bodies)
+    return committed_version(done, mutation).version_id, part
 
 
 async def put_spilled(w, count, *, listed=False):
@@ -101,7 +104,10 @@ async def test_bodies_stay_at_each_step_of_a_move_until_their_version_is_deleted
         monkeypatch.setattr(Table, "commit", watched)
         left.update(made)
         made += await put_spilled(w, 1)
+        late = Insertion(order=made[0][0][:-1] + b"\xff")  # between the two oldest versions
+        made.insert(1, await put(w, listed=True, insertion=late))
         left.update(made)
+        await finish_move(w.table, w.ref())
         for version_id, part in reversed(made):  # so the older ones come back
             del left[version_id]
             await delete(w, version_id)

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from cluster.healing.anti_entropy.scan import ScannedPage, purge
 from cluster.healing.settings import HealingSettings, is_settled
 from cluster.layout.document import SYSTEM
+from cluster.register.order import DELETIONS_KEPT_MS, NoteDeletion
 from cluster.register.records import BOTTOM
 from tests.healing.world import world
 from tests.topology.layouts import make_layout
@@ -40,6 +41,15 @@ async def test_a_young_tombstone_stays(autojump_clock):
         await trio.sleep(14 * 60)
         assert await run(w) == 0
         assert (await w.held(0)).register != BOTTOM
+
+
+async def test_a_tombstone_that_remembers_a_replica_stays_for_a_week(autojump_clock):
+    async with world() as w:
+        await w.table.commit(w.ref(), NoteDeletion(order=bytes(16)))
+        await trio.sleep(OLD_SECONDS)
+        assert await run(w) == 0
+        w.runtime.offset_ms += DELETIONS_KEPT_MS
+        assert await run(w) == 1
 
 
 async def test_nothing_is_forgotten_while_a_drive_is_silent_or_lacks_it(autojump_clock):

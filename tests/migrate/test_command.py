@@ -62,6 +62,7 @@ def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path
     assert_equal(stores, *BUCKETS)
     rows = list(csv.reader((tmp_path / "ids.csv").read_text().splitlines()))
     assert len(rows) == 20
+    assert {row[2] == row[3] for row in rows if row[0] == "locked"} == {True}
     for bucket, key, *ids in [row for row in rows if row[0] == "locked"]:
         pairs = zip((old, new), ids, strict=True)
         assert (

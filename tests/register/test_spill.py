@@ -71,10 +71,11 @@ class Registers:
             return False
         if spilled.move is Move.OUT:
             leaving = spill.leaving_versions(state)
-            row = spill_row(KEY, leaving[-1].version_ballot, spilled.changed)
+            row = spill_row(KEY, leaving[-1].order, spilled.changed)
             self.take(row, FillSpill(versions=leaving, until_ms=self.now + TTL_MS))
             after = Spilled(spilled.edge, spilled.edge, BALLOT_ZERO)
-            self.take(KEY, MoveVersions(since=spilled.changed, spilled=after))
+            drops = frozenset(version.order for version in leaving)
+            self.take(KEY, MoveVersions(since=spilled.changed, spilled=after, drops=drops))
         elif spilled.move is Move.BACK:
             closed, low = self.take(spilled.row, CloseSpill()), spill_oldest(spilled.row)
             after = replace(spilled, below=low, edge=low, move=Move.DROP)
@@ -86,9 +87,9 @@ class Registers:
             self.take(KEY, MoveVersions(since=spilled.changed, spilled=after))
         return True
 
-    def spills(self, version_ballot):
-        """The registers with versions among those of the names from this stamp on."""
-        start, stop = spills_from(KEY, version_ballot)
+    def spills(self, order):
+        """The registers with versions among those of the names from this order key on."""
+        start, stop = spills_from(KEY, order)
         return [r for r in sorted(self.states) if start <= r < stop and self.states[r].versions]
 
     def change(self, version_ballot, mutation):
@@ -98,8 +99,8 @@ class Registers:
             if self.move():
                 continue
             below = state.spilled.below
-            if version_ballot is not None and version_ballot < below:
-                return self.commit(self.spills(version_ballot)[0], mutation)
+            if version_ballot is not None and version_ballot.pack() < below:
+                return self.commit(self.spills(version_ballot.pack())[0], mutation)
             rows = self.spills(below)
             after = replace(state.spilled, move=Move.BACK, row=rows[0]) if rows else None
             self.take(KEY, MoveVersions(since=state.spilled.changed, spilled=after))
@@ -188,13 +189,13 @@ def run(steps):
 
 
 def test_a_spill_register_is_named_so_that_a_version_finds_it():
-    rows = [spill_row(KEY, Ballot(at, 0, 1), Ballot(at + 9, 0, 1)) for at in (30, 20, 10)]
+    rows = [spill_row(KEY, Ballot(at, 0, 1).pack(), Ballot(at + 9, 0, 1)) for at in (30, 20, 10)]
     assert rows == sorted(rows)
     for version_ballot, first in ((35, 0), (30, 0), (29, 1), (10, 2)):
-        start, stop = spills_from(KEY, Ballot(version_ballot, 0, 1))
+        start, stop = spills_from(KEY, Ballot(version_ballot, 0, 1).pack())
         assert [row for row in rows if start <= row < stop] == rows[first:]
     assert {owner_row(row) for row in rows} == {KEY}
-    assert spill_oldest(rows[0]) == Ballot(30, 0, 1)
+    assert spill_oldest(rows[0]) == Ballot(30, 0, 1).pack()
 
 
 def test_long_part_lists_leave_a_record_soon():
@@ -208,10 +209,12 @@ def test_long_part_lists_leave_a_record_soon():
 
 def test_an_upload_whose_version_may_have_moved_keeps_its_parts():
     def done(number):
-        return CompletedUpload(UploadId(b"%016d" % number), Ballot(number, 0, 1), "")
+        ballot = Ballot(number, 0, 1)
+        return CompletedUpload(UploadId(b"%016d" % number), ballot, "", ballot.pack())
 
     few = KeyState(
-        done=(done(5), done(20)), spilled=Spilled(Ballot(10, 0, 1), Ballot(10, 0, 1), BALLOT_ZERO)
+        done=(done(5), done(20)),
+        spilled=Spilled(Ballot(10, 0, 1).pack(), Ballot(10, 0, 1).pack(), BALLOT_ZERO),
     )
     assert spill.may_have_moved(done(5).upload_id, few)
     assert not spill.may_have_moved(done(20).upload_id, few)

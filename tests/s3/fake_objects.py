@@ -8,13 +8,20 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
-from cluster.base.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
+from cluster.base.errors import (
+    ExistsError,
+    NotEmptyError,
+    NotFoundError,
+    PreconditionError,
+    ReplicaDeletedError,
+)
 from cluster.base.ids import BucketId, DataId, UploadId
 from cluster.metadata.commit import refusal_error
 from cluster.objects.listing import position_after
 from cluster.objects.model import (
     Bucket,
     Entry,
+    Imported,
     Listing,
     PartChoice,
     PartInfo,
@@ -31,7 +38,8 @@ from cluster.objects.model import (
 )
 from cluster.objects.read.get import choose_version
 from cluster.objects.spill.listing import versions_after
-from cluster.objects.write.put import imported_at
+from cluster.objects.write.attributes import choose_by_order
+from cluster.objects.write.imported import imported_as, insertion_of
 from cluster.register.mutations import (
     AbortUpload,
     BelowVersionLimit,
@@ -49,7 +57,9 @@ from cluster.register.mutations import (
     find_upload,
     find_version,
 )
+from cluster.register.order import was_deleted
 from cluster.register.records import INLINE_LIMIT, CompletedUpload, KeyState, Part, Version
+from cluster.register.spill import find_by_order
 
 START_MS = 1_700_000_000_000
 
@@ -195,6 +205,25 @@ class FakeObjects:
         self.rows[bucket.bucket_id, key] = after
         return after
 
+    def _add(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        mutation: PutVersion | CompleteUpload,
+        seal: Seal,
+        expect: tuple[Precondition, ...],
+    ) -> Version:
+        base, insertion = self._state(bucket, key), insertion_of(seal.imported)
+        if insertion is not None:
+            if (present := find_by_order(base, insertion.order)) is not None:
+                if isinstance(mutation, CompleteUpload):
+                    self._commit(bucket, key, AbortUpload(upload_id=mutation.upload_id))
+                return present
+            if was_deleted(insertion, base):
+                raise ReplicaDeletedError
+        state = self._commit(bucket, key, replace(mutation, insertion=insertion), expect)
+        return max(state.versions, key=lambda version: version.version_ballot)
+
     async def _drain(self, request: PutRequest) -> tuple[bytes, Seal]:
         data = bytearray()
         buffer = memoryview(bytearray(100_000))
@@ -210,15 +239,14 @@ class FakeObjects:
             etag=seal.etag, attributes=seal.attributes,
             mtime_ms=START_MS + 1000 * (self.ticks + 1) + 123, parts=parts,
         )  # fmt: skip
-        return imported_at(version, seal.imported_ms)
+        return imported_as(version, seal.imported)
 
     async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:
         data, seal = await self._drain(request)
         part = () if len(data) <= INLINE_LIMIT else (_part(1, seal, len(data)),)
         template = self._version(seal, len(data), part)
         put = PutVersion(version=template, named=self._now(bucket).names_versions)
-        live = self._commit(bucket, key, put, request.expect).live
-        assert live is not None
+        live = self._add(bucket, key, put, seal, request.expect)
         self.bodies[live.version_ballot] = data
         return live
 
@@ -238,7 +266,7 @@ class FakeObjects:
         expect: tuple[Precondition, ...] = (),
         *,
         version_id: bytes | None = None,
-        imported_ms: int | None = None,
+        imported: Imported | None = None,
     ) -> Version | None:
         await trio.lowlevel.checkpoint()
         base, now = self._state(bucket, key), self._now(bucket)
@@ -248,10 +276,10 @@ class FakeObjects:
                 raise PreconditionError
             return None
         if version_id is None and now.versioning is not Versioning.UNVERSIONED:
-            seal = Seal(etag="", attributes=b"", imported_ms=imported_ms)
+            seal = Seal(etag="", attributes=b"", imported=imported)
             marker = replace(self._version(seal, 0), delete_marker=True)
             put = PutVersion(version=marker, named=now.names_versions)
-            return self._commit(bucket, key, put, expect).head
+            return self._add(bucket, key, put, seal, expect)
         self._commit(bucket, key, DeleteVersion(version_id=version_id or None), expect)
         return find_version(base, version_id or None)
 
@@ -266,6 +294,14 @@ class FakeObjects:
             SetAttributes(version_ballot=version.version_ballot, attributes=changed.attributes),
         )
         return changed
+
+    async def merge_attributes(
+        self, bucket: Bucket, key: bytes, order: bytes, merge: Callable[[bytes], bytes]
+    ) -> Version:
+        version = choose_by_order(self._state(bucket, key), order)
+        if version.delete_marker:
+            return version
+        return await self.change_attributes(bucket, key, version.version_id or b"", merge)
 
     async def list(
         self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int
@@ -302,7 +338,7 @@ class FakeObjects:
                 entries[name, None] = VersionEntry(key=name)
                 continue
             for version in versions_after(versions, start.behind if key == start.key else None):
-                entries[key, version.version_ballot.pack()] = VersionEntry(
+                entries[key, version.order] = VersionEntry(
                     key=key, version=version, is_latest=version == versions[0]
                 )
         page = tuple(entries.values())[:limit]
@@ -368,15 +404,15 @@ class FakeObjects:
         template = replace(
             self._version(sealed, sum(p.size for p in parts), parts), upload_id=upload
         )
-        live = self._commit(
+        live = self._add(
             bucket,
             key,
             CompleteUpload(
                 upload_id=upload, version=template, named=self._now(bucket).names_versions
             ),
+            sealed,
             (UploadOpen(upload_id=upload), *expect),
-        ).live
-        assert live is not None
+        )
         self.bodies[live.version_ballot] = b"".join(row[1] for row in rows)
         return live
 

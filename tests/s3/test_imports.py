@@ -67,13 +67,17 @@ async def test_versions_and_markers_keep_times_that_are_out_of_order(client):
     assert (await client("GET", "/bkt", "versions")).texts("*/LastModified") == times[::-1]
 
 
-@WRITES
-async def test_a_version_has_exactly_its_own_retention(client, write):
+async def set_default_retention(client):
     default = (
         "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>9</Days></DefaultRetention></Rule>"
     )
     body = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{default}</ObjectLockConfiguration>"
     await client("PUT", "/bkt", "object-lock", body=body.encode())
+
+
+@WRITES
+async def test_a_version_has_exactly_its_own_retention(client, write):
+    await set_default_retention(client)
     ended = {
         "x-amz-object-lock-mode": "GOVERNANCE",
         "x-amz-object-lock-retain-until-date": "2016-01-01T00:00:00.000Z",

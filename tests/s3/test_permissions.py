@@ -38,6 +38,7 @@ ROUTES = {
     ("PUT", "/bucket/some/key", IMPORTED): ["PutObject", "ReplicateObject"],
     ("POST", "/bucket/some/key?uploads", IMPORTED): ["PutObject", "ReplicateObject"],
     ("DELETE", "/bucket/some/key", IMPORTED): ["DeleteObject", "ReplicateDelete"],
+    ("PUT", "/bucket/some/key?storectl-replica", ((b"x-amz-storectl-version", b"1" * 32),)): ["ReplicateObject"],
     ("HEAD", "/bucket"): ["ListBucket"],
     ("DELETE", "/bucket"): ["DeleteBucket"],
     ("GET", "/bucket"): ["ListBucket"],
@@ -218,7 +219,12 @@ async def test_without_policies_nothing_is_told_or_changed(route):
 
 def test_the_actions_that_are_known_are_those_of_the_matrix():
     wanted = {f"s3:{n.removeprefix('source ')}" for needs in ROUTES.values() for n in needs}
-    assert set(all_actions()) == wanted | {"s3:ListAllMyBuckets", "s3:TagResource", MAY_BYPASS}
+    assert set(all_actions()) == wanted | {
+        "s3:ListAllMyBuckets",
+        "s3:TagResource",
+        MAY_BYPASS,
+        "s3:ReplicateTags",
+    }
 
 
 async def test_a_user_sees_the_buckets_that_it_may_list():

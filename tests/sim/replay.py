@@ -14,6 +14,7 @@ from tests.sim import (
     gateways,
     growing,
     recovering,
+    replicas,
     returning,
     single_node,
     version_requests,
@@ -43,6 +44,7 @@ def main():
         "versions-cluster": versions.cluster_scenario,
         "spill": versions.spill_scenario,
         "spill-cluster": versions.spill_cluster_scenario,
+        "replicas": replicas.scenario,
         "requests": version_requests.scenario,
         "requests-cluster": version_requests.cluster_scenario,
     }

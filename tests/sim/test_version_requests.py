@@ -37,12 +37,12 @@ RARE_BUGS = {
     "a read misses a version that has moved back": (
         spilled.find_register, "again = (await table.read(ref)).state", "again = state", UNEXPLAINED,
     ),
-    "attributes change while their version moves": (spill.may_change, "version_ballot >= state.spilled.edge", "True", UNEXPLAINED),
+    "attributes change while their version moves": (spill.may_change, "v.version_id >= edge", "True", UNEXPLAINED),
     "attributes overwrite each other": (
-        attributes.change_attributes, "(unchanged, *is_current)", "is_current", UNEXPLAINED,
+        attributes._change, "(unchanged, *is_current)", "is_current", UNEXPLAINED,
     ),
     "tags go to a version that is no longer current": (
-        attributes.change_attributes, "(unchanged, *is_current)", "(unchanged,)", UNEXPLAINED,
+        attributes._change, "(unchanged, *is_current)", "(unchanged,)", UNEXPLAINED,
     ),
     "a deletion overtakes a lock": (object_lock.remove, "(*expect, unchanged)", "expect", UNEXPLAINED),
     "a listing mixes two moments": (spilled_listing.read_versions, "spills == before", "True", UNEXPLAINED),

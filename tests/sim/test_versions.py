@@ -61,8 +61,8 @@ def test_one_seed_is_one_run(world):
 def test_a_null_version_that_replaces_the_others_is_caught(monkeypatch):
     right = mutations._introduce
 
-    def wrong(version, base, ballot, *, named):
-        return right(version, base if named else replace(base, versions=()), ballot, named=named)
+    def wrong(version, base, ballot, put):
+        return right(version, base if put.named else replace(base, versions=()), ballot, put)
 
     monkeypatch.setattr(mutations, "_introduce", wrong)
     find_violation(scenario, range(MUTANT_SEEDS), "no order explains")

@@ -4,6 +4,7 @@ The results may be stale, so healing reads the chosen state from a quorum before
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -15,6 +16,7 @@ from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.keys import bucket_of, owner_row, part_upload, parts_span, successor
 from cluster.register.messages import CHOSEN, Failed, ReplyTo
+from cluster.register.order import DELETIONS_KEPT_MS
 from cluster.register.records import decode_state
 
 _BUCKETS_AT_A_TIME = 64
@@ -46,8 +48,17 @@ def _find_chosen(request: ListRows, index: IndexReads) -> RowPage:
 
 
 def _find_tombstones(request: ListRows, index: IndexReads) -> RowPage:
-    page = index.tombstones(request.start, request.stop, request.before_ms, request.limit)
-    return RowPage(*page)
+    """Returns the old tombstones. One that remembers deleted replicas must be older by DELETIONS_KEPT_MS."""
+    rows, following = index.tombstones(
+        request.start, request.stop, request.before_ms, request.limit
+    )
+    young = [at.row for at in rows if at.ballot.hlc >= request.before_ms - DELETIONS_KEPT_MS]
+    kept = set()
+    for row, head in index.heads(young).items():
+        with suppress(msgspec.DecodeError):  # a corrupt row remembers nothing
+            if head is not None and decode_state(head.state).deleted:
+                kept.add(row)
+    return RowPage([at for at in rows if at.row not in kept], following)
 
 
 def _find_stray_parts(request: ListRows, index: IndexReads) -> RowPage:

@@ -291,7 +291,7 @@ def _state_ballots(state: KeyState) -> list[Ballot]:
     found += [upload.created for upload in state.uploads]
     found += [done.version_ballot for done in state.done]
     if state.spilled is not None:
-        found += [state.spilled.below, state.spilled.edge, state.spilled.changed]
+        found.append(state.spilled.changed)
     for version in state.versions:
         found.append(version.version_ballot)
         found += [part.intro for part in version.parts]

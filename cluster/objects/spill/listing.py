@@ -40,10 +40,10 @@ async def read_versions(
         if state.spilled is None:
             return current, own
         below = state.spilled.below
-        recent = [version for version in own if version.version_ballot >= below]
+        recent = [version for version in own if version.order >= below]
         if len(recent) >= count:
             return current, recent
-        position = _stamp_behind(state.versions, behind)
+        position = _order_behind(state.versions, behind)
         spills = await _read_spills(table, ref, below, position, count)
         if spills == before:
             return current, _merge(own, spills)
@@ -54,9 +54,9 @@ async def read_versions(
 
 
 async def _read_spills(
-    table: Table, ref: RegisterRef, below: Ballot, position: bytes | None, count: int
+    table: Table, ref: RegisterRef, below: bytes, position: bytes | None, count: int
 ) -> _Spills:
-    newest = below if position is None else min(below, Ballot.unpack(position))
+    newest = below if position is None else min(below, position)
     cursor, stop = spills_from(ref.row, newest)
     rows: list[ScannedRow] = []
     versions: list[Version] = []
@@ -76,27 +76,23 @@ async def _read_spills(
 
 
 def _merge(own: Sequence[Version], spills: _Spills) -> Sequence[Version]:
-    merged = sorted(
-        (*own, *spills.versions), key=lambda version: version.version_ballot, reverse=True
-    )
+    # While late versions move, the record and a spill register have identical copies.
+    by_order = {version.order: version for version in (*spills.versions, *own)}
+    merged = sorted(by_order.values(), key=lambda version: version.order, reverse=True)
     if spills.has_more:  # the null version may be older than some that were not read
-        oldest = spills.versions[-1].version_ballot
-        merged = [version for version in merged if version.version_ballot >= oldest]
+        oldest = spills.versions[-1].order
+        merged = [version for version in merged if version.order >= oldest]
     return merged
 
 
 def versions_after(versions: Sequence[Version], behind: bytes | None) -> Sequence[Version]:
     """Returns the versions that follow the position `behind` in a listing. See VersionPosition."""
-    version_ballot = _stamp_behind(versions, behind)
-    return (
-        versions
-        if version_ballot is None
-        else [v for v in versions if v.version_ballot.pack() < version_ballot]
-    )
+    order = _order_behind(versions, behind)
+    return versions if order is None else [v for v in versions if v.order < order]
 
 
-def _stamp_behind(versions: Sequence[Version], behind: bytes | None) -> bytes | None:
-    """Resolves `behind`, which may be NULL_VERSION, to a packed version ballot, or to None for the newest version."""
+def _order_behind(versions: Sequence[Version], behind: bytes | None) -> bytes | None:
+    """Resolves `behind`, which may be NULL_VERSION, to an order key, or to None for the newest version."""
     if behind != NULL_VERSION:
         return behind
-    return next((v.version_ballot.pack() for v in versions if v.version_id is None), None)
+    return next((v.order for v in versions if v.version_id is None), None)

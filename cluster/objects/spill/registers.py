@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import ClusterError, MovedError, UnavailableError
 from cluster.base.ids import RowKey
 from cluster.metadata.commit import refusal_error
@@ -21,6 +21,7 @@ from cluster.register.mutations import (
     check_preconditions,
     find_version,
 )
+from cluster.register.order import NoteDeletion
 from cluster.register.proposer import Committed
 from cluster.register.records import KeyState, Move, Spilled
 from cluster.register.spill import (
@@ -28,11 +29,13 @@ from cluster.register.spill import (
     CloseSpill,
     FillSpill,
     MoveVersions,
+    find_by_order,
     is_spilled,
     leaving_versions,
 )
 
 _MAX_TRIES = 16  # retries are needed if other requests move versions of the same key
+_MAX_STEPS = 32  # of a move, in which a register with thousands of versions may be split
 
 
 async def find_register(
@@ -46,7 +49,9 @@ async def find_register(
     for _ in range(_MAX_TRIES):
         if version_id is None or state.spilled is None or not is_spilled(version_id, state):
             return ref, state
-        found = await _newest_spill(table, ref, Ballot.unpack(version_id))
+        if find_by_order(state, version_id) is not None:  # it is late, and still on its way out
+            return ref, state
+        found = await find_spill(table, ref, version_id)
         # A move into a spill register that is newer than `state` may be unfinished. Until it finishes, that register
         # holds only a copy, and readers would not see a change to it.
         if (
@@ -70,11 +75,11 @@ async def locate_version(
     return await find_register(table, own, (await table.read(own)).state, version_id)
 
 
-async def _newest_spill(
-    table: Table, ref: RegisterRef, version_ballot: Ballot
+async def find_spill(
+    table: Table, ref: RegisterRef, order: bytes
 ) -> tuple[RegisterRef, KeyState] | None:
-    """Returns the newest non-empty spill register among those created for the version ballot `version_ballot` or older ones."""
-    start, stop = spills_from(ref.row, version_ballot)
+    """Returns the newest non-empty spill register among those that begin at or below the order key `order`."""
+    start, stop = spills_from(ref.row, order)
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch)
     found, _ = await Scanner(table).scan([ref.set_id], span, 1, only_live=False)
     state = found[0].state if found else None
@@ -111,10 +116,13 @@ async def change_version(
             if refused is not None:
                 raise refusal_error(refused)
             spill, state = await find_register(table, ref, state, version_id)
-            if find_version(state, version_id) is None:
+            version = find_version(state, version_id)
+            if version is None:
                 return _no_such_version(state)
             if spill == ref:
                 continue  # it has just moved back into the record, where all of `expect` applies
+            if isinstance(mutation, DeleteVersion) and version.is_replica:
+                await table.commit(ref, NoteDeletion(order=version.order))
             done = await table.commit(spill, mutation, expect=of_version)
             if done.wrote:
                 return done  # otherwise the version has just been deleted there, or has moved
@@ -151,7 +159,7 @@ async def finish_move(table: Table, ref: RegisterRef) -> KeyState:
     Concurrent calls are safe. Raises ClusterError.
     """
     reading = await table.read(ref)
-    for _ in range(_MAX_TRIES):
+    for _ in range(_MAX_STEPS):
         spilled = reading.state.spilled
         if spilled is None or spilled.move is Move.NONE:
             return reading.state
@@ -178,19 +186,22 @@ async def _move_out(
     bodies = await table.read_bodies(ref, KeyState(versions=leaving), {})
     if bodies is None:
         return None
-    spill = replace(ref, row=spill_row(ref.row, leaving[-1].version_ballot, spilled.changed))
+    spill = replace(ref, row=spill_row(ref.row, leaving[-1].order, spilled.changed))
     fill = FillSpill(versions=leaving, until_ms=reading.ballot.hlc + table.op_ttl_ms)
-    if not (await table.commit(spill, fill, bodies=bodies)).state.ring:
+    filled = (await table.commit(spill, fill, bodies=bodies)).state
+    if not filled.ring:
         return None  # the fill arrived after `until_ms`
     after = Spilled(below=spilled.edge, edge=spilled.edge, changed=BALLOT_ZERO)
-    return await table.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
+    # Another node may have filled the register, so the record drops what is really there.
+    drops = frozenset(version.order for version in filled.versions)
+    return await table.commit(ref, MoveVersions(since=spilled.changed, spilled=after, drops=drops))
 
 
 async def _begin_return(table: Table, ref: RegisterRef, state: KeyState) -> None:
     """Begins to move the versions of the newest spill register back into the record."""
     spilled = state.spilled
     assert spilled is not None
-    found = await _newest_spill(table, ref, spilled.below)
+    found = await find_spill(table, ref, spilled.below)
     after = None if found is None else replace(spilled, move=Move.BACK, row=found[0].row)
     await table.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
 
@@ -206,7 +217,7 @@ async def _move_back(table: Table, ref: RegisterRef, spilled: Spilled) -> Commit
     bodies = await table.read_bodies(spill, closed, {})
     if bodies is None:
         return None
-    below = spill_oldest(spilled.row)
+    below = spill_oldest(spilled.row) if spilled.move is Move.BACK else spilled.below
     after = replace(spilled, below=below, edge=below, move=Move.DROP)
     step = MoveVersions(since=spilled.changed, spilled=after, brings=closed.versions)
     return await table.commit(ref, step, bodies=bodies)

@@ -5,13 +5,14 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from cluster.base.errors import PreconditionError, UnavailableError
+from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket
 from cluster.objects.read.get import choose_version
 from cluster.objects.spill.registers import change_version, locate_version
 from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
-from cluster.register.records import Version
+from cluster.register.records import KeyState, Version
+from cluster.register.spill import find_by_order
 
 _MAX_TRIES = 8  # retries are needed if other requests change the same version
 
@@ -24,11 +25,37 @@ async def change_attributes(
     change: Callable[[bytes], bytes],
 ) -> Version:
     """See Objects.change_attributes."""
+    return await _change(context, bucket, key, version_id, change, choose_version)
+
+
+async def merge_attributes(
+    context: StoreContext, bucket: Bucket, key: bytes, order: bytes, merge: Callable[[bytes], bytes]
+) -> Version:
+    """See Objects.merge_attributes."""
+    return await _change(context, bucket, key, order, merge, choose_by_order)
+
+
+def choose_by_order(state: KeyState, order: bytes | None) -> Version:
+    """Returns the version or delete marker with this order key. Raises NotFoundError("version")."""
+    found = find_by_order(state, order or b"")
+    if found is None:
+        raise NotFoundError("version")
+    return found
+
+
+async def _change(
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    version_id: bytes | None,
+    change: Callable[[bytes], bytes],
+    choose: Callable[[KeyState, bytes | None], Version],
+) -> Version:
     ref = context.key_ref(bucket, key)
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(context.table, ref, version_id)
-        version = choose_version(state, version_id)
-        attributes = change(version.attributes)
+        version = choose(state, version_id)
+        attributes = version.attributes if version.delete_marker else change(version.attributes)
         if attributes == version.attributes:
             return version
         unchanged = AttributesAre(

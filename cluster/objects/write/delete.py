@@ -5,9 +5,14 @@ from functools import partial
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import PreconditionError, QuotaExceededError
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket, Versioning
+from cluster.objects.model import Bucket, Imported, Versioning
 from cluster.objects.spill.registers import change_version, locate_version, start_move
-from cluster.objects.write.put import committed_version, imported_at
+from cluster.objects.write.imported import (
+    commit_version,
+    committed_version,
+    imported_as,
+    insertion_of,
+)
 from cluster.register.mutations import (
     BelowVersionLimit,
     DeleteVersion,
@@ -26,13 +31,13 @@ async def delete_key(
     key: bytes,
     expect: tuple[Precondition, ...],
     version_id: bytes | None,
-    imported_ms: int | None,
+    imported: Imported | None,
 ) -> Version | None:
     """See Objects.delete."""
     ref, mutation = context.key_ref(bucket, key), DeleteVersion(version_id=version_id or None)
     try:
         if version_id is None and bucket.versioning is not Versioning.UNVERSIONED:
-            return await _insert_marker(context, bucket, key, expect, imported_ms)
+            return await _insert_marker(context, bucket, key, expect, imported)
         write = partial(change_version, context.table, ref, mutation.version_id, mutation, expect)
         done = await context.quotas.commit(bucket, key, mutation, write)
     except PreconditionError as error:
@@ -51,18 +56,20 @@ async def _insert_marker(
     bucket: Bucket,
     key: bytes,
     expect: tuple[Precondition, ...],
-    imported_ms: int | None,
+    imported: Imported | None,
 ) -> Version:
     """Inserts a delete marker as the newest version. As in S3, the key need not exist."""
-    named = bucket.names_versions
+    insertion = insertion_of(imported)
+    named = insertion is not None or bucket.names_versions
     marker = Version(
         version_id=None, delete_marker=True, version_ballot=BALLOT_ZERO, op_hlc=0, size=0, etag="",
         attributes=b"", mtime_ms=context.runtime.wall_ms(),
     )  # fmt: skip
-    marker = imported_at(marker, imported_ms)
-    ref, mutation = context.key_ref(bucket, key), PutVersion(version=marker, named=named)
+    marker = imported_as(marker, imported)
+    ref = context.key_ref(bucket, key)
+    mutation = PutVersion(version=marker, named=named, insertion=insertion)
     conditions = (*expect, BelowVersionLimit()) if named else expect
-    write = partial(context.table.commit, ref, mutation, expect=conditions)
+    write = partial(commit_version, context.table, ref, mutation, expect=conditions)
     try:
         done = await context.quotas.commit(bucket, key, mutation, write)
     except QuotaExceededError as exceeded:
@@ -75,7 +82,7 @@ async def _insert_marker(
                 raise
             raise exceeded from None
     start_move(context, ref, done)
-    return committed_version(done, marker, named=named)
+    return committed_version(done, mutation)
 
 
 def removed_version(done: Committed, version_id: bytes | None) -> Version | None:

@@ -17,9 +17,15 @@ from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import refusal_error
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket, PutRequest, Seal, Source
+from cluster.objects.model import Bucket, Imported, PutRequest, Seal, Source
 from cluster.objects.quotas.usage import Usage, version_usage
 from cluster.objects.spill.registers import start_move
+from cluster.objects.write.imported import (
+    commit_version,
+    committed_version,
+    imported_as,
+    insertion_of,
+)
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.counts import counted_bytes
 from cluster.register.keys import part_row
@@ -61,20 +67,22 @@ async def put_body(
         bucket = replace(bucket, is_cached=False)
     receive = partial(_receive, context, bucket, ref, early, number=number, upload_id=upload_id)
     if bucket.quota is None:
-        version, bodies, begun, early = await receive(request)
+        version, imported, bodies, begun, early = await receive(request)
     else:
         objects = 1 if upload_id is None else 0
         async with context.quotas.meter(bucket, request.source, objects=objects) as source:
-            version, bodies, begun, early = await receive(replace(request, source=source))
+            version, imported, bodies, begun, early = await receive(replace(request, source=source))
 
     async def commit(current: Bucket) -> Version:
         nonlocal early
         promises, early = early, None  # they are not valid for a retry after a fence
-        named = current.names_versions and upload_id is None
-        mutation = PutVersion(version=version, named=named)
+        insertion = insertion_of(imported)
+        named = insertion is not None or (current.names_versions and upload_id is None)
+        mutation = PutVersion(version=version, named=named, insertion=insertion)
         current_ref = RegisterRef(ref.row, ref.set_id, current.epoch)
         write = partial(
-            context.table.commit,
+            commit_version,
+            context.table,
             current_ref,
             mutation,
             expect=(*request.expect, BelowVersionLimit()) if named else request.expect,
@@ -87,7 +95,7 @@ async def put_body(
         else:
             done = await _commit_part(context, current, key, version, write)
         start_move(context, current_ref.validated(), done)
-        return committed_version(done, version, named=named)
+        return committed_version(done, mutation)
 
     return await context.buckets.retry_after_fence(bucket, commit)
 
@@ -127,10 +135,11 @@ async def _receive(
     *,
     number: int,
     upload_id: UploadId | None,
-) -> tuple[Version, dict[BodyId, bytes], Layout, EarlyPrepare | None]:
+) -> tuple[Version, Imported | None, dict[BodyId, bytes], Layout, EarlyPrepare | None]:
     """Receives a body and stores its shards, if it needs any.
 
-    Returns its version, its inline data, the layout under which it was placed, and the early PREPARE for the commit.
+    Returns its version, what that keeps from another store, its inline data, the layout under which it was placed, and
+    the early PREPARE for the commit.
     """
     first = bytearray(INLINE_LIMIT + 1)
     filled = await _fill(request.source, memoryview(first))
@@ -161,14 +170,7 @@ async def _receive(
         etag=seal.etag, attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(),
         body=body, parts=parts, upload_id=upload_id,
     )  # fmt: skip
-    return imported_at(version, seal.imported_ms), bodies, begun, early
-
-
-def imported_at(version: Version, imported_ms: int | None) -> Version:
-    """Returns a new version with the time that it had in another store, or unchanged if that is None."""
-    if imported_ms is None:
-        return version
-    return replace(version, mtime_ms=imported_ms, is_imported=True)
+    return imported_as(version, seal.imported), seal.imported, bodies, begun, early
 
 
 async def _fill(source: Source, buffer: memoryview) -> int:
@@ -244,19 +246,6 @@ def _if_fresh(early: EarlyPrepare | None) -> EarlyPrepare | None:
         early.close()
         return None
     return early
-
-
-def committed_version(done: Committed, template: Version, *, named: bool) -> Version:
-    """Returns the version that a commit introduced, rebuilt from `template` if it was already replaced or deleted."""
-    assert done.version_ballot is not None
-    for version in done.state.versions:
-        if version.version_ballot == done.version_ballot:
-            return version
-    return replace(
-        template,
-        version_ballot=done.version_ballot,
-        version_id=done.version_ballot.pack() if named else None,
-    )
 
 
 async def require_preconditions(

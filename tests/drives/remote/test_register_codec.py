@@ -108,7 +108,9 @@ VERSION = Version(
 STATE = KeyState(
     versions=(VERSION,),
     uploads=(Upload(upload_id=UploadId(b"u" * 16), created=LOW, attributes=b"", mtime_ms=1),),
-    done=(DoneUpload(upload_id=UploadId(b"u" * 16), version_ballot=LOW, etag="v"),),
+    done=(
+        DoneUpload(upload_id=UploadId(b"u" * 16), version_ballot=LOW, etag="v", version_id=None),
+    ),
     ring=(Applied(op_id=OpId(b"o" * 16), ballot=LOW, removed=(DataId(b"e" * 16),)),),
 )
 REGISTER = Register(ballot=BALLOT, state=STATE, chosen=True)
@@ -207,7 +209,7 @@ def test_every_message_has_a_number_and_its_bytes_are_pinned():
     assert {type(m) for m in REPLIES} == set(messages.Reply.__args__)
     stream = b"".join(request_codec.encode(pack_request(m)) for m in REQUESTS)
     stream += b"".join(reply_codec.encode(pack_reply(m)) for m in REPLIES)
-    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "c1a91a21443f1243"
+    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "fbfd965860f8959b"
 
 
 def damaged_ballots():

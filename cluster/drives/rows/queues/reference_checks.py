@@ -260,6 +260,6 @@ def _spilled_data(index: IndexReads, owner: RowKey, newest: DataId) -> set[DataI
     Only a limited number of registers is read. A reference that this misses merely causes a quorum read.
     """
     ballot = Ballot(data_id_hlc(newest) + _SOON_MS, 0, 0)
-    rows = index.scan(*spills_from(owner, ballot), _SPILLS_READ)
+    rows = index.scan(*spills_from(owner, ballot.pack()), _SPILLS_READ)
     states = [decode_state(row.encoded) for row in rows if row.flags & CHOSEN]
     return {data_id for state in states for data_id in record_data(state)}

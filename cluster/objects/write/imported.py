@@ -1,0 +1,100 @@
+"""Commits new versions, of which those from another cluster are inserted at the position that they have there."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import MovedError, ReplicaDeletedError, UnavailableError
+from cluster.metadata.attempt import EarlyPrepare
+from cluster.metadata.commit import Revise
+from cluster.metadata.table import RegisterRef, Table
+from cluster.objects.model import Imported
+from cluster.objects.spill.registers import find_spill, finish_move
+from cluster.register.mutations import CompleteUpload, Mutation, Precondition, PutVersion
+from cluster.register.order import Insertion, place_version, was_deleted
+from cluster.register.proposer import Committed
+from cluster.register.records import BodyId, Version
+from cluster.register.spill import find_by_order, is_spilled, must_join
+
+_MAX_TRIES = 16  # retries are needed if other requests move versions of the same key
+
+
+def imported_as(version: Version, imported: Imported | None) -> Version:
+    """Returns a new version with the time that it had in another store, or unchanged if it is not imported."""
+    if imported is None:
+        return version
+    return replace(
+        version, mtime_ms=imported.mtime_ms, is_imported=True, is_replica=imported.is_replica
+    )
+
+
+def insertion_of(imported: Imported | None) -> Insertion | None:
+    """Returns the position that a new version keeps, or None if it becomes the current version."""
+    if imported is None or not imported.order:
+        return None
+    return Insertion(order=imported.order, is_null=imported.is_null, revives=imported.revives)
+
+
+async def commit_version(
+    table: Table,
+    ref: RegisterRef,
+    mutation: PutVersion | CompleteUpload,
+    *,
+    expect: tuple[Precondition, ...],
+    bodies: Mapping[BodyId, bytes] | None = None,
+    early: EarlyPrepare | None = None,
+    revise: Revise | None = None,
+) -> Committed:
+    """Commits a mutation that adds a version, like Table.commit.
+
+    If the key already has the version of an insertion, the result reports no write, and describes that version.
+    Raises ReplicaDeletedError if the version must stay deleted.
+    """
+    commit, insertion = partial(table.commit, expect=expect, bodies=bodies), mutation.insertion
+    if insertion is None:
+        return await commit(ref, mutation, early=early, revise=revise)
+
+    def revise_insertion() -> Mutation | None:
+        revised = revise and revise()
+        return replace(revised, insertion=insertion) if isinstance(revised, PutVersion) else None
+
+    for _ in range(_MAX_TRIES):
+        with suppress(MovedError):
+            placed = replace(mutation, insertion=insertion)
+            return await commit(ref, placed, early=early, revise=revise_insertion)
+        early, ref = None, ref.validated()
+        holder = state = await finish_move(table, ref)
+        order = insertion.order
+        if state.spilled and is_spilled(order, state) and find_by_order(state, order) is None:
+            # Until `changed` advances, the spill registers can only lose versions.
+            insertion = replace(insertion, searched=state.spilled.changed, joins=b"")
+            if (found := await find_spill(table, ref, order)) is not None:
+                spill, holder = found
+                if must_join(replace(mutation.version, version_id=order), holder):
+                    insertion = replace(insertion, joins=spill.row)
+        if (present := find_by_order(holder, order)) is not None:
+            return Committed(
+                ballot=BALLOT_ZERO,
+                state=holder,
+                base=holder,
+                wrote=False,
+                version_ballot=present.version_ballot,
+            )
+        if was_deleted(insertion, state):
+            raise ReplicaDeletedError
+    raise UnavailableError("the versions of the key move faster than one can be inserted")
+
+
+def committed_version(done: Committed, mutation: PutVersion | CompleteUpload) -> Version:
+    """Returns the version that a commit introduced, rebuilt from the mutation if it has left the record already."""
+    ballot = done.version_ballot
+    assert ballot is not None
+    for version in done.state.versions:
+        if version.version_ballot == ballot:
+            return version
+    return place_version(
+        mutation.version, done.base, ballot, mutation.insertion, named=mutation.named
+    )

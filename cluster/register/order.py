@@ -1,0 +1,142 @@
+"""The order of a key's versions, which is the same in every cluster that has them (I28, ADR 47).
+
+Versions are sorted by their order keys, and the order key of a named version is its id. A local write gets a key above
+all that the record knows, which is normally its packed ballot. A version from another cluster brings its key with it,
+and is inserted wherever that key belongs. An order key is only ever compared with other order keys, so a cluster with a
+wrong clock cannot move the ballots of another.
+"""
+
+import msgspec
+import xxhash
+from msgspec.structs import replace
+
+from cluster.base.clock import BALLOT_ZERO, MAX_SKEW_MS, Ballot
+from cluster.base.ids import RowKey
+from cluster.register.records import KeyState, Move, Version
+from cluster.register.spill import find_by_order, spill_late_version, spill_when_long
+
+# The highest key that another cluster may send. It leaves room for 2^63 local writes on top.
+MAX_FOREIGN_ORDER = b"\x7f" + b"\xff" * 15
+DELETIONS_KEPT = 32  # order keys of deleted versions that a record remembers
+DELETIONS_KEPT_MS = 7 * 24 * 3600 * 1000  # how much longer a tombstone is kept if it has any
+
+
+class Insertion(msgspec.Struct, frozen=True, kw_only=True):
+    """The position of a version that comes from another cluster.
+
+    Attributes:
+        order: Its order key.
+        is_null: It becomes the null version, unless the key has one.
+        revives: It is inserted even if the record remembers its deletion.
+        searched: The value of `Spilled.changed` at which the spill registers were found not to have the version.
+        joins: The spill register whose versions must be spilled again together with this one, if any.
+    """
+
+    order: bytes
+    is_null: bool = False
+    revives: bool = False
+    searched: Ballot = BALLOT_ZERO
+    joins: RowKey = RowKey(b"")
+
+
+class NoteDeletion(msgspec.Struct, frozen=True, kw_only=True):
+    """Makes a key's record remember a version that is about to be deleted from a spill register."""
+
+    order: bytes
+
+
+def may_insert(insertion: Insertion, base: KeyState) -> bool:
+    """Returns whether `base` proves that the key lacks the version, and can take it now."""
+    if find_by_order(base, insertion.order) is not None or was_deleted(insertion, base):
+        return False
+    spilled = base.spilled
+    if spilled is None or insertion.order >= spilled.edge:
+        return True
+    return spilled.move is Move.NONE and spilled.changed == insertion.searched
+
+
+def was_deleted(insertion: Insertion, base: KeyState) -> bool:
+    """Returns whether the version must stay deleted."""
+    return not insertion.revives and insertion.order in base.deleted
+
+
+def place_version(
+    version: Version, base: KeyState, ballot: Ballot, insertion: Insertion | None, *, named: bool
+) -> Version:
+    """Returns a new version with the ballot, the id, the order key and the dates that it gets on top of `base`."""
+    head = base.head
+    # A promise only returns states with lower ballots, so version ballots are unique.
+    assert head is None or head.version_ballot < ballot
+    packed = ballot.pack()
+    if insertion is None:
+        order = _next_order(base, packed)
+    else:
+        order = insertion.order
+        named = not insertion.is_null or any(v.version_id is None for v in base.versions)
+    mtime_ms, misdated_ms = _date_after(head, version)
+    return replace(
+        version,
+        version_id=order if named else None,
+        null_order=b"" if named or order == packed else order,
+        version_ballot=ballot,
+        mtime_ms=mtime_ms,
+        misdated_ms=misdated_ms,
+    )
+
+
+def add_version(version: Version, base: KeyState, insertion: Insertion | None) -> KeyState:
+    """Returns the state with a result of `place_version`. A null version replaces the previous one."""
+    ballot = version.version_ballot
+    if insertion is None:
+        left = remove_version(base, version.version_id, ballot)
+        return spill_when_long(replace(left, versions=(version, *left.versions)), ballot)
+    versions = sorted((*base.versions, version), key=lambda v: v.order, reverse=True)
+    state = spill_late_version(replace(base, versions=tuple(versions)), ballot, insertion.joins)
+    return spill_when_long(state, ballot)
+
+
+def remove_version(base: KeyState, version_id: bytes | None, ballot: Ballot) -> KeyState:
+    """Returns the state without the version that has this id, or `base` itself if there is none.
+
+    The state remembers a replica, so that a repeated request does not bring it back. It also remembers an order key
+    that is ahead of the ballots, because the next write must be the newest in clusters that still have the version.
+    """
+    for at, version in enumerate(base.versions):
+        if version.version_id == version_id:
+            left = replace(base, versions=base.versions[:at] + base.versions[at + 1 :])
+            is_noted = version.is_replica or version.order > ballot.pack()
+            return note_deletion(left, version.order) if is_noted else left
+    return base
+
+
+def note_deletion(base: KeyState, order: bytes) -> KeyState:
+    """Adds an order key to those of the deleted versions. The oldest entry gives way, unless it is the highest."""
+    deleted = [*(other for other in base.deleted if other != order), order]
+    if len(deleted) > DELETIONS_KEPT:
+        del deleted[deleted[0] == max(deleted)]
+    return replace(base, deleted=tuple(deleted))
+
+
+def _next_order(base: KeyState, packed: bytes) -> bytes:
+    """Returns the order key of a local write with this packed ballot."""
+    highest = max((base.versions[0].order if base.versions else b"", *base.deleted))
+    if packed > highest:
+        return packed
+    # Other writes, here or in another cluster, may follow the same version. The hash of the ballot tells them apart.
+    return (int.from_bytes(highest[:8]) + 1).to_bytes(8) + xxhash.xxh3_64_digest(packed)
+
+
+def _date_after(head: Version | None, version: Version) -> tuple[int, int]:
+    """Returns the `mtime_ms` and `misdated_ms` of a version that is written over `head`.
+
+    A small clock skew must not make the new version look older than its predecessor, so it inherits a slightly later
+    date. A date far in the future is not inherited, because all writes would then share it until it is reached. An
+    imported version keeps its date.
+    """
+    wall_ms = version.mtime_ms
+    if head is None:
+        return wall_ms, 0
+    is_skew = wall_ms < head.mtime_ms <= wall_ms + MAX_SKEW_MS and not version.is_imported
+    latest_ms = max(head.mtime_ms, head.misdated_ms)
+    is_misdated = latest_ms > wall_ms + 1000  # HTTP dates have a resolution of one second
+    return head.mtime_ms if is_skew else wall_ms, latest_ms if is_misdated else 0
