@@ -5,6 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import attrs
+import trio
 
 from cluster.admin.service import AdminOperation
 from cluster.base.events import EventBus
@@ -12,8 +13,9 @@ from cluster.base.supervision import Emit
 from cluster.node.coordinator import Coordinator
 from cluster.node.queries import ProcessQuery
 from cluster.node.running import Node
-from ext.site import AdminSite, S3PathHandler
+from ext.site import AdminSite, S3PathHandler, S3PortSite
 from s3.operations import S3Operation
+from s3.service import HostClaim
 
 if TYPE_CHECKING:
     from starlette.routing import BaseRoute
@@ -30,6 +32,7 @@ class Extension:
         s3_operations: Served by every process. One with the name or address of a built-in operation replaces it.
         s3_paths: For the beginning of a path on the S3 port, the function that answers all path-style requests to it,
             in every process. It must authenticate them itself. Such a path no longer reaches a bucket.
+        s3_hosts: Takes over host names of the S3 port. It is called once in every process, and returns a HostClaim.
         admin_operations: Served by the storage process.
         routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
             Starlette inside it. The routes of admin operations take precedence.
@@ -40,10 +43,13 @@ class Extension:
         requires: The names of other extensions without which the node must not start.
         task: Runs in the storage process for as long as the node serves, and is restarted if it raises. It gets the
             node, and a function that publishes an event.
+        process_task: Runs in every process while it serves S3, and is restarted if it raises. The event is set when
+            the process has answered its last request. The task must then return, and is cancelled after 10 seconds.
     """
 
     s3_operations: Sequence[S3Operation[Any]] = ()
     s3_paths: Mapping[bytes, S3PathHandler] = attrs.field(factory=dict)
+    s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
     admin_operations: Sequence[AdminOperation[Any]] = ()
     routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
     consumers: Mapping[type, Callable[[Any], None]] = attrs.field(factory=dict)
@@ -52,6 +58,7 @@ class Extension:
     )
     requires: Sequence[str] = ()
     task: Callable[[Node, Emit], Awaitable[None]] | None = None
+    process_task: Callable[[S3PortSite, trio.Event], Awaitable[None]] | None = None
 
 
 def connect_consumers(log: Emit, extensions: Iterable[Extension]) -> EventBus:

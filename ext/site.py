@@ -15,7 +15,7 @@ from s3.answered import RequestTrace
 from s3.delegation import ACT_AS_ACCOUNT, DelegatedS3
 from s3.http.health import Health
 from s3.protocol.messages import RequestBody, RequestHead, Response as S3Response
-from s3.request import Credential, Credentials, Identity
+from s3.request import Context, Credential, Credentials, Identity
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -144,13 +144,19 @@ class AdminExecutor(Protocol):
 
 @attrs.frozen(kw_only=True)
 class S3PortSite:
-    """The S3 port of one process, which may be a gateway. `now` returns seconds since 1970."""
+    """The S3 port of one process, which may be a gateway.
+
+    `now` returns seconds since 1970, `context` is what S3 operations get, and `emit` publishes an event.
+    """
 
     core: Coordinator
     health: Health
     credentials: Credentials
     execute: AdminExecutor
     now: Callable[[], float]
+    context: Context
+    emit: Emit
+    find_s3: Callable[[], DelegatedS3]  # may be called once the process serves
 
 
 # Answers a request to a path that an extension has claimed. See s3.service.ClaimedPath.

@@ -20,7 +20,7 @@ from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import bucket_owner_id
 from s3.errors import S3Error, invalid_argument
 from s3.policies.language import EVERYTHING, Grants, Statements, allow_everywhere, parse_policy
-from s3.protocol.messages import Headers, RequestBody, RequestHead, Response
+from s3.protocol.messages import NO_BODY, Headers, RequestBody, RequestHead, Response
 from s3.request import Context, Identity
 from s3.service import S3Service
 
@@ -74,16 +74,6 @@ class S3Call:
     query: tuple[tuple[str, str], ...] = attrs.field(default=(), kw_only=True)
     headers: Headers = attrs.field(default=Headers(()), kw_only=True)
     account: str = attrs.field(default="", kw_only=True)
-
-
-class _NoBody:
-    length = 0
-
-    async def readinto(self, buffer: memoryview) -> int:
-        return 0
-
-
-NO_BODY: RequestBody = _NoBody()
 
 
 class DelegatedS3:

@@ -36,6 +36,7 @@ from s3.http.rate_limits import RateLimits
 from s3.operations import S3_OPERATIONS, S3Operation
 from s3.protocol.error_mapping import subject_of, translate
 from s3.protocol.messages import (
+    NO_BODY,
     BodyError,
     CanStartEarly,
     CountsReceived,
@@ -61,12 +62,17 @@ from s3.protocol.xml import DECLARATION, XML_TYPE, element
 from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import session_token_of, with_headers_of_query
-from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
+from s3.signatures.sigv4 import UNSIGNED, UNSIGNED_PAYLOAD, Verified
 from s3.sts import SessionIssuer, TokenService, is_sts_request
 
 _SECONDS_FOR_CORS = 5
 # Answers a request that is not meant for S3. It fills in the trace, and may raise the errors of an S3 operation.
 ClaimedPath = Callable[[RequestHead, RequestBody, RequestTrace], Awaitable[Response]]
+# Runs a path-style request without a body, as an anonymous caller. It raises S3Error, and publishes no event.
+RunAnonymously = Callable[[RequestHead], Awaitable[Response]]
+HostHandler = Callable[[RequestHead, RequestTrace, RunAnonymously], Awaitable[Response]]
+# Returns what answers all requests with this Host header instead of S3, or None. It is called for every request.
+HostClaim = Callable[[str], HostHandler | None]
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,7 +97,7 @@ class S3Service:
 
     `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
     operation replaces it. With `sessions`, STS is served, too. `paths` take over the path-style requests whose paths
-    begin with their keys.
+    begin with their keys, and `hosts` take over whole host names.
     """
 
     def __init__(
@@ -106,8 +112,9 @@ class S3Service:
         operations: Sequence[S3Operation[Any]] = (),
         sessions: SessionIssuer | None = None,
         paths: Mapping[bytes, ClaimedPath] | None = None,
+        hosts: Sequence[HostClaim] = (),
     ) -> None:
-        self._paths = paths or {}
+        self._paths, self._hosts = paths or {}, hosts
         self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
@@ -200,6 +207,10 @@ class S3Service:
     async def _answer(
         self, head: RequestHead, body: RequestBody, request_id: str, trace: RequestTrace
     ) -> Response:
+        for claim in self._hosts:
+            if (handler := claim(head.host)) is not None:
+                self._settings.limits.address.check(address_group(head.remote), trio.current_time())
+                return await handler(head, trace, partial(self._run_anonymously, trace))
         domains = self._settings.base_domains
         if head.path.startswith(HEALTH_PREFIX) and host_bucket(head, domains) is None:
             trace.route = HEALTH
@@ -238,6 +249,20 @@ class S3Service:
             payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
         )  # fmt: skip
         return await self._run(head, route, body, verified, identity, identify, request_id, trace)
+
+    async def _run_anonymously(self, trace: RequestTrace, head: RequestHead) -> Response:
+        """See RunAnonymously. The trace keeps the route of the client's own request."""
+        route, own_route = self._router.route(head), trace.route
+        try:
+            if route.operation == PREFLIGHT:
+                return await self._cors.answer_preflight(head, route.bucket)
+            return await self._run_signed(
+                head, route, NO_BODY, UNSIGNED, None, trace.request_id, trace
+            )
+        except ClusterError as error:
+            raise translate(error, subject_of(route, head.headers)) from error
+        finally:
+            trace.route = own_route
 
     def _run_signed(
         self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, credential: Credential | None,

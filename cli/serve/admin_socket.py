@@ -36,20 +36,23 @@ from ext.identity.session_operations import TokenHandlers, self_service_operatio
 from ext.site import ROUTE_ACTIONS, outage_actions
 from s3.authorization.admin_actions import ASSUME_ROLE
 from s3.delegation import DelegatedS3, local_caller
-from s3.operations import all_actions
+from s3.operations import S3_OPERATIONS, S3Operation, all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, parse_policy, without_effect
 from s3.protocol.messages import BodyError, RequestBody, RequestHead, Response
 
 
 def node_operations(
-    extra: Iterable[AdminOperation[Any]] = (), find_port: Callable[[], S3Port] = no_s3_port
+    extra: Iterable[AdminOperation[Any]] = (),
+    find_port: Callable[[], S3Port] = no_s3_port,
+    extra_s3: Iterable[S3Operation[Any]] = (),
 ) -> OperationTable:
     """Returns the operations of a node, with those of extensions. Raises ConfigError if two of them collide."""
+    s3_actions = all_actions([*S3_OPERATIONS, *extra_s3])
 
     def actions() -> list[str]:
         of_operations = (operation.request.action() for operation in table)
-        return [*all_actions(), *of_operations, *ROUTE_ACTIONS, ASSUME_ROLE]
+        return [*s3_actions, *of_operations, *ROUTE_ACTIONS, ASSUME_ROLE]
 
     def validate_policy(name: str, document: str) -> list[str]:
         try:
@@ -65,7 +68,7 @@ def node_operations(
             [
                 *built_in,
                 *of_identities,
-                *sharing_operations(find_port),
+                *sharing_operations(find_port, s3_actions),
                 *FEED_OPERATIONS,
                 *FAULT_OPERATIONS,
                 *extra,

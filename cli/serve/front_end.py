@@ -1,9 +1,12 @@
 """The S3 front end of one process: the HTTP server and the S3 API, on that process's view of the store."""
 
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
+
+import trio
 
 from cli.serve.log import Log
 from cli.serve.machine import (
@@ -12,6 +15,7 @@ from cli.serve.machine import (
     trio_clock_offset,
 )
 from cli.serve.shared_state import SharedState
+from cluster.base.supervision import keep_running
 from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from ext.api import Extension
@@ -27,6 +31,8 @@ from s3.http.rate_limits import RateLimit, RateLimits
 from s3.http.server import HttpServer, ServerSettings
 from s3.request import Context
 from s3.service import S3Service, S3ServiceSettings
+
+_LAST_WORK_SECONDS = 10.0  # for the tasks of extensions, after the last request
 
 
 class FrontEnd:
@@ -62,9 +68,17 @@ class FrontEnd:
             find_registered=core.registries.find_settings,
         )
         credentials = Authenticator(core, refusal=refusal)
-        site = S3PortSite(
-            core=core, health=health, credentials=credentials, execute=execute, now=machine.now
+        site = self._site = S3PortSite(
+            core=core,
+            health=health,
+            credentials=credentials,
+            execute=execute,
+            now=machine.now,
+            context=context,
+            emit=machine.emit,
+            find_s3=lambda: self.delegated,
         )
+        self._tasks = [one.process_task for one in extensions if one.process_task is not None]
         self._service = S3Service(
             context,
             settings=self._service_settings(config),
@@ -79,13 +93,28 @@ class FrontEnd:
                 for one in extensions
                 for path, answer in one.s3_paths.items()
             },
+            hosts=[one.s3_hosts(site) for one in extensions if one.s3_hosts is not None],
         )
         self._server = HttpServer(
             self._service, self._server_settings(config), emit=machine.emit, certificate=certificate,
             counts=shared.connections.for_process(number),
         )  # fmt: skip
         self.serve, self.stop = self._server.serve, self._server.stop
-        self.delegated = DelegatedS3(self._service, context)
+        self.delegated: DelegatedS3 = DelegatedS3(self._service, context)
+
+    @asynccontextmanager
+    async def running_extensions(self) -> AsyncIterator[None]:
+        """Runs the process tasks of extensions during the block, and then lets them finish their work."""
+        has_stopped = trio.Event()
+        async with trio.open_nursery() as nursery:
+            for task in self._tasks:
+                work = partial(task, self._site, has_stopped)
+                nursery.start_soon(
+                    partial(keep_running, work, task="an extension", emit=self._site.emit)
+                )
+            yield
+            has_stopped.set()
+            nursery.cancel_scope.deadline = trio.current_time() + _LAST_WORK_SECONDS
 
     async def configure(self, config: Config) -> None:
         """Applies the reloadable settings, and reloads the certificate."""

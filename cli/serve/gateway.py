@@ -159,7 +159,7 @@ class _Gateway:
             tune_garbage_collector()
             await core.wait_for_peers(_PEERS_SECONDS)
             nursery.start_soon(self._stop_at, signals)
-            async with trio.open_nursery() as clients:
+            async with self._front_end.running_extensions(), trio.open_nursery() as clients:
                 await clients.start(self._front_end.serve, self._listeners)
                 self._is_serving.set()
             await trio.sleep(_LAST_MESSAGES_SECONDS)

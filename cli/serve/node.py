@@ -112,7 +112,8 @@ class _Running:
         added = [operation for one in extensions.values() for operation in one.admin_operations]
         added.append(settings_operation(lambda: self._config))
         added.append(diagnosis_operation(lambda: self._config))
-        self._operations = admin_socket.node_operations(added, self._find_s3_port)
+        of_s3 = [operation for one in extensions.values() for operation in one.s3_operations]
+        self._operations = admin_socket.node_operations(added, self._find_s3_port, of_s3)
         self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))
         self._starting = trio.CancelScope()
@@ -214,7 +215,7 @@ class _Running:
             admin_socket.AdminHandler(self._operations, service.execute, front_end.delegated)
         )
         self._s3_servers = self._make_s3_servers(service, front_end)
-        async with trio.open_nursery() as nursery:
+        async with front_end.running_extensions(), trio.open_nursery() as nursery:
             await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
             await self._start_applier(nursery)
             for server in self._s3_servers:

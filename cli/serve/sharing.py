@@ -2,7 +2,7 @@
 
 import ipaddress
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
@@ -22,7 +22,6 @@ from s3.buckets.ownership import ownership_of
 from s3.buckets.settings import bucket_statements
 from s3.delegation import DelegatedS3, S3Call, S3Caller
 from s3.errors import S3Error
-from s3.operations import all_actions
 from s3.policies.acl import without_public
 from s3.policies.conditions import PolicyError
 from s3.policies.language import parse_policy, without_effect
@@ -47,12 +46,14 @@ def no_s3_port() -> S3Port:
     raise AdminError(503, "this node does not serve S3 clients")
 
 
-def sharing_operations(find_port: Callable[[], S3Port]) -> list[AdminOperation[Any]]:
+def sharing_operations(
+    find_port: Callable[[], S3Port], s3_actions: Sequence[str]
+) -> list[AdminOperation[Any]]:
     """Returns the operations. `find_port` is called only while the node serves."""
     turn = trio.CapacityLimiter(1)
 
     async def check_policy(context: AdminContext, request: api.ValidatePolicy) -> api.PolicyCheck:
-        return await _check_policy(turn, context, request)
+        return await _check_policy(turn, s3_actions, context, request)
 
     async def create_link(context: AdminContext, request: api.CreateShareLink) -> api.ShareLink:
         return await _create_link(find_port(), context, request)
@@ -178,7 +179,7 @@ def _is_public(bucket: Bucket) -> bool:
 
 
 async def _check_policy(
-    turn: trio.CapacityLimiter, context: AdminContext, request: api.ValidatePolicy
+    turn: trio.CapacityLimiter, s3_actions: Sequence[str], context: AdminContext, request: api.ValidatePolicy
 ) -> api.PolicyCheck:
     """Any user may ask, and thousands of wildcards take tenths of a second, so one thread at a time matches them."""
     try:
@@ -186,6 +187,6 @@ async def _check_policy(
     except PolicyError as error:
         return api.PolicyCheck(str(error), [], is_public=False)
     of_admins = [*(one.request.action() for one in context.operations), *ROUTE_ACTIONS, ASSUME_ROLE]
-    actions = [*all_actions(), *(() if request.bucket else of_admins)]
+    actions = [*s3_actions, *(() if request.bucket else of_admins)]
     unknown = await trio.to_thread.run_sync(without_effect, statements, actions, limiter=turn)
     return api.PolicyCheck(None, list(unknown), is_public(statements))

@@ -24,7 +24,7 @@ from s3.protocol.router import QueryString, Route
 from s3.protocol.xml import XML_TYPE, document, element
 from s3.request import Credential, Credentials
 from s3.signatures.sigv2 import sign as sign_v2
-from s3.signatures.sigv4 import DUMMY_SECRET, UNSIGNED_PAYLOAD, Verified, parse_scope, signing_key
+from s3.signatures.sigv4 import DUMMY_SECRET, UNSIGNED, UNSIGNED_PAYLOAD, Verified, parse_scope, signing_key
 
 _HEADERS = frozenset({
     "content-type", "content-disposition", "content-encoding", "content-language", "cache-control", "expires",
@@ -151,8 +151,7 @@ async def _verify(
         def sign(secret: str) -> bytes:
             return sign_v2(secret, policy)
     else:
-        unsigned = Verified(access_key="", payload=UNSIGNED_PAYLOAD, presigned=False, signature="")
-        return unsigned, None
+        return UNSIGNED, None
     if not policy:
         raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'policy'.")
     known = await credentials.find(access_key, fields.get("x-amz-security-token", ""))

@@ -134,6 +134,16 @@ class RequestBody(Protocol):
         ...
 
 
+class _NoBody:
+    length = 0
+
+    async def readinto(self, buffer: memoryview) -> int:
+        return 0
+
+
+NO_BODY: RequestBody = _NoBody()
+
+
 class EarlyStart(msgspec.Struct, frozen=True, kw_only=True):
     """The beginning of a slow handler's response: status 200, the headers, the prefix, and then a space each second."""
 

@@ -95,6 +95,9 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     signing_key: bytes = b""
 
 
+UNSIGNED = Verified(access_key="", payload=UNSIGNED_PAYLOAD, presigned=False, signature="")
+
+
 def parse(head: RequestHead, *, body_digest: str | None = None) -> Signed | None:
     """Parses a request's signature, or returns None if it has none. Raises S3Error if it is malformed.
 

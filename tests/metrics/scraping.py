@@ -10,11 +10,13 @@ import attrs
 from prometheus_client.parser import text_string_to_metric_families
 
 import cli.serve.start  # noqa: F401 - registers the meters of the node
-import ext.metrics.extension  # noqa: F401 - and those of the extension
+from ext.loading import load_extensions
 from cluster.base.meters import METERS, HistogramMeter
 from tests.e2e.client import connect_to
 from tests.e2e.node import READY_SECONDS, NodeProcess
 from tests.programs import require
+
+load_extensions((), {})  # registers the meters of the built-in extensions
 
 ADMIN_LISTENER = {"STORECTL_ADMIN_LISTEN": "127.0.0.1:0"}
 # The families that need several nodes or drives to change. A single node changes all others.
