@@ -11,6 +11,7 @@ from cli.target import remote_options
 
 # The module and the name of each group of commands.
 _GROUPS = {
+    "access-log": ("cli.commands.data.access_log", "access_log"),
     "account": ("cli.commands.data.buckets", "account"),
     "apply": ("cli.commands.declared", "apply_command"),
     "bucket": ("cli.commands.data.buckets", "bucket"),
@@ -41,6 +42,7 @@ _GROUPS = {
     "trace": ("cli.commands.observe.trace", "trace"),
     "uploads": ("cli.commands.data.uploads", "uploads"),
     "user": ("cli.commands.access", "user"),
+    "website": ("cli.commands.data.website", "website"),
     "whoami": ("cli.commands.remote", "whoami"),
 }
 _NODE_COMMANDS = {

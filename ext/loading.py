@@ -13,10 +13,12 @@ from ext.api import Extension
 _ENTRY_POINT_GROUP = "storectl.extensions"
 # The setup functions of the extensions that every node loads, as "module:function" by name.
 BUILT_IN_EXTENSIONS: Mapping[str, str] = {
+    "access_log": "ext.access_log.extension:setup_access_log",
     "console": "ext.console.extension:setup_console",
     "metrics": "ext.metrics.extension:setup_metrics",
     "oidc": "ext.identity.oidc.extension:setup",
     "remotes": "ext.remotes.operations:setup_remotes",
+    "website": "ext.website.extension:setup_website",
 }
 
 

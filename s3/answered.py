@@ -3,7 +3,10 @@
 The log, the audit log, the live feed and the metrics all consume that event.
 """
 
+import string
 from collections.abc import Callable, Sequence
+from functools import partial
+from urllib.parse import quote
 
 import msgspec
 import trio
@@ -18,6 +21,25 @@ NO_RESPONSE = 499  # the status that nginx logs for a connection that was closed
 REQUESTS_IN_FLIGHT = GaugeMeter(
     "s3_requests_in_flight", "S3 requests that are being received or answered."
 )
+
+# Any other parameter that has a value may be a signature or a token.
+_HARMLESS_PARAMETERS = frozenset({
+    "delimiter", "encoding-type", "key-marker", "list-type", "marker", "max-keys", "partNumber", "prefix",
+    "start-after", "uploadId", "versionId", "x-id", "X-Amz-Algorithm", "X-Amz-Date", "X-Amz-Expires",
+})  # fmt: skip
+
+
+class RequestDetails(msgspec.Struct, frozen=True, kw_only=True):
+    """The facts about a request that few consumers need. They never contain a secret."""
+
+    target: str = ""  # the path and the query, in which values that may be secret are "XXXX"
+    http_version: str = "1.1"
+    tls: str = ""  # such as "1.3"
+    referer: str = ""  # without its query, because it may be a presigned URL
+    caller_arn: str = ""
+    signature_version: int | None = None  # 2 or 4, if the header or the query has a signature
+    is_presigned: bool = False
+    total_size: int | None = None  # in bytes, of what a successful request has read from or written
 
 
 class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -48,6 +70,7 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     scheme: str = "http"
     user_agent: str | None = None
     traceparent: str | None = None  # the header of W3C Trace Context, not validated
+    details: Callable[[], RequestDetails] = RequestDetails  # computes them when it is called
 
 
 class RequestTrace:
@@ -61,6 +84,8 @@ class RequestTrace:
     _status = NO_RESPONSE
     _first_byte_seconds: float | None = None
     _version_id: str | None = None
+    _response_headers: Sequence[tuple[bytes, bytes]] = ()
+    _length: int | None = None  # of the response
     _deleted: Sequence[tuple[str, str | None]] = ()
 
     def __init__(
@@ -78,6 +103,7 @@ class RequestTrace:
         for name, value in response.headers:
             if name == VERSION_ID:
                 self._version_id = value.decode()
+        self._response_headers, self._length = response.headers, response.length
         response.on_end, self._deleted = self._publish, response.deleted
 
     def abandon(self, received: int) -> None:
@@ -116,5 +142,39 @@ class RequestTrace:
                 scheme=head.scheme,
                 user_agent=head.headers.get(b"user-agent"),
                 traceparent=head.headers.get(b"traceparent"),
+                details=self._describe,
             )
         )
+
+    def _describe(self) -> RequestDetails:
+        head, identity, query = self._head, self.identity or ANONYMOUS, self.route.query
+        shown = (_shown_parameter(name, value) for name, value in query.pairs)
+        path = quote(head.path, safe=string.punctuation)
+        in_query = 4 if "X-Amz-Signature" in query else 2 if "Signature" in query else None
+        scheme = (head.headers.get(b"authorization") or "").partition(" ")[0]
+        return RequestDetails(
+            target=f"{path}?{'&'.join(shown)}" if query.pairs else path,
+            http_version=head.http_version,
+            tls=head.tls,
+            referer=(head.headers.get(b"referer") or "").partition("?")[0],
+            caller_arn=identity.arn if identity.access_key else "",
+            signature_version=in_query or {"AWS": 2, "AWS4-HMAC-SHA256": 4}.get(scheme),
+            is_presigned=in_query is not None,
+            total_size=self._total_size() if self._status < 300 else None,
+        )
+
+    def _total_size(self) -> int | None:
+        """Returns the size that the headers state. A short response has only its body, and gives None."""
+        headers = self._head.headers
+        if self._head.method == "PUT":
+            text = headers.raw(b"x-amz-decoded-content-length") or headers.raw(b"content-length")
+        else:
+            text = dict(self._response_headers).get(b"Content-Range", b"").rpartition(b"/")[2]
+        return int(text) if text and text.isdigit() and len(text) < 20 else self._length
+
+
+def _shown_parameter(name: str, value: str) -> str:
+    encode = partial(quote, safe="", errors="surrogateescape")
+    if not value:
+        return encode(name)
+    return f"{encode(name)}={encode(value) if name in _HARMLESS_PARAMETERS else 'XXXX'}"

@@ -7,6 +7,7 @@ from typing import Any
 import attrs
 
 from cli.declared.model import DeclaredEncryption, DeclaredLock, JsonObject
+from ext.website.rules import parse_website, website_xml
 from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
 from s3.buckets.lifecycle import lifecycle_xml, parse_lifecycle
@@ -19,6 +20,7 @@ _NUMBERS = frozenset({
     "Days", "DaysAfterInitiation", "MaxAgeSeconds", "NewerNoncurrentVersions", "NoncurrentDays",
     "ObjectSizeGreaterThan", "ObjectSizeLessThan",
 })  # fmt: skip
+_WEBSITE = "WebsiteConfiguration"
 _BLOCK = "PublicAccessBlockConfiguration"
 
 
@@ -80,6 +82,19 @@ def _parse_ownership(body: bytes) -> str | None:
 def _parse_block(body: bytes) -> dict[str, bool]:
     root = parse_document(body, _BLOCK)
     return {name: root.get(name) == "true" for name in SCHEMAS[_BLOCK].children}
+
+
+def _format_website(declared: JsonObject) -> bytes:
+    # Unlike other lists, the routing rules have an element of their own.
+    nested = {"RoutingRules": {"RoutingRules": rules}} if (rules := declared.get("RoutingRules")) else {}
+    return document(_WEBSITE, _content_of(declared | nested))
+
+
+def _parse_website(body: bytes) -> JsonObject:
+    root = parse_document(document(_WEBSITE, website_xml(parse_website(body))), _WEBSITE)
+    fields: JsonObject = _value_of(root, SCHEMAS[_WEBSITE])
+    nested: JsonObject = fields.get("RoutingRules", {})
+    return fields | nested
 
 
 def _rules(query: str, root: str, rule: str, normalize: Callable[[bytes], str]) -> BucketSetting:
@@ -147,6 +162,7 @@ BUCKET_SETTINGS: Mapping[str, BucketSetting] = {
     "cors": _rules(
         "cors", "CORSConfiguration", "CORSRule", lambda body: cors_xml(parse_cors(body))
     ),
+    "website": BucketSetting("website", _format_website, _parse_website),
     "public_access_block": BucketSetting(
         "publicAccessBlock", lambda block: document(_BLOCK, _content_of(block)), _parse_block
     ),

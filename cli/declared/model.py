@@ -108,6 +108,7 @@ class DeclaredBucket(_Declared, frozen=True):
     tags: dict[str, str] | UnsetType | None = UNSET
     lifecycle: tuple[JsonObject, ...] | UnsetType | None = UNSET
     cors: tuple[JsonObject, ...] | UnsetType | None = UNSET
+    website: JsonObject | UnsetType | None = UNSET
     public_access_block: dict[str, bool] | UnsetType | None = UNSET
     policy: JsonObject | UnsetType | None = UNSET
 

@@ -76,8 +76,6 @@ def report_dropped(
     """Reports the attributes of a version that `import_headers` leaves out."""
     if not version.keeps_etag:
         bucket.report("The ETag has an unusual form, so the copy has a new one.", key, version)
-    if "x-amz-website-redirect-location" in headers:
-        bucket.report("Website redirects are not supported.", key, version)
     if "x-amz-missing-meta" in headers:
         bucket.report("The source cannot send some of the metadata in headers.", key, version)
     if (storage_class := headers.get(_STORAGE_CLASS, STANDARD)) not in STORAGE_CLASSES:

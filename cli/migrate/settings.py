@@ -17,7 +17,7 @@ _SETTINGS = (
 )  # fmt: skip
 # These name targets or roles of the source, which mean nothing here.
 _NOT_PORTABLE = frozenset({"notification", "replication", "logging"})
-_DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "policy"})
+_DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "website", "policy"})
 _PUBLIC_GROUPS = ("/AllUsers", "/AuthenticatedUsers")
 
 

@@ -12,6 +12,7 @@ from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
 _CONTENT_HEADERS = frozenset({
     "cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires",
+    "x-amz-website-redirect-location",
 })  # fmt: skip
 
 

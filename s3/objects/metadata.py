@@ -27,6 +27,8 @@ _STORED = (
     b"content-language",
     b"expires",
 )
+WEBSITE_REDIRECT = "x-amz-website-redirect-location"  # is stored with the headers above
+_MAX_REDIRECT_BYTES = 2048
 ENCRYPTION = b"x-amz-server-side-encryption"
 BUCKET_KEY = b"x-amz-server-side-encryption-bucket-key-enabled"
 _META_PREFIX = b"x-amz-meta-"
@@ -132,6 +134,8 @@ def from_headers(headers: Headers) -> ObjectMeta:
             )
         if value:
             kept[name.decode()] = value
+    if location := headers.get(WEBSITE_REDIRECT.encode()):
+        kept[WEBSITE_REDIRECT] = _checked_redirect(location)
     storage_class = headers.get(b"x-amz-storage-class") or STANDARD
     if storage_class not in STORAGE_CLASSES:
         raise S3Error("InvalidStorageClass", StorageClassRequested=storage_class)
@@ -143,6 +147,21 @@ def from_headers(headers: Headers) -> ObjectMeta:
         storage_class="" if storage_class == STANDARD else storage_class,
         tags=parse_tagging_header(tags) if tags else {},
     )
+
+
+def _checked_redirect(location: str) -> str:
+    if not location.startswith(("/", "http://", "https://")):
+        raise S3Error("InvalidRedirectLocation")
+    if len(location.encode()) > _MAX_REDIRECT_BYTES:
+        raise S3Error("InvalidRedirectLocation", "The website redirect location exceeds 2 KiB.")
+    return location
+
+
+def copied_headers(source: ObjectMeta, requested: ObjectMeta) -> dict[str, str]:
+    """Returns the stored headers of a copy that keeps its source's metadata. As in S3, a redirect is not inherited."""
+    inherited = {name: text for name, text in source.headers.items() if name != WEBSITE_REDIRECT}
+    location = requested.headers.get(WEBSITE_REDIRECT)
+    return inherited | ({WEBSITE_REDIRECT: location} if location else {})
 
 
 def check_repeated(upload: ObjectMeta, headers: Headers) -> None:
@@ -157,6 +176,7 @@ def check_repeated(upload: ObjectMeta, headers: Headers) -> None:
         sent.user.items() <= upload.user.items()
         and sent.tags.items() <= upload.tags.items()
         and sent.storage_class in {"", upload.storage_class}
+        and sent.headers.get(WEBSITE_REDIRECT) in {None, upload.headers.get(WEBSITE_REDIRECT)}
         and headers.get(ENCRYPTION) in {None, upload.encryption.algorithm}
     ):
         raise S3Error(

@@ -18,6 +18,7 @@ from s3.buckets.settings import protected_by
 from s3.errors import S3Error, invalid_argument
 from s3.objects.encrypted import decrypted, encrypted_part, part_etag, store_object, with_key
 from s3.objects.etags import stored_conditions
+from s3.objects.metadata import WEBSITE_REDIRECT, copied_headers
 from s3.objects.metadata import (
     ObjectMeta,
     checksum_xml,
@@ -192,7 +193,8 @@ async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
     old, meta = decode(found.version.attributes), new.meta
     if metadata != "REPLACE":
         _refuse_pointless_copy(request, source, meta)
-        meta = replace(meta, content_type=old.content_type, headers=old.headers, user=old.user)
+        headers = copied_headers(old, meta)
+        meta = replace(meta, content_type=old.content_type, headers=headers, user=old.user)
     if tagging != "REPLACE":
         meta = replace(meta, tags=old.tags)
         if old.tags:
@@ -250,7 +252,8 @@ def _directive(request: S3Request, what: str) -> str | None:
 def _refuse_pointless_copy(request: S3Request, source: CopySource, meta: ObjectMeta) -> None:
     """Refuses a copy onto itself that changes nothing. Copying an older version onto its key restores it."""
     is_same = (source.bucket, source.key, source.version_id) == (request.bucket, request.key, None)
-    if is_same and b"x-amz-storage-class" not in request.headers and not meta.encryption.algorithm:
+    changes = meta.encryption.algorithm or WEBSITE_REDIRECT in meta.headers
+    if is_same and b"x-amz-storage-class" not in request.headers and not changes:
         raise S3Error(
             "InvalidRequest",
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's "

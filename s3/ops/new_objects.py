@@ -21,7 +21,7 @@ from s3.buckets.settings import protected_by, settings_of
 from s3.errors import S3Error, invalid_argument
 from s3.objects.imports import MAY_IMPORT, Origin, change_times_of_headers, origin_of_headers
 from s3.objects.lock import lock_of_headers
-from s3.objects.metadata import STANDARD, ObjectMeta, from_headers
+from s3.objects.metadata import STANDARD, WEBSITE_REDIRECT, ObjectMeta, from_headers
 from s3.policies.acl import acl_of_headers, names_grantees
 from s3.request import Context, Need, S3Request
 
@@ -98,6 +98,8 @@ def parse_new_object(context: Context, request: S3Request) -> NewObject:
         meta = replace(meta, changed=change_times_of_headers(headers))
     if b"x-amz-storage-class" in headers:
         arguments["s3:x-amz-storage-class"] = meta.storage_class or STANDARD
+    if location := meta.headers.get(WEBSITE_REDIRECT):
+        arguments[f"s3:{WEBSITE_REDIRECT}"] = location
     return NewObject(
         replace(meta, acl=acl, lock=lock, encryption=encryption), arguments, actions, origin
     )

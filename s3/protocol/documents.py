@@ -41,6 +41,12 @@ SCHEMAS: Mapping[str, ElementSchema] = {
             Grant=_many("Permission", Grantee=_one("ID", "DisplayName", "EmailAddress", "URI"))
         ),
     ),
+    "BucketLoggingStatus": _one(
+        LoggingEnabled=_one(
+            "TargetBucket", "TargetPrefix", TargetGrants=_UNSUPPORTED,
+            TargetObjectKeyFormat=_one("SimplePrefix", PartitionedPrefix=_one("PartitionDateSource")),
+        )
+    ),
     "CompleteMultipartUpload": _one(
         Part=_many("PartNumber", "ETag", *(f"Checksum{name}" for name in ALGORITHMS))
     ),
@@ -83,6 +89,15 @@ SCHEMAS: Mapping[str, ElementSchema] = {
     ),
     "Tagging": _one(TagSet=_one(Tag=_TAGS)),
     "VersioningConfiguration": _one("Status", "MfaDelete"),
+    "WebsiteConfiguration": _one(
+        IndexDocument=_one("Suffix"), ErrorDocument=_one("Key"), RedirectAllRequestsTo=_one("HostName", "Protocol"),
+        RoutingRules=_one(
+            RoutingRule=_many(
+                Condition=_one("HttpErrorCodeReturnedEquals", "KeyPrefixEquals"),
+                Redirect=_one("HostName", "HttpRedirectCode", "Protocol", "ReplaceKeyPrefixWith", "ReplaceKeyWith"),
+            )
+        ),
+    ),
 }  # fmt: skip
 
 

@@ -37,6 +37,7 @@ _CUSTOMER_KEY = [
 UPLOAD_ATTRIBUTES = _amz(
     "meta-", "storage-class", "tagging", "server-side-encryption", "server-side-encryption-aws-kms-key-id",
     "server-side-encryption-bucket-key-enabled", "server-side-encryption-context", *_CUSTOMER_KEY,
+    "website-redirect-location",
 )  # fmt: skip
 NEW_OBJECT = (
     UPLOAD_ATTRIBUTES

@@ -15,6 +15,7 @@ from cluster.admin.api.buckets import SetBucketQuota
 from cluster.admin.api.providers import ListProviders, PolicyGrant
 from tests.console.driver import ADMIN_LISTENER, DESKTOP, Console
 from tests.e2e.node import running_node
+from tests.web.processes import web_configuration
 
 pytestmark = pytest.mark.e2e
 MARKUP = "<img src=x onerror=console.error('ran')>"
@@ -27,7 +28,8 @@ VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConf
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with running_node(tmp_path_factory.mktemp("node"), arguments=ADMIN_LISTENER) as node:
+    root = tmp_path_factory.mktemp("node")
+    with running_node(root, arguments=(*ADMIN_LISTENER, web_configuration(root))) as node:
         yield node
 
 
@@ -290,6 +292,35 @@ def test_forms_write_the_settings_of_a_bucket(console, page, node):
     console.visit("/buckets")
     expect(page.get_by_role("link", name="site Public")).to_be_visible()
     console.check("buckets")
+
+
+def test_a_website_is_enabled_and_then_shown_by_the_browser(console, page, node):
+    public = {"x-amz-acl": "public-read", "content-type": "text/html"}
+    pages = {"guide/index.html": b"<script src=a.js></script>", "guide/a.js": b"document.title='ran'"}
+    fill_bucket(node, "pages", pages | {"oops.html": b"<h1>Oops</h1>"}, **public)
+    console.visit("/buckets/pages/settings")
+    console.press("Change the website")
+    page.get_by_label("Serve the objects").check()
+    page.get_by_role("dialog").get_by_label("Error document").fill("oops.html")
+    submit(console, "Save")
+    expect(page.get_by_text("pages.localhost")).to_be_visible()
+    console.press("Change the access log")
+    page.get_by_label("Target bucket").fill("pages")
+    submit(console, "Save")
+    expect(page.get_by_role("link", name="pages/pages/")).to_be_visible()
+    console.check("bucket-website")
+
+    site = node.endpoint.replace("127.0.0.1", "pages.localhost")
+    with page.context.new_page() as visitor:
+        visitor.goto(f"{site}/guide")
+        assert (visitor.url, visitor.title()) == (f"{site}/guide/", "ran")
+        assert visitor.goto(f"{site}/private").status == 403
+        expect(visitor.get_by_role("heading")).to_have_text("Oops")
+
+    console.press("Change the access log")
+    page.get_by_label("Target bucket").fill("")
+    submit(console, "Save")
+    assert not len(read(node, "pages", logging="").xml())
 
 
 def test_the_lock_of_an_object_is_edited(console, page, node):

@@ -44,7 +44,7 @@ has the label `node`, the name of the node that reports it. The label `drive` ho
   has more than 1,000 series. Further label values are counted under `(other)`."""
 # The first words of the names in each section. All other metrics are in the last one.
 _METRIC_SECTIONS = {
-    "S3 requests": ("s3", "health", "tls"),
+    "S3 requests": ("s3", "health", "tls", "website", "access"),
     "Buckets": ("bucket", "lifecycle"),
     "The cluster and its erasure sets": ("cluster", "set", "peer"),
     "Drives": ("drive",),

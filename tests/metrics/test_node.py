@@ -34,6 +34,7 @@ from tests.metrics.scraping import (
     rises,
 )
 from tests.s3.http.test_tls import make_files
+from tests.web.processes import serve_a_logged_website, web_configuration
 
 MIB = 1 << 20
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
@@ -75,9 +76,8 @@ def test_every_metric_of_a_node_changes(tmp_path):
     }
     audit = {"STORECTL_AUDIT_FILE": str(tmp_path / "audit.jsonl")}
     settings = NO_RESERVE | ADMIN_LISTENER | SETTINGS | tls | audit
-    node = NodeProcess(
-        tmp_path, 3, "AKMETRICS", "a-secret-for-metrics", ("--erasure=2+1",), settings
-    )
+    arguments = ("--erasure=2+1", web_configuration(tmp_path))
+    node = NodeProcess(tmp_path, 3, "AKMETRICS", "a-secret-for-metrics", arguments, settings)
     for number in 1, 2, 3:
         node.drive(number).mkdir()
     started, metrics = time.time(), Scraper(node)
@@ -95,6 +95,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
         for step in (
             serve_requests,
             fill_buckets,
+            serve_a_logged_website,
             misbehave,
             damage_shards,
             administer,

@@ -8,20 +8,29 @@ from pathlib import Path
 
 import botocore.session
 
+from ext.access_log.configuration import LOGGING_OPERATIONS
+from ext.website.configuration import WEBSITE_OPERATIONS
+from s3.operations import S3_OPERATIONS
 from s3.ops.buckets import EMPTY_CONFIGURATIONS, NOT_CONFIGURED
 from s3.protocol.messages import Headers, RequestHead
-from s3.protocol.router import NOT_IMPLEMENTED
-from tests.s3.client import route
+from s3.protocol.router import NOT_IMPLEMENTED, S3Router
 
 FILE = Path(__file__).parents[2] / "docs" / "s3-compatibility.md"
+EXTENSION_OPERATIONS = [  # of the built-in extensions
+    *LOGGING_OPERATIONS,
+    *WEBSITE_OPERATIONS,
+]
+ROUTER = S3Router([*S3_OPERATIONS, *EXTENSION_OPERATIONS])
 NOTES = {
     "CreateBucket": "with tags; only in the region `s3.region`",
     "CreateMultipartUpload": "a key may have 1,000 open uploads",
     "PutBucketAcl": "grants to accounts, and to the groups AllUsers and AuthenticatedUsers",
     "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster; SSE-C can be blocked",
     "PutBucketLifecycleConfiguration": "no transitions, because all storage classes are stored alike",
+    "PutBucketLogging": "see [the guide](how-to/access-logs.md); no target grants",
     "PutBucketPolicy": "condition keys for access points, VPCs, organizations and bucket tags are refused",
     "PutBucketVersioning": "no MFA delete",
+    "PutBucketWebsite": "see [the guide](how-to/websites.md)",
     "PutObject": "SSE-S3, SSE-KMS with named keys of the cluster, and SSE-C over HTTPS; all storage classes except the archive classes are accepted, and stored alike",
     "PutObjectAcl": "as PutBucketAcl",
 }
@@ -44,7 +53,7 @@ model.
 | The request contains | Response |
 |---|---|
 | an XML element that S3 does not have, or a second one where S3 allows one | 400 MalformedXML |
-| an element or a header of a missing feature: transitions, MFA, event holds, website redirects, appending, directory buckets | 501 NotImplemented |
+| an element or a header of a missing feature: transitions, MFA, event holds, grants on access logs, appending, directory buckets | 501 NotImplemented |
 | in a request that changes something, any `x-amz-*` header, precondition or `Content-Range` that the operation does not evaluate | 501 NotImplemented |
 | in such a request, `versionId`, `partNumber`, `prefix` or `delimiter` where it does not apply | 400 InvalidArgument |
 | an extension of MinIO, Ceph, Google Cloud Storage or another server, such as `x-minio-force-delete` on an object, or the `events` of `mc watch` | 501 NotImplemented |
@@ -104,10 +113,11 @@ def answer_of(model) -> str:
     head = RequestHead(
         method=model.http["method"], path=path.encode(), query=query.encode(), headers=Headers(headers), remote=""
     )  # fmt: skip
-    found = route(head).operation
+    found = ROUTER.route(head).operation
     if found == NOT_IMPLEMENTED:
         return "no: 501 NotImplemented"
-    if found in NOT_CONFIGURED or found in EMPTY_CONFIGURATIONS:
+    is_replaced = any(one.name == found for one in EXTENSION_OPERATIONS)
+    if not is_replaced and (found in NOT_CONFIGURED or found in EMPTY_CONFIGURATIONS):
         return "reports that nothing is configured"
     return f"yes; {NOTES[model.name]}" if model.name in NOTES else "yes"
 

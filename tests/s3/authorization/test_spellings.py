@@ -237,7 +237,5 @@ async def test_every_condition_key_has_a_request_that_gives_it_a_value():
                 else variant
             )
             seen |= {key for *_, values in (await observe(sent))[2] for key, _ in values}
-    assert set(ALL_KEYS) - seen == {
-        "s3:x-amz-website-redirect-location"
-    }  # requests with that header are refused
+    assert set(ALL_KEYS) - seen == set()
     assert set().union(*ARGUMENT_KEYS.values()) <= KEYS | {REQUEST_TAG}

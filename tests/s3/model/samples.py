@@ -32,7 +32,7 @@ REFUSED = {
     "DefaultEventHold", "EventHold", "EventHoldDuration", "IfMatchInitiatedTime", "MFA", "BucketNamespace",
     "NoncurrentVersionTransition", "NoncurrentVersionTransitions", "ObjectLockEventHold",
     "ObjectLockEventHoldDurationDays", "ObjectLockEventHoldDurationYears", "PutObjectLockConfiguration.Token",
-    "Transition", "Transitions", "WebsiteRedirectLocation", "WriteOffsetBytes",
+    "Transition", "Transitions", "TargetGrants", "WriteOffsetBytes",
 }  # fmt: skip
 # Members whose every value is honoured by doing what is done without them.
 WITHOUT_EFFECT = {
@@ -50,7 +50,7 @@ ATTRIBUTES = [
     {
         "MetadataDirective": "REPLACE", "CacheControl": "no-cache", "ContentDisposition": "inline",
         "ContentEncoding": "gzip", "ContentLanguage": "de", "ContentType": "text/plain", "Expires": FUTURE,
-        "Metadata": {"a": "b"}, "StorageClass": "STANDARD_IA",
+        "Metadata": {"a": "b"}, "StorageClass": "STANDARD_IA", "WebsiteRedirectLocation": "/new",
     },
     {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": FUTURE, "ObjectLockLegalHoldStatus": "ON"},
     {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "shop", "BucketKeyEnabled": True},
@@ -132,6 +132,23 @@ CONFIGURATIONS = {
     "PutBucketLifecycleConfiguration": [*_LIFECYCLES, *({"Rules": [_rule(Filter=one)]} for one in _FILTERS)],
     "PutBucketOwnershipControls": [{"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}],
     "PutBucketTagging": [{"TagSet": [TAG]}],
+    "PutBucketLogging": [
+        {"LoggingEnabled": {"TargetBucket": "bkt", "TargetPrefix": "logs/", **more}}
+        for more in (
+            {}, {"TargetObjectKeyFormat": {"SimplePrefix": {}}},
+            {"TargetObjectKeyFormat": {"PartitionedPrefix": {"PartitionDateSource": "EventTime"}}},
+        )
+    ],
+    "PutBucketWebsite": [
+        {"RedirectAllRequestsTo": {"HostName": "example.org", "Protocol": "https"}},
+        {"IndexDocument": {"Suffix": "index.html"}, "ErrorDocument": {"Key": "404.html"}, "RoutingRules": [
+            {"Condition": {"KeyPrefixEquals": "a/"}, "Redirect": {"ReplaceKeyPrefixWith": "", "HttpRedirectCode": "307"}},
+            {
+                "Condition": {"HttpErrorCodeReturnedEquals": "404"},
+                "Redirect": {"HostName": "example.org:8443", "Protocol": "https", "ReplaceKeyWith": "b"},
+            },
+        ]},
+    ],
     "PutObjectTagging": [{"TagSet": [TAG]}],
     "PutBucketVersioning": [{"Status": "Enabled", "MFADelete": "Disabled"}],
     "PutObjectLegalHold": [{"Status": "ON"}],

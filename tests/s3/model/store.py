@@ -21,6 +21,7 @@ from s3.request import Context, Credential, Identity
 from s3.service import S3Service, S3ServiceSettings
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 from tests.s3.client import Raw
+from tests.s3.compatibility import EXTENSION_OPERATIONS
 from tests.s3.encryption.test_master_keys import NamedKeys
 from tests.s3.fake_objects import START_MS, FakeObjects
 from tests.s3.test_service import ACCESS, SECRET, FixedHealth, OneKey
@@ -98,7 +99,7 @@ class Store:
         )
         return S3Service(
             context, settings=S3ServiceSettings(), credentials=OneKey(credential), health=FixedHealth(),
-            rng=random.Random(1), emit=lambda _event: None,
+            rng=random.Random(1), emit=lambda _event: None, operations=EXTENSION_OPERATIONS,
         )  # fmt: skip
 
 

@@ -78,7 +78,7 @@ async def test_metadata_has_a_limit(client: Client) -> None:
         ({"x-amz-tagging": "a=b&a=c"}, "InvalidTag"),
         ({"x-amz-acl": "public"}, "InvalidArgument"),
         ({"x-amz-grant-read": "id=1"}, "InvalidArgument"),
-        ({"x-amz-website-redirect-location": "/x"}, "NotImplemented"),
+        ({"x-amz-website-redirect-location": "x"}, "InvalidRedirectLocation"),
         ({"x-amz-write-offset-bytes": "0"}, "NotImplemented"),
         ({"x-amz-expected-bucket-owner": "somebody"}, "AccessDenied"),
         ({"content-md5": "AAAA"}, "InvalidDigest"),

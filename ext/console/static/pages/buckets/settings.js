@@ -10,6 +10,7 @@ import { editDialog } from "../../ui/edit.js";
 import { checkbox, field, select } from "../../ui/form.js";
 import { badge, banner, card } from "../../ui/layout.js";
 import { describeQuota, editQuota, quotaMeter } from "../../ui/quota.js";
+import { accessLogCard } from "./access-log.js";
 import {
   encryptionDocument,
   readSetting,
@@ -19,6 +20,7 @@ import {
   writeSetting,
 } from "./configuration.js";
 import { deleteBucket } from "./existence.js";
+import { websiteCard } from "./website.js";
 
 /** Returns the content of the tab. */
 export async function settingsTab(bucket, signal) {
@@ -32,6 +34,8 @@ export async function settingsTab(bucket, signal) {
     ),
     may("admin:ListAllBuckets") &&
       settingCard("Quota", "Limits the size of the bucket.", () => quota(bucket, signal)),
+    websiteCard(bucket, signal),
+    accessLogCard(bucket, signal),
   ]);
   const remove = button("Delete bucket", {
     icon: "trash",

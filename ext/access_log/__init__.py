@@ -1,0 +1,1 @@
+"""Writes server access logs into buckets (ADR 52)."""

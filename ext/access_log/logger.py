@@ -1,0 +1,216 @@
+"""Records the requests that one process has answered, and delivers the batches to their target buckets.
+
+Records wait in memory, so logging never delays or fails a request, and a process that is killed loses them.
+"""
+
+import secrets
+from collections import Counter
+from collections.abc import Iterable
+
+import msgspec
+import trio
+
+from cluster.base.errors import ClusterError, NotFoundError
+from cluster.base.meters import CounterMeter, GaugeMeter
+from cluster.base.supervision import Emit
+from cluster.objects.model import Bucket
+from ext.access_log.batches import LogBatch, LogBatches
+from ext.access_log.configuration import LOG_ACL, LOG_WRITER, LOGGING, log_partition, log_writer
+from ext.access_log.lines import copy_source_line, read_by_copy, request_lines
+from ext.access_log.target import LogTarget
+from s3.answered import Answered
+from s3.buckets.ownership import bucket_owner_id
+from s3.delegation import DelegatedS3, S3Call, S3Caller
+from s3.http.proxies import UNKNOWN_CLIENT
+from s3.protocol.messages import Headers
+from s3.protocol.xml import parse_xml  # noqa: TID251 - a response of this process
+from s3.request import Context, Identity
+
+_RETRY_SECONDS, _LAST_RETRY_SECONDS = 5.0, 0.5  # the latter while the process stops
+_CONCURRENT_WRITES = 4
+_RECORDS = CounterMeter(
+    "access_log_records_total",
+    'Records of server access logs. The result is "delivered" or "lost".',
+    "result",
+)
+_BUFFERED = GaugeMeter(
+    "access_log_buffered_bytes", "The size of the access log records that wait for delivery."
+)
+
+
+class AccessLogRecordsLost(msgspec.Struct, frozen=True, kw_only=True):
+    """Event: records of a bucket's server access log were dropped."""
+
+    bucket: str
+    records: int
+    reason: str
+
+
+class AccessLogger:
+    """The server access logs of one process. `interval_seconds` is the longest time that a batch stays open."""
+
+    def __init__(self, context: Context, s3: DelegatedS3, emit: Emit, interval_seconds: float) -> None:
+        self._context, self._s3, self._emit = context, s3, emit
+        self._interval_seconds = interval_seconds
+        self._batches = LogBatches()
+        self._overflowed: Counter[str] = Counter()  # records by bucket, since the last report
+        self._wake = trio.Event()
+
+    def record(self, event: Answered) -> None:
+        """Adds a request to the log of its bucket, if that has one. The writes of logs are not logged themselves."""
+        if event.access_key == LOG_WRITER or event.code == "NoSuchBucket":
+            return
+        if found := self._find_log(event.bucket):
+            self._add(*found, event.started, request_lines(event, found[0].owner))
+        if event.copy_source and (read := read_by_copy(event)) and (found := self._find_log(read.bucket)):
+            self._add(*found, event.started, [copy_source_line(read, found[0].owner)])
+
+    async def run(self, has_stopped: trio.Event) -> None:
+        """Delivers batches until `has_stopped` is set and nothing is left. Reports what is left if it is cancelled."""
+
+        async def wake_at_stop() -> None:
+            await has_stopped.wait()
+            self._wake.set()
+
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(wake_at_stop)
+                while not has_stopped.is_set():
+                    await self._deliver_for_one_interval(has_stopped)
+            self._batches.close_all()
+            while not await self._deliver_ready():
+                await trio.sleep(_LAST_RETRY_SECONDS)
+        finally:
+            if has_stopped.is_set():
+                self._batches.close_all()
+                for batch in list(self._batches.ready):
+                    self._drop(batch, "the node has stopped before they could be written")
+                self._report_overflows()
+
+    def _find_log(self, name: str | None) -> tuple[Bucket, LogTarget] | None:
+        """Reads nothing: a request that got past authentication has just looked its bucket up."""
+        bucket = None if name is None else self._context.objects.known_bucket(name)
+        if bucket is None or (target := LOGGING.of(bucket)) is None:
+            return None
+        return bucket, target
+
+    def _add(self, bucket: Bucket, target: LogTarget, time: float, lines: Iterable[bytes]) -> None:
+        batches = self._batches
+        was_empty = not batches.buffered_bytes
+        for line in lines:
+            if not batches.add(bucket, target, time, line):
+                self._overflowed[bucket.name] += 1
+                _RECORDS.add(1, ("lost",))
+        _BUFFERED.set(batches.buffered_bytes)
+        if was_empty or batches.ready:
+            self._wake.set()
+
+    async def _sleep_until_woken(self) -> None:
+        await self._wake.wait()
+        self._wake = trio.Event()
+
+    async def _deliver_for_one_interval(self, has_stopped: trio.Event) -> None:
+        """Waits for a record, delivers full batches until the interval has passed, and then closes the others."""
+        if not self._batches.buffered_bytes:
+            await self._sleep_until_woken()
+        due = trio.current_time() + self._interval_seconds
+        while not has_stopped.is_set() and trio.current_time() < due:
+            if await self._deliver_ready():
+                with trio.move_on_at(due):
+                    await self._sleep_until_woken()
+            else:
+                with trio.move_on_after(_RETRY_SECONDS):
+                    await has_stopped.wait()
+        self._batches.close_all()
+        self._report_overflows()
+        await self._deliver_ready()
+
+    async def _deliver_ready(self) -> bool:
+        """Tries each ready batch once. Returns False if one of them must be tried again."""
+        waiting, failed = iter(list(self._batches.ready)), set[str]()
+
+        async def write_some() -> None:
+            for batch in waiting:
+                if batch.target.bucket not in failed and not await self._deliver(batch):
+                    failed.add(batch.target.bucket)
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(_CONCURRENT_WRITES):
+                nursery.start_soon(write_some)
+        return not failed
+
+    async def _deliver(self, batch: LogBatch) -> bool:
+        """Writes a batch, or drops it if it is refused. Returns False after a failure that may pass."""
+        try:
+            if await self._has_new_owner(batch.source):
+                self._drop(batch, "the name of the bucket now belongs to another account")
+                return True
+        except ClusterError:
+            return False
+        status, code = await self._put(batch)
+        if status >= 500 or status == 409:
+            return False
+        if status == 200:
+            _RECORDS.add(batch.records, ("delivered",))
+            self._release(batch)
+        else:
+            self._drop(batch, f"the target bucket {batch.target.bucket} has refused them ({code})")
+        return True
+
+    async def _has_new_owner(self, source: Bucket) -> bool:
+        """A request with a wrong signature looks up no bucket, so it may have been recorded for a deleted one."""
+        try:
+            current = await self._context.objects.get_bucket(source.name)
+        except NotFoundError:
+            return False
+        return bucket_owner_id(current) != bucket_owner_id(source)
+
+    async def _put(self, batch: LogBatch) -> tuple[int, str | None]:
+        """Runs the PutObject of a batch, and returns its status and its error code."""
+        batch.key = batch.key or batch.target.key(
+            log_partition(self._context, batch.source),
+            event_time=batch.event_time,
+            now=self._context.now(),
+            unique=secrets.token_hex(8).upper(),
+        )
+
+        async def identify() -> Identity:
+            return log_writer(batch.source)
+
+        size = len(batch.data)
+        headers = {b"content-length": b"%d" % size, b"content-type": b"text/plain", b"x-amz-acl": LOG_ACL.encode()}
+        response = await self._s3.run(
+            S3Call("PUT", batch.target.bucket, batch.key, headers=Headers(headers.items())),
+            S3Caller(identify=identify, remote=UNKNOWN_CLIENT, is_secure=True),
+            _BodyInMemory(batch.data),
+        )
+        assert isinstance(response.body, bytes)
+        response.end(received=size, sent=len(response.body), is_complete=True)
+        code = parse_xml(response.body, "Error").get("Code") if response.body else None
+        return response.status, code
+
+    def _release(self, batch: LogBatch) -> None:
+        self._batches.release(batch)
+        _BUFFERED.set(self._batches.buffered_bytes)
+
+    def _drop(self, batch: LogBatch, reason: str) -> None:
+        self._release(batch)
+        _RECORDS.add(batch.records, ("lost",))
+        self._emit(AccessLogRecordsLost(bucket=batch.source.name, records=batch.records, reason=reason))
+
+    def _report_overflows(self) -> None:
+        for bucket, records in self._overflowed.items():
+            self._emit(AccessLogRecordsLost(bucket=bucket, records=records, reason="the buffer was full"))
+        self._overflowed.clear()
+
+
+class _BodyInMemory:
+    """A RequestBody."""
+
+    def __init__(self, data: bytearray) -> None:
+        self._rest, self.length = memoryview(data), len(data)
+
+    async def readinto(self, buffer: memoryview) -> int:
+        count = min(len(buffer), len(self._rest))
+        buffer[:count], self._rest = self._rest[:count], self._rest[count:]
+        return count
