@@ -1,6 +1,7 @@
 """What the routes of an extension get from the admin listener, and what its paths get from the S3 port."""
 
 from collections.abc import Awaitable, Callable
+from random import Random
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import attrs
@@ -156,6 +157,7 @@ class S3PortSite:
     now: Callable[[], float]
     context: Context
     emit: Emit
+    rng: Random
     find_s3: Callable[[], DelegatedS3]  # may be called once the process serves
 
 

@@ -86,7 +86,9 @@ def _parse_block(body: bytes) -> dict[str, bool]:
 
 def _format_website(declared: JsonObject) -> bytes:
     # Unlike other lists, the routing rules have an element of their own.
-    nested = {"RoutingRules": {"RoutingRules": rules}} if (rules := declared.get("RoutingRules")) else {}
+    nested = (
+        {"RoutingRules": {"RoutingRules": rules}} if (rules := declared.get("RoutingRules")) else {}
+    )
     return document(_WEBSITE, _content_of(declared | nested))
 
 

@@ -76,6 +76,7 @@ class FrontEnd:
             now=machine.now,
             context=context,
             emit=machine.emit,
+            rng=machine.rng,
             find_s3=lambda: self.delegated,
         )
         self._tasks = [one.process_task for one in extensions if one.process_task is not None]

@@ -179,7 +179,10 @@ def _is_public(bucket: Bucket) -> bool:
 
 
 async def _check_policy(
-    turn: trio.CapacityLimiter, s3_actions: Sequence[str], context: AdminContext, request: api.ValidatePolicy
+    turn: trio.CapacityLimiter,
+    s3_actions: Sequence[str],
+    context: AdminContext,
+    request: api.ValidatePolicy,
 ) -> api.PolicyCheck:
     """Any user may ask, and thousands of wildcards take tenths of a second, so one thread at a time matches them."""
     try:

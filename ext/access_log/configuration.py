@@ -38,7 +38,10 @@ _MAX_DOCUMENT_BYTES = 16 * 1024
 def log_writer(bucket: Bucket) -> Identity:
     """Returns the identity that writes the log of a bucket."""
     return Identity(
-        access_key=LOG_WRITER, owner=bucket.owner, owner_id=bucket_owner_id(bucket), grants=EVERYTHING
+        access_key=LOG_WRITER,
+        owner=bucket.owner,
+        owner_id=bucket_owner_id(bucket),
+        grants=EVERYTHING,
     )
 
 
@@ -76,7 +79,9 @@ async def _check_target(context: Context, request: S3Request, target: LogTarget)
     facts = RequestFacts(
         identity=log_writer(bucket),
         verified=request.verified,
-        head=replace(request.head, headers=Headers(()), remote=UNKNOWN_CLIENT, scheme="https", tls=""),
+        head=replace(
+            request.head, headers=Headers(()), remote=UNKNOWN_CLIENT, scheme="https", tls=""
+        ),
         region=context.region,
         received=now,
         now=now,
@@ -99,6 +104,16 @@ async def _get(_context: Context, request: S3Request) -> Response:
 
 
 LOGGING_OPERATIONS: Sequence[S3Operation[Any]] = (
-    S3Operation("GetBucketLogging", "GET", BUCKET, query="logging", action="s3:GetBucketLogging", run=_get),
-    S3Operation("PutBucketLogging", "PUT", BUCKET, query="logging", action="s3:PutBucketLogging", parse=_parse_put, run=_put),
+    S3Operation(
+        "GetBucketLogging", "GET", BUCKET, query="logging", action="s3:GetBucketLogging", run=_get
+    ),
+    S3Operation(
+        "PutBucketLogging",
+        "PUT",
+        BUCKET,
+        query="logging",
+        action="s3:PutBucketLogging",
+        parse=_parse_put,
+        run=_put,
+    ),
 )

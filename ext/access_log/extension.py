@@ -31,7 +31,9 @@ def setup_access_log(settings: AccessLogSettings) -> Extension:
     async def deliver(site: S3PortSite, has_stopped: trio.Event) -> None:
         nonlocal logger
         if logger is None:  # a restarted task keeps the records
-            logger = AccessLogger(site.context, site.find_s3(), site.emit, settings.interval_seconds)
+            logger = AccessLogger(
+                site.context, site.find_s3(), site.emit, site.rng, settings.interval_seconds
+            )
         await logger.run(has_stopped)
 
     return Extension(

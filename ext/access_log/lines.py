@@ -48,7 +48,9 @@ def request_lines(event: Answered, owner: str) -> Iterator[bytes]:
     details = event.details()
     yield _line(event, details, owner, _operation_of(event))
     for key, version_id in event.deleted:
-        deletion = replace(event, key=key, version_id=version_id, status=204, sent_bytes=0, user_agent=None)
+        deletion = replace(
+            event, key=key, version_id=version_id, status=204, sent_bytes=0, user_agent=None
+        )
         yield _line(deletion, replace(details, target="", referer=""), owner, "BATCH.DELETE.OBJECT")
 
 

@@ -3,9 +3,9 @@
 Records wait in memory, so logging never delays or fails a request, and a process that is killed loses them.
 """
 
-import secrets
 from collections import Counter
 from collections.abc import Iterable
+from random import Random
 
 import msgspec
 import trio
@@ -49,9 +49,11 @@ class AccessLogRecordsLost(msgspec.Struct, frozen=True, kw_only=True):
 class AccessLogger:
     """The server access logs of one process. `interval_seconds` is the longest time that a batch stays open."""
 
-    def __init__(self, context: Context, s3: DelegatedS3, emit: Emit, interval_seconds: float) -> None:
+    def __init__(
+        self, context: Context, s3: DelegatedS3, emit: Emit, rng: Random, interval_seconds: float
+    ) -> None:
         self._context, self._s3, self._emit = context, s3, emit
-        self._interval_seconds = interval_seconds
+        self._rng, self._interval_seconds = rng, interval_seconds
         self._batches = LogBatches()
         self._overflowed: Counter[str] = Counter()  # records by bucket, since the last report
         self._wake = trio.Event()
@@ -62,7 +64,11 @@ class AccessLogger:
             return
         if found := self._find_log(event.bucket):
             self._add(*found, event.started, request_lines(event, found[0].owner))
-        if event.copy_source and (read := read_by_copy(event)) and (found := self._find_log(read.bucket)):
+        if (
+            event.copy_source
+            and (read := read_by_copy(event))
+            and (found := self._find_log(read.bucket))
+        ):
             self._add(*found, event.started, [copy_source_line(read, found[0].owner)])
 
     async def run(self, has_stopped: trio.Event) -> None:
@@ -78,7 +84,7 @@ class AccessLogger:
                 while not has_stopped.is_set():
                     await self._deliver_for_one_interval(has_stopped)
             self._batches.close_all()
-            while not await self._deliver_ready():
+            while not await self._deliver_ready():  # noqa: ASYNC110 - retries
                 await trio.sleep(_LAST_RETRY_SECONDS)
         finally:
             if has_stopped.is_set():
@@ -171,14 +177,18 @@ class AccessLogger:
             log_partition(self._context, batch.source),
             event_time=batch.event_time,
             now=self._context.now(),
-            unique=secrets.token_hex(8).upper(),
+            unique=f"{self._rng.getrandbits(64):016X}",
         )
 
         async def identify() -> Identity:
             return log_writer(batch.source)
 
         size = len(batch.data)
-        headers = {b"content-length": b"%d" % size, b"content-type": b"text/plain", b"x-amz-acl": LOG_ACL.encode()}
+        headers = {
+            b"content-length": b"%d" % size,
+            b"content-type": b"text/plain",
+            b"x-amz-acl": LOG_ACL.encode(),
+        }
         response = await self._s3.run(
             S3Call("PUT", batch.target.bucket, batch.key, headers=Headers(headers.items())),
             S3Caller(identify=identify, remote=UNKNOWN_CLIENT, is_secure=True),
@@ -196,11 +206,15 @@ class AccessLogger:
     def _drop(self, batch: LogBatch, reason: str) -> None:
         self._release(batch)
         _RECORDS.add(batch.records, ("lost",))
-        self._emit(AccessLogRecordsLost(bucket=batch.source.name, records=batch.records, reason=reason))
+        self._emit(
+            AccessLogRecordsLost(bucket=batch.source.name, records=batch.records, reason=reason)
+        )
 
     def _report_overflows(self) -> None:
         for bucket, records in self._overflowed.items():
-            self._emit(AccessLogRecordsLost(bucket=bucket, records=records, reason="the buffer was full"))
+            self._emit(
+                AccessLogRecordsLost(bucket=bucket, records=records, reason="the buffer was full")
+            )
         self._overflowed.clear()
 
 

@@ -120,7 +120,9 @@ def _parse_redirect(node: Element) -> WebsiteRedirect:
     if redirect.host is not None and not _HOST_NAME.fullmatch(redirect.host):
         raise invalid_argument("HostName", redirect.host, "This is not the name of a host.")
     if redirect.key is not None and redirect.key_prefix is not None:
-        raise S3Error("InvalidRequest", "ReplaceKeyWith and ReplaceKeyPrefixWith exclude each other.")
+        raise S3Error(
+            "InvalidRequest", "ReplaceKeyWith and ReplaceKeyPrefixWith exclude each other."
+        )
     if redirect.status is not None and redirect.status not in _REDIRECT_STATUSES:
         raise S3Error("InvalidRequest", "HttpRedirectCode must be 301, 302, 303, 307 or 308.")
     return redirect

@@ -72,7 +72,9 @@ class WebsiteServer:
             check_key(key)
             trace.route = replace(trace.route, key=key or None)
             bucket, website = await self._find(name)
-            request = _WebsiteRequest(self._context, bucket, website, head, key.decode(), trace, run)
+            request = _WebsiteRequest(
+                self._context, bucket, website, head, key.decode(), trace, run
+            )
             return await request.answer()
         except S3Error as error:
             trace.code, trace.reason = error.code, error.reason or error.message
@@ -145,7 +147,10 @@ class _WebsiteRequest:
 
     async def _is_directory(self) -> bool:
         """Returns whether the key, followed by a slash, has a public index document."""
-        return await self._read_if_public("HEAD", self.website.key_to_serve(f"{self.key}/")) is not None
+        return (
+            await self._read_if_public("HEAD", self.website.key_to_serve(f"{self.key}/"))
+            is not None
+        )
 
     def _is_public(self, key: str) -> bool:
         """Returns whether the bucket's policy lets this client read a key, without regard to what is stored there.
@@ -193,7 +198,9 @@ class _WebsiteRequest:
     ) -> Response:
         path = f"/{self.bucket.name}/{quote(key, safe='')}".encode()
         headers = Headers(item for item in self.head.headers.items if item[0] in passed_on)
-        return await self.run(replace(self.head, method=method, path=path, query=b"", headers=headers))
+        return await self.run(
+            replace(self.head, method=method, path=path, query=b"", headers=headers)
+        )
 
     def _redirect(self, redirect: WebsiteRedirect, matched: str | None = None) -> Response:
         location = redirect.location(self.head.scheme, self.head.host, self.key, matched or "")

@@ -24,7 +24,14 @@ from s3.protocol.router import QueryString, Route
 from s3.protocol.xml import XML_TYPE, document, element
 from s3.request import Credential, Credentials
 from s3.signatures.sigv2 import sign as sign_v2
-from s3.signatures.sigv4 import DUMMY_SECRET, UNSIGNED, UNSIGNED_PAYLOAD, Verified, parse_scope, signing_key
+from s3.signatures.sigv4 import (
+    DUMMY_SECRET,
+    UNSIGNED,
+    UNSIGNED_PAYLOAD,
+    Verified,
+    parse_scope,
+    signing_key,
+)
 
 _HEADERS = frozenset({
     "content-type", "content-disposition", "content-encoding", "content-language", "cache-control", "expires",

@@ -18,10 +18,11 @@ from s3.buckets.settings import protected_by
 from s3.errors import S3Error, invalid_argument
 from s3.objects.encrypted import decrypted, encrypted_part, part_etag, store_object, with_key
 from s3.objects.etags import stored_conditions
-from s3.objects.metadata import WEBSITE_REDIRECT, copied_headers
 from s3.objects.metadata import (
+    WEBSITE_REDIRECT,
     ObjectMeta,
     checksum_xml,
+    copied_headers,
     decode,
     encode,
     encryption_headers,

@@ -5,13 +5,13 @@ import json
 import pytest
 import trio.testing
 
-from s3.operations import all_actions
 from cli.serve.sharing import no_s3_port, public_origin, sharing_operations
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.sharing import ValidatePolicy
 from cluster.admin.service import AdminContext, OperationTable
 from cluster.base.errors import ConfigError
 from cluster.state.config import Config
+from s3.operations import all_actions
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,11 @@ def test_the_public_url_must_be_an_origin(url):
 async def test_other_requests_are_served_while_a_policy_is_checked():
     actions = [f"s3:*{number}*" for number in range(300)]
     document = json.dumps({"Statement": {"Effect": "Allow", "Action": actions, "Resource": "*"}})
-    check = OperationTable(sharing_operations(no_s3_port, all_actions())).find(ValidatePolicy.route).handler
+    check = (
+        OperationTable(sharing_operations(no_s3_port, all_actions()))
+        .find(ValidatePolicy.route)
+        .handler
+    )
     with trio.testing.assert_checkpoints():
         found = await check(
             AdminContext(None, AdminCaller("key", "user/ann")), ValidatePolicy(document)

@@ -296,7 +296,10 @@ def test_forms_write_the_settings_of_a_bucket(console, page, node):
 
 def test_a_website_is_enabled_and_then_shown_by_the_browser(console, page, node):
     public = {"x-amz-acl": "public-read", "content-type": "text/html"}
-    pages = {"guide/index.html": b"<script src=a.js></script>", "guide/a.js": b"document.title='ran'"}
+    pages = {
+        "guide/index.html": b"<script src=a.js></script>",
+        "guide/a.js": b"document.title='ran'",
+    }
     fill_bucket(node, "pages", pages | {"oops.html": b"<h1>Oops</h1>"}, **public)
     console.visit("/buckets/pages/settings")
     console.press("Change the website")

@@ -10,9 +10,9 @@ import click
 
 import cli.serve.start  # noqa: F401 - registers the meters of the node
 from cli.main import main
-from ext.loading import load_extensions
 from cluster.base.meters import METERS
 from cluster.state.config import Config, accepted_values
+from ext.loading import load_extensions
 
 load_extensions((), {})  # registers the meters of the built-in extensions
 

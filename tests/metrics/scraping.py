@@ -10,8 +10,8 @@ import attrs
 from prometheus_client.parser import text_string_to_metric_families
 
 import cli.serve.start  # noqa: F401 - registers the meters of the node
-from ext.loading import load_extensions
 from cluster.base.meters import METERS, HistogramMeter
+from ext.loading import load_extensions
 from tests.e2e.client import connect_to
 from tests.e2e.node import READY_SECONDS, NodeProcess
 from tests.programs import require

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import trio
 
-from cluster.base.errors import QuorumError
+from cluster.base.errors import UnavailableError
 from ext.access_log.configuration import LOGGING_OPERATIONS
 from ext.website.configuration import WEBSITE_OPERATIONS
 from ext.website.extension import website_claim
@@ -31,7 +31,13 @@ def policy(*statements: dict) -> bytes:
 
 def statement(action: str, path: str, principal: object = "*", **more: object) -> dict:
     named = {"Principal": principal} if principal else {}
-    return {"Effect": "Allow", "Action": action, "Resource": f"arn:aws:s3:::{path}", **named, **more}
+    return {
+        "Effect": "Allow",
+        "Action": action,
+        "Resource": f"arn:aws:s3:::{path}",
+        **named,
+        **more,
+    }
 
 
 class Outages(FakeObjects):
@@ -41,7 +47,7 @@ class Outages(FakeObjects):
 
     async def get_bucket(self, name):
         if name in self.down:
-            raise QuorumError("no quorum")
+            raise UnavailableError("no quorum")
         return await super().get_bucket(name)
 
 
@@ -55,7 +61,11 @@ class WebStore:
         self.objects, self.events = Outages(), []
         self.consume: Callable[[object], None] = lambda _: None
         self.context = Context(
-            objects=self.objects, region="", now=lambda: NOW, offload=trio.to_thread.run_sync, find_id=find_id
+            objects=self.objects,
+            region="",
+            now=lambda: NOW,
+            offload=trio.to_thread.run_sync,
+            find_id=find_id,
         )
         self._service = S3Service(
             self.context,
@@ -76,7 +86,13 @@ class WebStore:
         self.consume(event)
 
     async def send(
-        self, method: str, target: str, body: bytes = b"", *, caller: Identity | None = ROOT, **headers: str
+        self,
+        method: str,
+        target: str,
+        body: bytes = b"",
+        *,
+        caller: Identity | None = ROOT,
+        **headers: str,
     ) -> Answer:
         """Sends a request. Without a `caller`, it is authenticated as on the S3 port."""
 
@@ -85,8 +101,12 @@ class WebStore:
 
         headers = {"host": "s3", "content_length": str(len(body))} | headers
         path, _, query = target.encode().partition(b"?")
-        items = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
-        head = RequestHead(method=method, path=path, query=query, headers=Headers(items), remote="192.0.2.7")
+        items = [
+            (name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()
+        ]
+        head = RequestHead(
+            method=method, path=path, query=query, headers=Headers(items), remote="192.0.2.7"
+        )
         response = await self._service.handle(head, Raw(body), identify if caller else None)
         answer = await _read(response)
         response.end(received=len(body), sent=len(answer.body), is_complete=True)

@@ -1,13 +1,14 @@
 """Access logs have AWS's format, hold no secrets, stay bounded, and go only where they may be written."""
 
+import random
 import re
 
 import pytest
 import trio
 
 from cluster.access.records import is_key_id
-from ext.access_log.configuration import LOG_WRITER
 from ext.access_log.batches import BATCH_BYTES, MAX_BUCKET_BYTES
+from ext.access_log.configuration import LOG_WRITER
 from ext.access_log.logger import AccessLogger, AccessLogRecordsLost
 from s3.answered import Answered
 from s3.policies.language import grants_of
@@ -26,13 +27,13 @@ def logging_to(bucket: str, prefix: str = "site/", more: str = "") -> bytes:
 
 
 @pytest.fixture
-async def store(nursery, autojump_clock):
+async def store(nursery):
     """The bucket "site" logs to "logs". Nothing has been recorded yet."""
     store = WebStore()
     for bucket, caller in ("site", ROOT), ("logs", ROOT), ("theirs", SALES):
         await store.put(f"/{bucket}", caller=caller)
     await store.put("/site?logging", logging_to("logs"))
-    logger = AccessLogger(store.context, store.delegated, store.emit, INTERVAL)
+    logger = AccessLogger(store.context, store.delegated, store.emit, random.Random(1), INTERVAL)
     store.consume = lambda event: isinstance(event, Answered) and logger.record(event)
     store.has_stopped = trio.Event()
     nursery.start_soon(logger.run, store.has_stopped)
@@ -61,9 +62,11 @@ def losses(store) -> list[AccessLogRecordsLost]:
     return [event for event in store.events if isinstance(event, AccessLogRecordsLost)]
 
 
-async def test_the_fields_of_a_record(store):
+async def test_the_fields_of_a_record(store, autojump_clock):
     await store.put("/site/a%20b", b"0123456789")
-    answer = await store.send("GET", "/site/a%20b?x-id=GetObject", range="bytes=0-3", user_agent="curl 8")
+    answer = await store.send(
+        "GET", "/site/a%20b?x-id=GetObject", range="bytes=0-3", user_agent="curl 8"
+    )
     put, get = await next_lines(store)
     request = answer.headers["x-amz-request-id"]
     assert " ".join(get) == (
@@ -74,7 +77,7 @@ async def test_the_fields_of_a_record(store):
     assert re.fullmatch(r"site/2026-12-26-10-15-02-[0-9A-F]{16}", *await read_logs(store))
 
 
-async def test_each_access_to_the_bucket_is_recorded(store):
+async def test_each_access_to_the_bucket_is_recorded(store, autojump_clock):
     deletion = b"<Delete><Object><Key>k</Key></Object></Delete>"
     await store.put("/site/k")
     await store.put("/logs/copy", x_amz_copy_source="/site/k")
@@ -94,20 +97,25 @@ async def test_each_access_to_the_bucket_is_recorded(store):
     ]
 
 
-async def test_no_secret_and_no_forged_field_is_recorded(store):
+async def test_no_secret_and_no_forged_field_is_recorded(store, autojump_clock):
     for query in (
         "X-Amz-Credential=SECRET&X-Amz-Signature=SECRET&X-Amz-Security-Token=SECRET",
         "AWSAccessKeyId=SECRET&%53ignature=SECRET&x-amz-server-side-encryption-customer-key=SECRET",
     ):
-        await store.send("GET", f"/site/k?{query}", caller=None, referer=f"http://s3/site/page?{query}")
+        await store.send(
+            "GET", f"/site/k?{query}", caller=None, referer=f"http://s3/site/page?{query}"
+        )
     await store.send("GET", '/site/a"%0A?prefix=%0A"%ff', user_agent='" x\t\\', host="a b")
     lines = await next_lines(store)
     assert len(lines) == 3
     assert "SECRET" not in str(lines)
-    assert [(line[19], line[21]) for line in lines[:2]] == [("SigV4", "QueryString"), ("SigV2", "QueryString")]
+    assert [(line[19], line[21]) for line in lines[:2]] == [
+        ("SigV4", "QueryString"),
+        ("SigV2", "QueryString"),
+    ]
 
 
-async def test_logs_of_logs_come_to_an_end(store):
+async def test_logs_of_logs_come_to_an_end(store, autojump_clock):
     await store.put("/logs?logging", logging_to("site", "logs/"))
     await store.send("HEAD", "/site")
     await trio.sleep(10 * INTERVAL)
@@ -118,15 +126,18 @@ def test_no_user_can_evade_the_log_by_the_id_of_a_key():
     assert not is_key_id(LOG_WRITER)
 
 
-async def test_partitioned_keys(store):
+async def test_partitioned_keys(store, autojump_clock):
     source = "<PartitionedPrefix><PartitionDateSource>EventTime</PartitionDateSource></PartitionedPrefix>"
-    await store.put("/site?logging", logging_to("logs", "p/", f"<TargetObjectKeyFormat>{source}</TargetObjectKeyFormat>"))
+    await store.put(
+        "/site?logging",
+        logging_to("logs", "p/", f"<TargetObjectKeyFormat>{source}</TargetObjectKeyFormat>"),
+    )
     await trio.sleep(INTERVAL + 1)
     (key,) = await read_logs(store)
     assert key.startswith("p/root/us-east-1/site/2026/12/26/2026-12-26-00-00-00-")
 
 
-async def test_another_account_receives_logs_only_while_it_consents(store):
+async def test_another_account_receives_logs_only_while_it_consents(store, autojump_clock):
     assert (await store.send("PUT", "/site?logging", logging_to("theirs"))).status == 403
     await store.put("/theirs?policy", policy(CONSENT), caller=SALES)
     assert (await store.send("PUT", "/site?logging", logging_to("theirs", "other/"))).status == 403
@@ -140,14 +151,16 @@ async def test_another_account_receives_logs_only_while_it_consents(store):
     assert (lost.bucket, lost.records, "AccessDenied" in lost.reason) == ("site", 1, True)
 
 
-async def test_a_user_cannot_write_with_the_rights_of_its_account(store):
+async def test_a_user_cannot_write_with_the_rights_of_its_account(store, autojump_clock):
     own = policy(statement("s3:*", "site", None), statement("s3:PutObject", "logs/ann/*", None))
     ann = Identity(access_key="AN", owner="root", user="ann", grants=grants_of((own.decode(),)))
     for prefix, status in ("site/", 403), ("ann/", 200):
-        assert (await store.send("PUT", "/site?logging", logging_to("logs", prefix), caller=ann)).status == status
+        assert (
+            await store.send("PUT", "/site?logging", logging_to("logs", prefix), caller=ann)
+        ).status == status
 
 
-async def test_a_target_that_could_never_be_written_is_refused(store):
+async def test_a_target_that_could_never_be_written_is_refused(store, autojump_clock):
     from_here = {"Condition": {"IpAddress": {"aws:SourceIp": "192.0.2.7"}}}
     await store.put("/theirs?policy", policy(CONSENT | from_here), caller=SALES)
     for bucket in "missing", "theirs":
@@ -155,7 +168,7 @@ async def test_a_target_that_could_never_be_written_is_refused(store):
         assert answer.text("Code") == "InvalidTargetBucketForLogging"
 
 
-async def test_the_former_owner_of_a_name_gets_no_records(store):
+async def test_the_former_owner_of_a_name_gets_no_records(store, autojump_clock):
     await store.send("HEAD", "/site")
     await store.send("DELETE", "/site")
     await store.put("/site", caller=SALES)
@@ -163,7 +176,7 @@ async def test_the_former_owner_of_a_name_gets_no_records(store):
     assert (await read_logs(store), len(losses(store))) == ({}, 1)
 
 
-async def test_records_wait_for_the_target_within_a_budget(store):
+async def test_records_wait_for_the_target_within_a_budget(store, autojump_clock):
     await store.send("HEAD", "/site", user_agent="u" * 2000, referer="r" * 2000)
     event, store.objects.down = store.events[-1], {"logs"}
     for _ in range(2499):
@@ -177,7 +190,7 @@ async def test_records_wait_for_the_target_within_a_budget(store):
     assert sum(map(len, logs)) + lost.records == 2500
 
 
-async def test_a_stop_delivers_at_once_and_outlasts_a_short_outage(store):
+async def test_a_stop_delivers_at_once_and_outlasts_a_short_outage(store, autojump_clock):
     await store.send("HEAD", "/site")
     store.objects.down = {"logs"}
     store.has_stopped.set()

@@ -36,7 +36,13 @@ async def store():
     await store.put("/site")
     await store.put("/site?website", document(INDEX, ERROR))
     await store.put("/site?policy", policy(PUBLIC, PRIVATE))
-    for key in "index.html", "404.html", "a b/index.html", "private/index.html", "/x.org/index.html":
+    for key in (
+        "index.html",
+        "404.html",
+        "a b/index.html",
+        "private/index.html",
+        "/x.org/index.html",
+    ):
         await store.put(f"/site/{key}", key.encode(), content_type="text/html")
     return store
 
@@ -55,14 +61,20 @@ async def store():
         ("/private/", 403, "404.html"),
         ("/private/missing", 403, "404.html"),
         ("/?list-type=2", 200, "index.html"),
-        ("/index.html?acl&versionId=x&response-content-type=a&X-Amz-Signature=0", 200, "index.html"),
+        (
+            "/index.html?acl&versionId=x&response-content-type=a&X-Amz-Signature=0",
+            200,
+            "index.html",
+        ),
     ],
 )
 async def test_paths(store, target, status, result):
     store.events.clear()
     answer = await store.visit(target)
     assert (answer.status, answer.headers.get("location", answer.body.decode())) == (status, result)
-    assert [(one.operation, one.bucket, one.status) for one in store.events] == [("Website", "site", status)]
+    assert [(one.operation, one.bucket, one.status) for one in store.events] == [
+        ("Website", "site", status)
+    ]
     head = await store.visit(target, "HEAD")
     assert (head.status, head.body, head.length or 0) == (status, b"", len(answer.body))
 
@@ -70,15 +82,25 @@ async def test_paths(store, target, status, result):
 async def test_only_what_an_anonymous_get_returns_is_served(store):
     async def status(path, **headers):
         served = (await store.visit(path, **headers)).status
-        assert (served == 200) == ((await store.send("GET", f"/site{path}", caller=None, **headers)).status == 200)
+        assert (served == 200) == (
+            (await store.send("GET", f"/site{path}", caller=None, **headers)).status == 200
+        )
         return served
 
     await store.send("DELETE", "/site?policy")
     await store.put("/site/open", b"open", x_amz_acl="public-read")
     await store.put("/site/moved", x_amz_website_redirect_location="/secret")
-    assert [await status(path) for path in ("/open", "/index.html", "/missing", "/moved")] == [200, 403, 403, 403]
+    assert [await status(path) for path in ("/open", "/index.html", "/missing", "/moved")] == [
+        200,
+        403,
+        403,
+        403,
+    ]
     assert b"AccessDenied" in (await store.visit("/")).body  # the error document is private, too
-    from_here = {"StringEquals": {"aws:Referer": "here"}, "IpAddress": {"aws:SourceIp": "192.0.2.7"}}
+    from_here = {
+        "StringEquals": {"aws:Referer": "here"},
+        "IpAddress": {"aws:SourceIp": "192.0.2.7"},
+    }
     await store.put("/site?policy", policy(PUBLIC | {"Condition": from_here}))
     assert [await status("/index.html", referer=one) for one in ("here", "there")] == [200, 403]
     tagged = {"StringEquals": {"s3:ExistingObjectTag/public": "yes"}}
@@ -86,7 +108,9 @@ async def test_only_what_an_anonymous_get_returns_is_served(store):
     assert [await status(path) for path in ("/index.html", "/missing")] == [403, 403]
     await store.put("/site?policy", policy(PUBLIC))
     block = elements(IgnorePublicAcls="true", RestrictPublicBuckets="true")
-    await store.put("/site?publicAccessBlock", elements(PublicAccessBlockConfiguration=block).encode())
+    await store.put(
+        "/site?publicAccessBlock", elements(PublicAccessBlockConfiguration=block).encode()
+    )
     assert [await status(path) for path in ("/open", "/index.html")] == [403, 403]
 
 
@@ -100,7 +124,10 @@ async def test_errors_are_pages(store):
         (await store.visit("/%ff"), 400, "InvalidURI"),
         (await store.visit("/index.html", "DELETE"), 405, "MethodNotAllowed"),
     ]:
-        assert (answer.status, answer.headers["content-type"]) == (status, "text/html; charset=utf-8")
+        assert (answer.status, answer.headers["content-type"]) == (
+            status,
+            "text/html; charset=utf-8",
+        )
         assert code.encode() in answer.body
     store.objects.down = {"site"}
     assert (await store.visit("/")).status == 503
@@ -125,13 +152,17 @@ async def test_cors_rules_apply(store):
     await store.put("/site?cors", elements(CORSConfiguration=elements(CORSRule=rule)).encode())
     for origin, allowed in ("https://app", "https://app"), ("https://other", None):
         for method in "GET", "OPTIONS":
-            answer = await store.visit("/", method, origin=origin, access_control_request_method="GET")
+            answer = await store.visit(
+                "/", method, origin=origin, access_control_request_method="GET"
+            )
             assert answer.headers.get("access-control-allow-origin") == allowed
     assert "Origin" in (await store.visit("/")).headers["vary"]
 
 
 @pytest.mark.parametrize("body", [b"", LARGE], ids=["empty", "large"])
-@pytest.mark.parametrize("headers", [{}, {"range": "bytes=0-"}, {"if_none_match": "*"}, {"if_match": "x"}])
+@pytest.mark.parametrize(
+    "headers", [{}, {"range": "bytes=0-"}, {"if_none_match": "*"}, {"if_match": "x"}]
+)
 async def test_an_object_redirects(store, body, headers):
     await store.put("/site/old", body, x_amz_website_redirect_location="/new é?a=%20")
     answer = await store.visit("/old", **headers)
@@ -152,7 +183,10 @@ async def test_a_copy_has_only_the_redirect_of_its_own_request(store):
 
 async def test_routing_rules(store):
     configured = rules(
-        ({"KeyPrefixEquals": "app/", "HttpErrorCodeReturnedEquals": 404}, {"ReplaceKeyPrefixWith": "#!/"}),
+        (
+            {"KeyPrefixEquals": "app/", "HttpErrorCodeReturnedEquals": 404},
+            {"ReplaceKeyPrefixWith": "#!/"},
+        ),
         ({"KeyPrefixEquals": "old/"}, {"ReplaceKeyPrefixWith": "", "HttpRedirectCode": 307}),
         ({"KeyPrefixEquals": "old"}, {"ReplaceKeyWith": "gone.html", "Protocol": "https"}),
         ({"HttpErrorCodeReturnedEquals": 403}, {"HostName": "login.example"}),
@@ -172,7 +206,9 @@ async def test_routing_rules(store):
 
 
 async def test_all_requests_are_redirected_until_the_website_is_deleted(store):
-    await store.put("/site?website", document(elements(RedirectAllRequestsTo=elements(HostName="b.org"))))
+    await store.put(
+        "/site?website", document(elements(RedirectAllRequestsTo=elements(HostName="b.org")))
+    )
     assert (await store.visit("/a/b?c")).headers["location"] == "http://b.org/a/b?c"
     assert (await store.send("DELETE", "/site?website")).status == 204
     assert (await store.send("GET", "/site?website")).text("Code") == "NoSuchWebsiteConfiguration"

@@ -22,7 +22,9 @@ def access_log() -> None:
 @access_log.command("enable")
 @click.argument("bucket")
 @click.argument("target")
-@click.option("--prefix", help="The beginning of the keys of the log objects. The default is BUCKET/.")
+@click.option(
+    "--prefix", help="The beginning of the keys of the log objects. The default is BUCKET/."
+)
 @STATE
 def access_log_enable(*, bucket: str, target: str, prefix: str | None, state: Path | None) -> None:
     """Write the access log of BUCKET into the bucket TARGET."""

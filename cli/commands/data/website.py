@@ -23,10 +23,17 @@ def website() -> None:
 @click.argument("bucket")
 @click.option("--index", help="The index document of each directory. The default is index.html.")
 @click.option("--error", help="The key of the page for the errors 403 and 404.")
-@click.option("--redirect-to", metavar="[PROTOCOL://]HOST", help="Redirect all requests to this host instead.")
+@click.option(
+    "--redirect-to", metavar="[PROTOCOL://]HOST", help="Redirect all requests to this host instead."
+)
 @STATE
 def website_enable(
-    *, bucket: str, index: str | None, error: str | None, redirect_to: str | None, state: Path | None
+    *,
+    bucket: str,
+    index: str | None,
+    error: str | None,
+    redirect_to: str | None,
+    state: Path | None,
 ) -> None:
     """Make a bucket a website, or change its documents. What is not given, such as its routing rules, is kept.
 
@@ -48,7 +55,9 @@ def website_enable(
         raise click.UsageError("--redirect-to cannot be combined with --index or --error.")
     else:
         protocol, _, host = redirect_to.removesuffix("/").rpartition("://")
-        new = rules.Website(redirect_all=rules.WebsiteRedirect(protocol=protocol or None, host=host))
+        new = rules.Website(
+            redirect_all=rules.WebsiteRedirect(protocol=protocol or None, host=host)
+        )
     body = document("WebsiteConfiguration", rules.website_xml(new))
     call_s3(state, "PUT", bucket, query=_QUERY, body=body)
     paragraph(f"bucket {bucket} is a website now; `storectl website list` shows its host names")
