@@ -6,7 +6,7 @@ import re
 import threading
 import time
 from collections import Counter
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from datetime import UTC, datetime
 from urllib.parse import quote, urlsplit
 from xml.sax.saxutils import unescape
@@ -14,14 +14,13 @@ from xml.sax.saxutils import unescape
 import attrs
 
 from cli.chaos.messages import HttpReply, HttpRequest
-from cli.chaos.records import Records, body_of
+from cli.chaos.records import Content, Records
 from cluster.state.secrets import KeyPair
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
 BUCKET = "chaos"
 SIZES = (100, 4_096, 30_000, 300_000, 3_000_000)
-_KEYS = 60  # keys that each client uses at a time
 _TRIES = 6
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.1, 3.0
 _WORK = ("put", "put", "put", "get", "get", "get", "list", "delete")
@@ -104,6 +103,10 @@ class ClientStats:
 class ChaosClient(threading.Thread):
     """A client with its own set of object keys. It retries on another node if one does not answer."""
 
+    bucket = BUCKET
+    slots = 60  # keys that it uses at a time
+    is_content_shared = False  # see Records
+
     def __init__(
         self,
         number: int,
@@ -118,9 +121,9 @@ class ChaosClient(threading.Thread):
         self._number, self._all_stats, self._drained = number, stats, drained
         self._rng = random.Random(f"{seed}-{number}")  # noqa: S311 - no secret
         self._nodes = [ClientConnection(endpoint, keys) for endpoint in endpoints]
-        self._names = [0] * _KEYS  # the current suffix of each key
+        self._names = [0] * self.slots  # the current suffix of each key
         self._writes = 0
-        self.records = Records()
+        self.records = Records(is_content_shared=self.is_content_shared)
         self._ending = threading.Event()
 
     def run(self) -> None:
@@ -131,8 +134,10 @@ class ChaosClient(threading.Thread):
                 self._list()
             elif kind == "get":
                 self.read(self._choose())
+            elif kind == "put":
+                self._put(self._choose())
             else:
-                self._write(self._choose(), kind)
+                self._write(kind, self._choose(), None)
 
     def end(self) -> None:
         """Stops the client, and waits for its current operation to finish."""
@@ -142,38 +147,49 @@ class ChaosClient(threading.Thread):
     def check_everything(self) -> None:
         """Reads and lists all keys one last time. Call it after `end`."""
         for key in list(self.records.keys):
-            self.read(key)
+            if not self.read(key):
+                self.records.unreadable(key)
         self._list()
         for node in self._nodes:
             node.close()
 
     def _choose(self) -> str:
-        slot = self._rng.randrange(_KEYS)
+        slot = self._rng.randrange(self.slots)
         key = f"{self._number}/{slot}-{self._names[slot]}"
         if not self.records.may_write(key):
             self._names[slot] += 1
             key = f"{self._number}/{slot}-{self._names[slot]}"
         return key
 
-    def _write(self, key: str, kind: str) -> None:
+    def _put(self, key: str) -> None:
+        self._write("put", key, self._draw_content())
+
+    def _draw_content(self) -> Content:
+        return self._writes, self._rng.choice(SIZES)
+
+    def _write(
+        self, kind: str, key: str, content: Content, headers: Mapping[str, str] | None = None
+    ) -> None:
         self._writes += 1
-        content = (self._writes, self._rng.choice(SIZES)) if kind == "put" else None
-        body = body_of(key, content) if content is not None else b""
+        body = self.records.body(key, content) if content is not None and kind == "put" else b""
         method = "PUT" if content is not None else "DELETE"
-        status, _, tries = self._request(kind, method, f"/{BUCKET}/{key}", body)
+        status, _, tries = self._request(
+            kind, method, f"/{self.bucket}/{key}", body, headers=headers
+        )
         self.records.written(
             key, content, is_acknowledged=status in {200, 204}, was_repeated=tries > 1
         )
 
-    def read(self, key: str) -> None:
-        """Reads a key, and checks the response."""
-        status, body, _ = self._request("get", "GET", f"/{BUCKET}/{key}")
+    def read(self, key: str) -> bool:
+        """Reads a key, and checks the response. Returns False if all attempts have failed."""
+        status, body, _ = self._request("get", "GET", f"/{self.bucket}/{key}")
         if status in {200, 404}:
             self.records.check_body(key, body if status == 200 else None)
+        return status in {200, 404}
 
     def _list(self) -> None:
         query = f"list-type=2&max-keys=1000&prefix={self._number}%2F"
-        status, body, _ = self._request("list", "GET", f"/{BUCKET}", query=query)
+        status, body, _ = self._request("list", "GET", f"/{self.bucket}", query=query)
         if status == 200 and b"<IsTruncated>false" in body:
             found = _LISTED.findall(body)
             self.records.check_listing({unescape(key.decode()): int(size) for key, size in found})
@@ -189,14 +205,22 @@ class ChaosClient(threading.Thread):
         return usable[attempt % len(usable)]
 
     def _request(
-        self, kind: str, method: str, path: str, body: bytes = b"", query: str = ""
+        self,
+        kind: str,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        query: str = "",
+        *,
+        headers: Mapping[str, str] | None = None,
     ) -> tuple[int, bytes, int]:
         """Sends a request with retries. Returns the status (0 if no node answered), body and number of attempts."""
         begun, at, pause = time.monotonic(), self._rng.randrange(len(self._nodes)), _FIRST_PAUSE
         status, data, error, tries = 0, b"", "", 0
         for tries in range(1, _TRIES + 1):
             try:
-                status, data = self._connect(at + tries).ask(method, path, body, query)
+                request = HttpRequest(method, path, query, body, headers or {})
+                status, data, _ = self._connect(at + tries).send(request)
                 is_expected = status in {200, 204} or (status == 404 and method == "GET")
                 error = "" if is_expected else f"status {status}"
             except (OSError, http.client.HTTPException) as problem:

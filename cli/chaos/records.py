@@ -27,7 +27,9 @@ class Wrong:
 class Records:
     """The possible contents of one client's keys, which no other client writes."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_content_shared: bool = False) -> None:
+        """With `is_content_shared`, the bytes of a content are the same under every key."""
+        self._is_content_shared = is_content_shared
         self._allowed: dict[str, set[Content]] = {}
         self._uncertain: set[str] = set()
         self.wrong: dict[str, Wrong] = {}
@@ -40,6 +42,14 @@ class Records:
     def may_write(self, key: str) -> bool:
         """Returns False if an earlier write may still take effect, which would make a new one impossible to check."""
         return key not in self._uncertain
+
+    def certain_content(self, key: str) -> Content:
+        """Returns the content of a key if that is beyond doubt, and otherwise None."""
+        return next(iter(self._allowed.get(key, {None}))) if self.may_write(key) else None
+
+    def body(self, key: str, content: tuple[int, int]) -> bytes:
+        """Returns the bytes of a content under a key."""
+        return body_of("" if self._is_content_shared else key, content)
 
     def written(
         self, key: str, content: Content, *, is_acknowledged: bool, was_repeated: bool
@@ -58,8 +68,12 @@ class Records:
         if body is None:
             if None not in allowed:
                 self.wrong[key] = Wrong(key, "lost")
-        elif not any(content and body == body_of(key, content) for content in allowed):
+        elif not any(content and body == self.body(key, content) for content in allowed):
             self.wrong[key] = Wrong(key, f"{len(body)} wrong bytes")
+
+    def unreadable(self, key: str) -> None:
+        """Records that a key cannot be read although all faults have ended."""
+        self.wrong.setdefault(key, Wrong(key, "unreadable"))
 
     def check_listing(self, listed: Mapping[str, int]) -> None:
         """Checks a complete listing of this client's keys, given as sizes by key."""

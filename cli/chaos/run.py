@@ -13,11 +13,14 @@ from cli.chaos.clients import BUCKET, ChaosClient, ClientConnection, ClientStats
 from cli.chaos.cluster import ChaosCluster
 from cli.chaos.records import Wrong
 from cli.chaos.scenarios import SCENARIOS
+from cli.chaos.sharing import SharingClient
 from cli.chaos.versions.driver import VersionClients
 from cli.chaos.versions.model import Outcome
+from cli.client import send_request
 from cli.demo.local_cluster import start_cluster, stop_cluster
+from cluster.admin.api.buckets import SetBucketDedup
 
-CLIENTS = 4
+_CLIENTS = (ChaosClient,) * 4 + (SharingClient,) * 2
 _LOADED_SECONDS = 10.0
 _QUIET_SECONDS = 3.0  # before the first fault, and after each
 
@@ -101,11 +104,15 @@ class ChaosRun:
         keys = self._cluster.keys()
         endpoints = [f"http://{node.s3}" for node in self._cluster.nodes]
         with closing(ClientConnection(endpoints[0], keys)) as first:
-            first.ask("PUT", f"/{BUCKET}")
+            for bucket in (BUCKET, SharingClient.bucket):
+                first.ask("PUT", f"/{bucket}")
+        send_request(
+            self._cluster.nodes[0].state, SetBucketDedup(SharingClient.bucket, enabled=True)
+        )
         stats = [self.verdict.stats, self._fault_stats]
         clients = [
-            ChaosClient(number, endpoints, keys, self.verdict.seed, stats, self._cluster.drained)
-            for number in range(CLIENTS)
+            client(number, endpoints, keys, self.verdict.seed, stats, self._cluster.drained)
+            for number, client in enumerate(_CLIENTS)
         ]
         for client in clients:
             client.start()

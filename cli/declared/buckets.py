@@ -12,7 +12,7 @@ from cli.declared.identities import policy_text
 from cli.declared.model import DeclaredBucket
 from cli.declared.steps import DeclarationPlan, PlanStep, diff, given
 from cli.s3_client import send_s3
-from cluster.admin.api.buckets import SetBucketQuota
+from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.base.errors import ConfigError
 from s3.errors import S3Error
 from s3.protocol.names import check_bucket_name
@@ -34,6 +34,10 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         plan.set_quota(
             subject, old.quota if old else None, new.quota, partial(SetBucketQuota, name)
         )
+        if new.dedup is not UNSET and new.dedup != (was := bool(old and old.dedup)):
+            plan.add(
+                "change", subject, SetBucketDedup(name, new.dedup), *diff("dedup", was, new.dedup)
+            )
         settings = {} if old is None else current.read_settings(plan.state, name, wanted)
         for field, value in wanted.items():
             if value != settings.get(field):

@@ -82,9 +82,9 @@ def read_providers(state: Path | None) -> dict[str, DeclaredProvider]:
 
 
 def read_buckets(state: Path | None) -> dict[str, DeclaredBucket]:
-    """Returns the buckets with only their accounts and quotas. `read_settings` costs a request for each setting."""
+    """Returns the buckets with accounts, quotas and `dedup`. `read_settings` costs a request for each setting."""
     return {
-        one.bucket: DeclaredBucket(account=one.account, quota=_quota_of(one))
+        one.bucket: DeclaredBucket(account=one.account, quota=_quota_of(one), dedup=one.dedup)
         for one in send_request(state, buckets.ListAllBuckets())
     }
 

@@ -101,6 +101,7 @@ class DeclaredBucket(_Declared, frozen=True):
 
     account: str | UnsetType = UNSET
     quota: DeclaredQuota | UnsetType | None = UNSET
+    dedup: bool | UnsetType = UNSET
     versioning: Literal["enabled", "suspended"] | UnsetType = UNSET
     object_lock: DeclaredLock | UnsetType = UNSET
     encryption: DeclaredEncryption | UnsetType | None = UNSET

@@ -2,7 +2,7 @@
 
 import sys
 
-from cli.output.console import table
+from cli.output.console import paragraph, table
 from cli.output.text import format_size, format_time
 from cluster.admin.api import groups, iam, providers, sessions
 from cluster.admin.api.buckets import AccountInfo, BucketInfo, BucketUsage, QuotaUsage
@@ -43,6 +43,16 @@ def print_usage(rows: list[BucketUsage]) -> None:
             for name, (*counts, size) in zip(names, numbers, strict=True)
         ],
     )
+    sharing: dict[tuple[str, int, int], list[str]] = {}
+    for row in rows:
+        if row.account_shared_bytes is not None:
+            key = row.account, row.account_shared_bytes, row.account_saved_bytes or 0
+            sharing.setdefault(key, []).append(row.bucket if row.dedup else f"{row.bucket} (off)")
+    for (account, shared, saved), buckets in sharing.items():
+        paragraph(
+            f"deduplication in {', '.join(buckets)}: {format_size(shared)} of account {account} are stored in "
+            f"{format_size(shared - saved)}, which saves {format_size(saved)}"
+        )
 
 
 def print_users(rows: list[iam.UserInfo]) -> None:

@@ -102,6 +102,7 @@ def print_object(found: ObjectPlacement) -> None:
     for part in found.parts:
         paragraph(
             f"part {part.number}: {part.size} bytes, data {part.data_id}, code {part.code}, set {part.set}"
+            + (", shared" if part.shared else "")
         )
         shards = [
             (one.position, short_id(one.drive), "staged" if one.staged_at_commit else "missing", one.state)

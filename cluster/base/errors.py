@@ -149,6 +149,10 @@ class TooManyVersionsError(ClusterError):
         )
 
 
+class NotShareableError(ClusterError):
+    """A copy cannot refer to the data of its source. Nothing was written, and the caller should copy the bytes."""
+
+
 class CorruptError(ClusterError):
     """Stored bytes do not match their checksum, and cannot be rebuilt from other shards."""
 

@@ -85,6 +85,14 @@ class Quota(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
         return bool(self.bytes or self.objects)
 
 
+class Sharing(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """Where a bucket keeps shared bodies (ADR 50). A bucket that has it keeps it, because references may remain."""
+
+    space: bytes  # random, and common to the buckets of one account
+    index_sets: tuple[int, ...]  # the sets over which the index of the space is spread; immutable
+    is_on: bool = True  # new data is deduplicated
+
+
 class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     """A snapshot of a bucket's record. `epoch` increases with every fence."""
 
@@ -98,12 +106,18 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     versioning: Versioning = Versioning.UNVERSIONED
     quota: Quota | None = None  # None: no quota applies, not even its account's or creator's
     creator: str = ""  # the user whose quota it counts towards; "" if the account created it
+    sharing: Sharing | None = None  # None if the bucket has never deduplicated
     is_cached: bool = False  # it is a result of Objects.cached_bucket, and may be stale
 
     @property
     def names_versions(self) -> bool:
         """Whether a new version gets an id and is added to the older versions, instead of replacing one."""
         return self.versioning is Versioning.ENABLED
+
+    @property
+    def deduplicates(self) -> bool:
+        """Whether new data is stored in shared bodies."""
+        return self.sharing is not None and self.sharing.is_on
 
 
 class Source(Protocol):
@@ -171,6 +185,9 @@ class PutRequest(msgspec.Struct, frozen=True, kw_only=True):
     seal: Callable[[int], Seal]
     expect: tuple[Precondition, ...] = ()
     is_repeatable: bool = False
+    is_shareable: bool = True  # False if the body must not be deduplicated
+    # A reference whose body is to be shared instead of reading `source`. The write may raise NotShareableError.
+    same_as: Part | None = None
 
 
 class UploadInfo(msgspec.Struct, frozen=True, kw_only=True):

@@ -2,10 +2,11 @@
 
 import functools
 import heapq
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import repeat
 
 import attrs
+from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError, CorruptError
 from cluster.base.ids import BucketId
@@ -25,7 +26,8 @@ from cluster.register.keys import (
     spills_from,
     system_row,
 )
-from cluster.register.records import Part, Version, decode_parts
+from cluster.register.records import Part, SharedBody, Version, decode_parts
+from cluster.register.shared import is_shared
 from cluster.topology.agreement import LAYOUT_DOCUMENT, read_copy
 
 
@@ -39,6 +41,7 @@ class OfflineObject:
     is_latest: bool
     _register: FoundRegister
     _shards: OfflineShards
+    _find_shared: Callable[[SharedBody], Part]
 
     def parts(self) -> tuple[Part, ...]:
         """Returns the object's parts, of which an inline object has none. Raises CorruptError."""
@@ -50,7 +53,11 @@ class OfflineObject:
         if self.version.body is not None and not self.version.body.count:
             yield self._body()
         for part in self.parts():
-            yield from self._shards.read_part(owner_row(self._register.row), part)
+            if part.shared is None:
+                yield from self._shards.read_part(owner_row(self._register.row), part)
+            else:
+                stored = replace(self._find_shared(part.shared), number=part.number)
+                yield from self._shards.read_part(part.shared.row, stored)
 
     def _body(self) -> bytes:
         assert self.version.body is not None
@@ -89,13 +96,23 @@ class OfflineStore:
         """Yields all versions of all keys, bucket by bucket in key order, with each key's current version first."""
         scans = [zip(one.scan(AFTER_SYSTEM, None), repeat(one)) for one in self._sets.values()]
         for record, registers in heapq.merge(*scans, key=lambda pair: pair[0].row):
-            if not is_object(record.row) or not (name := self._name_of(bucket_of(record.row))):
+            if not is_object(record.row) or is_shared(record.row):
+                continue
+            if not (name := self._name_of(bucket_of(record.row))):
                 continue
             for register, version in _list_versions(record, registers):
                 yield OfflineObject(
                     bucket=name, key=object_key(record.row), version=version, register=register,
-                    is_latest=version is record.state.head, shards=self._shards,
+                    is_latest=version is record.state.head, shards=self._shards, find_shared=self._find_shared,
                 )  # fmt: skip
+
+    def _find_shared(self, body: SharedBody) -> Part:
+        """Returns the shards of a shared body. Raises CorruptError."""
+        registers = self._sets.get(body.set_id)
+        register = None if registers is None else registers.find(body.row)
+        if register is None or register.state.live is None:
+            raise CorruptError(f"no drive of set {body.set_id} has the record of its shared data")
+        return register.state.live.parts[0]
 
     def describe_gaps(self) -> list[str]:
         """Describes what a finished call of `objects` may have missed. If empty, it saw every acknowledged write."""

@@ -24,6 +24,8 @@ BodyId = NewType("BodyId", bytes)
 INLINE_LIMIT = 4096
 # A longer part list is stored as a body row, so that HEAD and LIST do not read it.
 PARTS_IN_RECORD = 16
+# The set of a part that has no shards of its own.
+NO_SET = 0xFFFF_FFFF
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -34,8 +36,18 @@ class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     """
 
 
+class SharedBody(_Record, frozen=True):
+    """The register that owns the shards of a shared body. See cluster.register.shared."""
+
+    row: RowKey
+    set_id: int
+
+
 class Part(_Record, frozen=True):
-    """An erasure-coded body: the data of a whole PUT, or of one part of a multipart upload."""
+    """An erasure-coded body: the data of a whole PUT, or of one part of a multipart upload.
+
+    With `shared`, it is a reference. It then has a unique data id but no shards, its set is NO_SET, and its code is 0+0.
+    """
 
     number: int  # the S3 part number; 1 for a plain PUT
     size: int  # bytes of plaintext
@@ -50,6 +62,7 @@ class Part(_Record, frozen=True):
     block: int  # bytes of a block: the unit of coding and of CRC
     staged: int  # bitmap of the n shards that were durable at commit
     digest_root: bytes  # XXH3-128 over the list of stripe digests
+    shared: SharedBody | None = None
 
 
 class BodyRef(_Record, frozen=True):

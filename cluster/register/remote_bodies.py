@@ -6,6 +6,9 @@ body that the state adds with shards missing, and one for each that it drops.
 
 A check is sent to the body's drives, and is deleted on the register's drive only after they have stored it. The check
 only prompts a lookup: the node of the body's drive reads the key's chosen state, and acts on that.
+
+A reference to a shared body counts as a remote body without shards. Its checks are run where they are written, and
+remove its referrer instead of shards.
 """
 
 import enum
@@ -19,8 +22,9 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.base.wire import Bytes16, Uint32, Wire
 from cluster.register.age_rule import Limits, is_collectable
-from cluster.register.keys import is_part, owner_row, part_upload
+from cluster.register.keys import is_part, object_key, owner_row, part_upload
 from cluster.register.records import BodyId, KeyState, Part, Register, decode_parts
+from cluster.register.shared import Referrer, SpacePart, decode_referrer, split_referrer_row
 
 _Row = Annotated[bytes, msgspec.Meta(max_length=1059)]
 _Bits = Annotated[int, msgspec.Meta(ge=0, le=(1 << 32) - 1)]
@@ -39,6 +43,7 @@ class ReferenceCheck(Wire, frozen=True):
     seen: bool  # a chosen state referred to the body
     dead: bool  # the bucket is deleted
     positions: _Bits
+    shared: _Row = b""  # for a reference, the row of its shared body, whose register is in `set_id`
 
     @property
     def rank(self) -> bytes:
@@ -136,9 +141,11 @@ def make_check(
     """Returns a check for a body that `row` refers or referred to. By default, it covers all positions."""
     if is_part(row):
         upload = part_upload(row)
+    body = part.shared
+    set_id, shared = (part.set_id, b"") if body is None else (body.set_id, body.row)
     return ReferenceCheck(
-        part.data_id, part.set_id, home, owner_row(row), ballot.pack(), upload or b"", seen, dead,
-        positions or all_positions(part),
+        part.data_id, set_id, home, owner_row(row), ballot.pack(), upload or b"", seen, dead,
+        positions or all_positions(part), shared,
     )  # fmt: skip
 
 
@@ -149,6 +156,24 @@ def first_check(
     return ReferenceCheck(
         data_id, set_id, home, owner, BALLOT_ZERO.pack(), b"", False, False, positions
     )
+
+
+def first_shared_check(row: RowKey, set_id: int, state: KeyState) -> ReferenceCheck | None:
+    """Returns the check that finds out whether a referrer or a shared body is still needed, or None for other states.
+
+    The check of a body has the body's own row as its owner. Raises msgspec.DecodeError.
+    """
+    if state.live is None:
+        return None
+    if SpacePart.BODIES.has(row):
+        body, data_id, referrer = row, DataId(object_key(row)), Referrer(row, set_id)
+    elif SpacePart.REFERRERS.has(row):
+        body, data_id = split_referrer_row(row)
+        referrer = decode_referrer(state.live.attributes)
+    else:
+        return None
+    check = first_check(data_id, referrer.owner, referrer.home, set_id=set_id)
+    return msgspec.structs.replace(check, shared=body)
 
 
 def unreferenced_remote_parts(

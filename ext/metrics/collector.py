@@ -19,7 +19,7 @@ from ext.metrics.events import DRIVE_FAULTS, PEER_OUTAGES
 from ext.metrics.history import SAMPLE_SECONDS, TrafficHistory
 from ext.metrics.processes import NodeTotals, Readings, ReadMeters
 from ext.metrics.status import Sample, sample_status
-from ext.metrics.usage import count_buckets, sample_usage
+from ext.metrics.usage import count_buckets, sample_savings, sample_usage
 
 _USAGE_SECONDS = 5.0  # half of Prometheus' default timeout for a scrape
 _START_TIME = GaugeMeter(
@@ -97,7 +97,8 @@ class MetricsCollector:
 
     async def _read_usage(self) -> Sequence[Sample]:
         with trio.move_on_after(_USAGE_SECONDS), suppress(ClusterError):
-            return list(sample_usage(await count_buckets(self._node)))
+            usage = await count_buckets(self._node)
+            return [*sample_usage(usage), *await sample_savings(self._node, usage)]
         return ()
 
 

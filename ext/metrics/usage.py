@@ -6,6 +6,7 @@ from typing import TypeAlias
 from cluster.base.meters import GaugeMeter
 from cluster.node.running import Node
 from cluster.objects.model import Bucket, Quota
+from cluster.objects.sharing.spaces import Savings, read_savings
 from cluster.register.counts import Counts
 from ext.metrics.requests import MAX_LABELLED_BUCKETS
 from ext.metrics.status import Measures, Sample, measure
@@ -50,6 +51,14 @@ _OF_QUOTA: Measures[Quota] = {
         "bucket_quota_objects", "The limit on the objects of a bucket, if it has one.", "bucket"
     ): lambda quota: quota.objects or None,
 }
+_OF_SHARING: Measures[Sequence[Savings]] = {
+    GaugeMeter(
+        "dedup_shared_bytes", "The size of the objects and parts that are stored as shared data."
+    ): lambda spaces: sum(one.referenced for one in spaces),
+    GaugeMeter(
+        "dedup_saved_bytes", "The bytes that deduplication saves, before erasure coding."
+    ): lambda spaces: sum(one.saved for one in spaces),
+}
 
 
 async def count_buckets(node: Node) -> BucketCounts:
@@ -57,6 +66,12 @@ async def count_buckets(node: Node) -> BucketCounts:
     buckets = await node.store.list_buckets()
     usage = zip(buckets, await node.store.usage(buckets), strict=True)
     return sorted(usage, key=lambda item: -item[1].bytes)
+
+
+async def sample_savings(node: Node, usage: BucketCounts) -> list[Sample]:
+    """Returns the gauges of deduplication, if any bucket has used it. Raises QuorumError."""
+    spaces = await read_savings(node.store.context, (bucket for bucket, _ in usage))
+    return list(measure(_OF_SHARING, list(spaces.values()))) if spaces else []
 
 
 def sample_usage(usage: BucketCounts) -> Iterator[Sample]:

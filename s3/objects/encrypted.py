@@ -229,7 +229,7 @@ def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) ->
     def seal(_stored: int) -> Seal:
         return finish(put.seal(source.size), source.size)
 
-    return replace(put, source=source, digests=(), seal=seal)
+    return replace(put, source=source, digests=(), seal=seal, is_shareable=False)
 
 
 @attrs.define

@@ -1,8 +1,8 @@
-"""CopyObject and UploadPartCopy, which read the source and store its bytes again. Objects never share data."""
+"""CopyObject and UploadPartCopy, which read the source and store its bytes again, unless they can share them."""
 
 import hashlib
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from urllib.parse import unquote_to_bytes
 
 import attrs
@@ -10,7 +10,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.base.errors import DeleteMarkerError, NotFoundError
+from cluster.base.errors import DeleteMarkerError, NotFoundError, NotShareableError
 from cluster.objects.model import Bucket, Object, Precondition, PutRequest, Seal, Source, Version
 from cluster.objects.read.source import object_source
 from s3.bodies.decoding import MAX_PUT_BYTES
@@ -21,9 +21,11 @@ from s3.objects.etags import stored_conditions
 from s3.objects.metadata import (
     WEBSITE_REDIRECT,
     ObjectMeta,
+    PartMeta,
     checksum_xml,
     copied_headers,
     decode,
+    decode_part,
     encode,
     encryption_headers,
     part_checksum_xml,
@@ -37,6 +39,7 @@ from s3.ops.multipart import (
 )
 from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
 from s3.ops.objects import read_body
+from s3.ops.shared_copies import share_object, whole_part_request
 from s3.protocol.checksums import ALGORITHMS, DEFAULT_ALGORITHM, Algorithm, named_algorithm
 from s3.protocol.messages import Response
 from s3.protocol.names import check_key, is_bucket_name
@@ -228,10 +231,17 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     meta, key = await with_key(context, meta, request.headers)
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta)]
     await request.keep_client_waiting(known, makes_version=bucket.names_versions)
-    async with _reading(context, found, 0, size) as body:
-        put = PutRequest(source=body, digests=copied.digests, seal=seal, expect=expect)
-        version = await store_object(context, bucket, request.key, put, key, meta.encryption)
-    checksum = checksum_xml(with_checksum(meta, copied.checksum))
+    algorithm = named_algorithm(request.headers)
+    version = await share_object(
+        context, bucket, request.key, found, meta, algorithm=algorithm, expect=expect
+    )
+    if version is not None:
+        checksum = checksum_xml(old)
+    else:
+        async with _reading(context, found, 0, size) as body:
+            put = PutRequest(source=body, digests=copied.digests, seal=seal, expect=expect)
+            version = await store_object(context, bucket, request.key, put, key, meta.encryption)
+        checksum = checksum_xml(with_checksum(meta, copied.checksum))
     response = _copy_result("CopyObjectResult", version.etag, version.mtime_ms, checksum)
     response.headers += known + version_headers(bucket, version)
     return response
@@ -297,12 +307,20 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
 
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(opened)]
     await request.keep_client_waiting(known)
+
+    def result(etag: str, meta: PartMeta) -> Response:
+        now_ms = int(context.now() * 1000)
+        response = _copy_result("CopyPartResult", etag, now_ms, part_checksum_xml(meta))
+        response.headers += known
+        return response
+
+    if (put := await whole_part_request(bucket, found, start, stop, opened)) is not None:
+        put, _ = await encrypted_part(context, opened.encryption, number, put, request.headers)
+        with suppress(NotShareableError):
+            part = await context.objects.put_part(bucket, request.key, upload, number, put)
+            return result(part.etag, decode_part(part.attributes))
     async with _reading(context, found, start, stop) as body:
         put = PutRequest(source=body, digests=digests, seal=seal)
         put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
         part = await context.objects.put_part(bucket, request.key, upload, number, put)
-    checksum = part_checksum_xml(part_with_checksums(copied.checksum, None))
-    etag = part_etag(cipher, part)
-    response = _copy_result("CopyPartResult", etag, int(context.now() * 1000), checksum)
-    response.headers += known
-    return response
+    return result(part_etag(cipher, part), part_with_checksums(copied.checksum, None))

@@ -326,6 +326,19 @@ def test_a_website_is_enabled_and_then_shown_by_the_browser(console, page, node)
     assert not len(read(node, "pages", logging="").xml())
 
 
+def test_deduplication_is_turned_on_and_shows_its_savings(console, page, node):
+    fill_bucket(node, "twins", {})
+    console.visit("/buckets/twins/settings")
+    console.press("Turn on deduplication")
+    submit(console, "Turn on")
+    expect(page.get_by_text("Equal objects and copies share their data.")).to_be_visible()
+    for key in "abc":
+        send_s3(node.state, "PUT", "twins", key, body=bytes(10 << 10))
+    console.visit("/buckets/twins/usage")
+    expect(page.get_by_text("of 30.0 KiB in account root")).to_be_visible()
+    console.save_picture("deduplication")
+
+
 def test_the_lock_of_an_object_is_edited(console, page, node):
     send_s3(node.state, "PUT", "vault", headers={"x-amz-bucket-object-lock-enabled": "true"})
     send_s3(node.state, "PUT", "vault", "deed", body=b"text")

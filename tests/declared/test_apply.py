@@ -43,6 +43,7 @@ EVERY_FIELD = {
         "bobs": {
             "account": "tenant",
             "quota": {"bytes": 1000},
+            "dedup": True,
             "versioning": "enabled",
             "object_lock": {"mode": "COMPLIANCE", "years": 1},
             "encryption": {"algorithm": "aws:kms", "key": "kek", "blocked": ["SSE-C"]},

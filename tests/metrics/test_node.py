@@ -96,6 +96,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             serve_requests,
             fill_buckets,
             serve_a_logged_website,
+            deduplicate,
             misbehave,
             damage_shards,
             administer,
@@ -185,6 +186,19 @@ def fill_buckets(node, metrics):
         ask(node, "PUT", "/photos/tmp/old", bytes(2 * MIB))
         ask(node, "POST", "/photos/tmp/abandoned", b"", "uploads")
         ask(node, "PUT", "/photos", ABORT_RULE, "lifecycle")
+
+
+def deduplicate(node, metrics):
+    ask(node, "PUT", "/shared")
+    assert node.storectl("bucket", "dedup", "shared", "on").returncode == 0
+    with metrics.expecting(
+        rises("dedup_written_bytes_total", 5000, result="duplicate"),
+        becomes("dedup_shared_bytes", 15_000),
+        becomes("dedup_saved_bytes", 10_000),
+    ):
+        for key in "ab":
+            ask(node, "PUT", f"/shared/{key}", bytes(5000))
+        ask(node, "PUT", "/shared/c", headers={"x-amz-copy-source": "shared/a"})
 
 
 def misbehave(node, metrics):

@@ -99,6 +99,20 @@ def bucket_quota(
     paragraph(f"bucket {name} has {'no quota' if unlimited else 'a quota'} now")
 
 
+@bucket.command("dedup")
+@click.argument("name")
+@click.argument("switch", type=click.Choice(["on", "off"]))
+@STATE
+def bucket_dedup(*, name: str, switch: str, state: Path | None) -> None:
+    """Store equal data only once, and copy objects without moving their data.
+
+    This applies to new, unencrypted data, among the buckets of one account that have it turned on. `bucket usage` shows
+    what is saved.
+    """
+    call_node(state, api.SetBucketDedup(name, enabled=switch == "on"))
+    paragraph(f"deduplication is {switch} for new data in bucket {name}")
+
+
 @click.group()
 def account() -> None:
     """Manage accounts, which isolate buckets and users. The account root always exists."""

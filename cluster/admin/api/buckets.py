@@ -28,6 +28,7 @@ class BucketInfo(QuotaUsage, frozen=True):
     account: str
     created_by: str | None  # null for the root key
     created_ms: int
+    dedup: bool = False  # new data is deduplicated
 
 
 class BucketUsage(AdminResponse, frozen=True, kw_only=True):
@@ -40,6 +41,12 @@ class BucketUsage(AdminResponse, frozen=True, kw_only=True):
     delete_markers: int
     uploads: int  # open multipart uploads
     bytes: int  # of all versions
+    dedup: bool = False  # new data is deduplicated
+    # The buckets of an account share data, so these two cover all of them. Null if this one has never deduplicated.
+    account_shared_bytes: int | None = (
+        None  # of the objects and parts that are stored as shared data
+    )
+    account_saved_bytes: int | None = None  # how many of them need no space of their own
 
 
 class AccountInfo(QuotaUsage, frozen=True):
@@ -91,6 +98,14 @@ class SetBucketQuota(AdminRequest[None], frozen=True):
     bucket: Name
     bytes: _Limit = 0
     objects: _Limit = 0
+
+
+class SetBucketDedup(AdminRequest[None], frozen=True):
+    """Turns the deduplication of new data in a bucket on or off. Existing objects stay as they are."""
+
+    route = "POST /bucket/dedup"
+    bucket: Name
+    enabled: bool
 
 
 class SetAccountQuota(AdminRequest[None], frozen=True):

@@ -109,6 +109,7 @@ class PartPlacement(AdminResponse, frozen=True):
     codec: str
     set: int
     shards: list[ShardInfo]
+    shared: bool = False  # other objects may use the same shards
 
 
 class ObjectPlacement(AdminResponse, frozen=True):

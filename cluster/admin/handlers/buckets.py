@@ -9,6 +9,7 @@ from cluster.base.errors import ConfigError, NotFoundError, QuorumError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Quota
 from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage
+from cluster.objects.sharing.spaces import read_savings, set_dedup
 
 
 def quota_fields(quota: Quota | None, usage: Usage | None) -> dict[str, int | None]:
@@ -44,6 +45,7 @@ async def _list_buckets(context: AdminContext, _: api.ListAllBuckets) -> list[ap
             account=bucket.owner,
             created_by=bucket.creator or None,
             created_ms=bucket.created_ms,
+            dedup=bucket.deduplicates,
             **quota_fields(bucket.quota, usage_of(bucket.name)),
         )
         for bucket in buckets
@@ -55,6 +57,7 @@ async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> li
     buckets = (
         [await store.get_bucket(request.bucket)] if request.bucket else await store.list_buckets()
     )
+    savings = await read_savings(store.context, buckets)
     return [
         api.BucketUsage(
             bucket=bucket.name,
@@ -64,6 +67,11 @@ async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> li
             delete_markers=counts.delete_markers,
             uploads=counts.uploads,
             bytes=counts.bytes,
+            dedup=bucket.deduplicates,
+            account_shared_bytes=savings[bucket.sharing.space].referenced
+            if bucket.sharing
+            else None,
+            account_saved_bytes=savings[bucket.sharing.space].saved if bucket.sharing else None,
         )
         for bucket, counts in zip(buckets, await store.usage(buckets), strict=True)
     ]
@@ -102,6 +110,10 @@ async def _set_bucket_quota(context: AdminContext, request: api.SetBucketQuota) 
     await context.node.store.set_quota(request.bucket, Quota(request.bytes, request.objects))
 
 
+async def _set_bucket_dedup(context: AdminContext, request: api.SetBucketDedup) -> None:
+    await set_dedup(context.node.store.context, request.bucket, is_on=request.enabled)
+
+
 async def _set_account_quota(context: AdminContext, request: api.SetAccountQuota) -> None:
     node, name = context.node, request.account
     if not await node.directory.has_account(name):
@@ -125,6 +137,7 @@ BUCKET_OPERATIONS = (
     AdminOperation(api.CreateAccount, _create_account),
     AdminOperation(api.RemoveAccount, _remove_account),
     AdminOperation(api.SetBucketQuota, _set_bucket_quota),
+    AdminOperation(api.SetBucketDedup, _set_bucket_dedup),
     AdminOperation(api.SetAccountQuota, _set_account_quota),
     AdminOperation(api.SetUserQuota, set_user_quota),
 )

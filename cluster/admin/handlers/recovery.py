@@ -11,6 +11,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import DriveStatus
+from cluster.healing.gc.lost_referrers import restore_referrers
 from cluster.healing.repair.undecodable import Survey, Undecodable
 from cluster.healing.settings import span_of
 from cluster.layout.document import SYSTEM, Layout
@@ -130,6 +131,9 @@ async def _finish(context: AdminContext, _: api.FinishRecovery) -> api.RecoveryS
 async def _resume_gc(context: AdminContext, _: api.ResumeGarbageCollection) -> api.RecoverySteps:
     node = context.node
     if node.layout.is_gc_paused:
+        for bucket in await node.store.list_buckets():
+            if bucket.sharing is not None:
+                await restore_referrers(node.table, bucket)
         await node.core.agreement.propose(node.table, resume_gc)
     return _describe_steps(node.layout)
 

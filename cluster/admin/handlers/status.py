@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
-from msgspec.structs import asdict, astuple
+from msgspec.structs import asdict, astuple, replace
 
 from cluster.admin.api import status as api
 from cluster.admin.handlers.healing import describe_background, find_unreadable, summarize_scrubs
@@ -18,6 +18,7 @@ from cluster.layout.placement import home_set
 from cluster.layout.quorum import data_shards
 from cluster.metadata.table import RegisterRef
 from cluster.node.running import Node
+from cluster.objects.sharing.references import read_shared_parts
 from cluster.register.keys import object_row
 from cluster.register.records import Part, decode_parts
 from cluster.topology.remaining import RemainingTolerance, remaining_tolerance
@@ -146,6 +147,11 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
     if live.body is not None and live.body.count:
         data = reading.bodies.get(live.body.id) or await node.table.read_body(ref, live.body)
         parts = decode_parts(data) if data is not None else ()
+    shared = await read_shared_parts(node.store.context, parts)
+    parts = tuple(
+        p if p.shared is None else replace(shared[p.shared], number=p.number, shared=p.shared)
+        for p in parts
+    )
     return api.ObjectPlacement(
         bucket=api.BucketIdentity(bucket.name, bucket.bucket_id.hex(), bucket.epoch),
         key=request.key,
@@ -172,7 +178,7 @@ async def _describe_part(node: Node, part: Part) -> api.PartPlacement:
     ]
     return api.PartPlacement(
         number=part.number, size=part.size, data_id=part.data_id.hex(), code=f"{part.k}+{part.m}",
-        codec=part.codec, set=part.set_id, shards=shards,
+        codec=part.codec, set=part.set_id, shards=shards, shared=part.shared is not None,
     )  # fmt: skip
 
 

@@ -58,6 +58,9 @@ class CheckKind(enum.IntEnum):
 
     OUTGOING = 1  # on a drive of the register, to be sent to the drives that hold the body
     OWN = 2  # on a drive that holds the body, kept for as long as the body
+    SHARED = (
+        3  # of a reference or a shared body, which the node of the drive removes if it is garbage
+    )
 
 
 class CheckRow(msgspec.Struct, frozen=True):

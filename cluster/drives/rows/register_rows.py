@@ -28,6 +28,7 @@ from cluster.register.counts import count_register
 from cluster.register.keys import is_object, owner_row
 from cluster.register.messages import CHOSEN, GONE, LIVE, Failed, Reply, ReplyTo
 from cluster.register.records import BOTTOM, KeyState, Register, encode_state
+from cluster.register.shared import is_shared
 
 LOST = Failed("the drive failed before the write was durable")
 
@@ -201,6 +202,8 @@ class RegisterRows:
         row.has_gap = row.has_gap or write.missed
         if write.names_data or state.uploads or old.uploads:
             self._write_dependents(key, row, old, write)
+        if is_shared(key):
+            self.reference_checks.on_shared_write(key, old, state)
         row.register, row.seq = register, commits.seq
         if row.has_old_lists and register.chosen:
             self.bodies.drop_old_lists(row, state)

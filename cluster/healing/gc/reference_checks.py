@@ -8,6 +8,9 @@ none of its records refers. The check of a remote body goes through three steps:
 3. When the check is due, their nodes read the register, and decide whether to keep, collect or repair each shard.
 
 A drive removes a body only on the basis of its key's chosen state, never merely because it received a check (I7).
+
+The check of a reference to a shared body is run by the node that has it. If the reference is garbage, the node removes its
+referrer, and then the body unless that has other referrers.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -19,7 +22,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError, UnavailableError
-from cluster.base.ids import DriveId
+from cluster.base.ids import DataId, DriveId, RowKey
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import Drive, DriveError
@@ -32,10 +35,13 @@ from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
 from cluster.metadata.table import Table
+from cluster.objects.sharing.referrers import delete_if_unused, remove_referrer
+from cluster.register.records import SharedBody
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
 
 _PAUSE_SECONDS = 0.1  # between pages, so that the previous page's results are usually durable
 _DRIVE_SECONDS = 10.0  # a drive that takes longer is tried again in the next round
+_REFERRERS_AT_ONCE = 8  # of one shared body
 
 
 @attrs.define
@@ -50,6 +56,10 @@ class _Body:
         best = max(self.check, due.check, key=lambda check: check.rank)
         positions = self.check.positions | due.check.positions
         self.check = msgspec.structs.replace(best, positions=positions)
+
+    def finish_shared(self, verdict: BodyVerdict, again_ms: int = 0) -> None:
+        for keeper, due in self.found:
+            keeper.finish_shared(due, verdict, again_ms)
 
 
 class ReferenceCheckWorker:
@@ -75,6 +85,7 @@ class ReferenceCheckWorker:
             {
                 "deliver reference checks": partial(self._every_period, self.deliver),
                 "check references": partial(self._every_period, self.check),
+                "release shared bodies": partial(self._every_period, self.release),
             },
             self._runtime.emit,
         )
@@ -148,14 +159,18 @@ class ReferenceCheckWorker:
     async def check(self) -> bool:
         """Runs the due checks, and passes the verdicts to the drives. Returns whether there may be more."""
         bodies, more = await self._due(CheckKind.OWN)
-        by_owner: dict[tuple[int, bytes], list[_Body]] = {}
-        for body in bodies:
-            by_owner.setdefault((body.check.home, body.check.owner), []).append(body)
-        await for_each(list(by_owner.values()), self._settings.at_once, self._check_bodies)
+        await for_each(_by_owner(bodies), self._settings.at_once, self._check_bodies)
         return more
 
     async def _check_bodies(self, bodies: Sequence[_Body]) -> bool:
         """Checks bodies that belong to the same key."""
+        for body, verdict, again_ms in await self._judge(bodies):
+            for keeper, due in body.found:
+                keeper.apply_verdict(due, verdict, again_ms)
+        return True
+
+    async def _judge(self, bodies: Sequence[_Body]) -> list[tuple[_Body, BodyVerdict, int]]:
+        """Returns each of a key's bodies with its verdict, and with the delay before it is checked again."""
         settings = self._settings
         again = {
             BodyVerdict.OPEN: settings.reference_open_ms,
@@ -169,14 +184,61 @@ class ReferenceCheckWorker:
             again[BodyVerdict.LATER] = settings.reference_again_ms
         if self._layout().is_gc_paused:  # the body stays, and is checked again
             verdicts = [BodyVerdict.UNNAMED if v is BodyVerdict.COLLECT else v for v in verdicts]
-        for body, verdict in zip(bodies, verdicts, strict=True):
-            for keeper, due in body.found:
-                keeper.apply_verdict(due, verdict, again.get(verdict, 0))
-        return True
+        return [(body, v, again.get(v, 0)) for body, v in zip(bodies, verdicts, strict=True)]
 
     async def _decide(self, checks: Sequence[ReferenceCheck]) -> list[BodyVerdict]:
-        if all(check.dead for check in checks):
+        # Only its referrers keep a shared body, and `_release` looks for those.
+        if all(check.dead or check.owner == check.shared for check in checks):
             return [BodyVerdict.COLLECT] * len(checks)
         if all(erasure_set.set_id != checks[0].home for erasure_set in self._layout().sets):
             return [BodyVerdict.LATER] * len(checks)  # a set of a newer layout than this node has
         return await decide_bodies(self._table, checks, self._settings.limits)
+
+    # -- checks of shared bodies
+
+    async def release(self) -> bool:
+        """Removes the referrers of references that are garbage, and unused bodies. Returns whether there may be more."""
+        found, more = await self._due(CheckKind.SHARED)
+        garbage: dict[SharedBody, list[_Body]] = {}
+
+        async def judge(of_one_key: Sequence[_Body]) -> bool:
+            for one, verdict, again_ms in await self._judge(of_one_key):
+                if verdict is BodyVerdict.COLLECT:
+                    body = SharedBody(RowKey(one.check.shared), one.check.set_id)
+                    garbage.setdefault(body, []).append(one)
+                else:
+                    one.finish_shared(verdict, again_ms)
+            return True
+
+        await for_each(_by_owner(found), self._settings.at_once, judge)
+        await for_each(list(garbage.items()), self._settings.at_once, self._release)
+        return more
+
+    async def _release(self, garbage: tuple[SharedBody, Sequence[_Body]]) -> bool:
+        """Removes referrers of one body. The checks stay until the body was considered too, so a crash leaks nothing."""
+        body, found = garbage
+        references = [DataId(one.check.data_id) for one in found if one.check.owner != body.row]
+
+        async def remove(reference: DataId) -> bool:
+            await remove_referrer(self._table, body, reference)
+            return True
+
+        is_gone = None
+        with suppress(ClusterError):
+            if not await for_each(references, _REFERRERS_AT_ONCE, remove):
+                is_gone = await delete_if_unused(self._table, body, max(references, default=b""))
+        for one in found:
+            if is_gone is None:
+                one.finish_shared(BodyVerdict.LATER, self._settings.reference_again_ms)
+            else:
+                is_done = is_gone or one.check.owner != body.row
+                one.finish_shared(BodyVerdict.COLLECT if is_done else BodyVerdict.KEEP)
+        return True
+
+
+def _by_owner(bodies: Sequence[_Body]) -> list[list[_Body]]:
+    """Groups bodies by the key that they belong to."""
+    groups: dict[tuple[int, bytes], list[_Body]] = {}
+    for body in bodies:
+        groups.setdefault((body.check.home, body.check.owner), []).append(body)
+    return list(groups.values())

@@ -10,7 +10,11 @@ from cluster.healing.references import read_parts
 from cluster.healing.repair.shards import LackingBody, rank_bodies
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref
+from cluster.metadata.table import RegisterRef, Table
+from cluster.objects.sharing.referrers import list_referrers
 from cluster.register.anti_entropy import FindLacking, Lacking, ListMissingShards, MissingShardPage
+from cluster.register.records import SharedBody
+from cluster.register.shared import is_shared
 
 BEFORE_ALL = DataId(bytes(16))
 
@@ -41,12 +45,23 @@ async def find_lost_data(
         for part in await read_parts(copier.table, ref, state, {body.repair.data_id}):
             is_lost = part.data_id == body.repair.data_id and body.good < part.k
             if is_lost and len(lost) < limit:
-                lost.append(LostData(body.repair.owner, body.good, part.k))
+                owners = await _find_keys(copier.table, ref, limit - len(lost))
+                lost.extend(LostData(owner, body.good, part.k) for owner in owners)
+                del lost[limit:]
         return True
 
     while after is not None and len(lost) < limit:
         few, after, _ = await read_short_bodies(copier, drives, k, after)
         await for_each(few, copier.settings.at_once, check)
+
+
+async def _find_keys(table: Table, ref: RegisterRef, limit: int) -> list[RowKey]:
+    """Returns the rows of the keys that need the data of a register. Those of a shared body are its referrers."""
+    if not is_shared(ref.row):
+        return [ref.row]
+    return [
+        one.owner for one in await list_referrers(table, SharedBody(ref.row, ref.set_id), limit)
+    ]
 
 
 async def read_short_bodies(

@@ -31,6 +31,7 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.keys import is_part, owner_row
 from cluster.register.records import BodyRef, Part, Version, decode_parts, decode_state
+from cluster.register.shared import is_shared
 
 
 class Undecodable(msgspec.Struct, frozen=True):
@@ -72,7 +73,7 @@ class Survey:
         versions = [
             (owner_row(row.row), version, await self._parts_of(set_id, row, version))
             for row in rows
-            if not is_part(row.row)
+            if not is_part(row.row) and not is_shared(row.row)
             for version in decode_state(row.encoded).versions
         ]
         shards = await self._count_shards([part for *_, parts in versions for part in parts or ()])
@@ -129,12 +130,14 @@ class Survey:
             held.update((position, data_id) for data_id in set(data).difference(reply.data))
         return held
 
-    async def _read_page(self, set_id: int, start: RowKey) -> tuple[list[SyncRow], RowKey | None]:
+    async def _read_page(
+        self, set_id: int, start: RowKey, stop: RowKey | None = None
+    ) -> tuple[list[SyncRow], RowKey | None]:
         """Returns the newest copy of each row in the next page, and the next cursor."""
         refs = [r for r in voters_of(self._layout, set_id).refs if r.drive in self._survivors]
         drives = [self._drives.drive(ref) for ref in refs]
         request = Sync(
-            start=start, stop=span_of(set_id)[1], limit=self._settings.rows,
+            start=start, stop=stop or span_of(set_id)[1], limit=self._settings.rows,
             max_bytes=self._settings.page_bytes, epoch=self._layout.epoch, is_survey=True,
         )  # fmt: skip
         replies = await self._copier(set_id).ask_each([(drive, request) for drive in drives])
@@ -149,11 +152,21 @@ class Survey:
         return list({row.row: row for row in copies if row.ballot is not None}.values()), end
 
     async def _parts_of(self, set_id: int, row: SyncRow, version: Version) -> Sequence[Part] | None:
-        """Returns the parts of a version, or None if its part list is lost."""
-        if version.body is None or not version.body.count:
-            return version.parts
-        data = await self._read_body(set_id, row, version.body)
-        return None if data is None else decode_parts(data)
+        """Returns the parts that hold a version's shards, or None if its part list or a shared body's record is lost."""
+        parts = version.parts
+        if version.body is not None and version.body.count:
+            data = await self._read_body(set_id, row, version.body)
+            if data is None:
+                return None
+            parts = decode_parts(data)
+        found = [part for part in parts if part.shared is None]
+        for body in {part.shared for part in parts if part.shared is not None}:
+            rows, _ = await self._read_page(body.set_id, body.row, RowKey(body.row + b"\0"))
+            stored = decode_state(rows[0].encoded).live if rows else None
+            if stored is None:
+                return None
+            found += stored.parts
+        return found
 
     async def _read_body(self, set_id: int, row: SyncRow, body: BodyRef) -> bytes | None:
         try:

@@ -47,7 +47,7 @@ from cluster.objects.buckets.records import (
     recorded_names,
     write_bucket,
 )
-from cluster.objects.model import Bucket, Quota, Versioning
+from cluster.objects.model import Bucket, Quota, Sharing, Versioning
 from cluster.objects.record_cache import RecordCache
 from cluster.register.eras import any_revision, next_bucket_epoch, pack_bucket_epoch
 from cluster.register.messages import Fence
@@ -271,6 +271,10 @@ class Buckets:
         record, era = await self._change_record(bucket, lambda record: replace(record, quota=quota))
         return _bucket(bucket.name, record, era)
 
+    async def set_sharing(self, bucket: Bucket, sharing: Sharing) -> None:
+        """Sets where and whether a bucket deduplicates. Raises NotFoundError("bucket"), UnavailableError."""
+        await self._change_record(bucket, lambda record: replace(record, sharing=sharing))
+
     async def _change_record(
         self, bucket: Bucket, change: Callable[[BucketRecord], BucketRecord]
     ) -> tuple[BucketRecord, int]:
@@ -367,5 +371,5 @@ def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
     return Bucket(
         name=name, bucket_id=record.bucket_id, epoch=any_revision(pack_bucket_epoch(era, record.epoch)),
         placement_sets=record.placement_sets, created_ms=record.created_ms, owner=record.owner, attributes=record.attributes,
-        versioning=record.versioning, quota=record.quota, creator=record.creator,
+        versioning=record.versioning, quota=record.quota, creator=record.creator, sharing=record.sharing,
     )  # fmt: skip

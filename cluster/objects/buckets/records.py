@@ -10,7 +10,7 @@ from cluster.base.ids import BucketId, RowKey
 from cluster.layout.document import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
-from cluster.objects.model import Quota, Versioning
+from cluster.objects.model import Quota, Sharing, Versioning
 from cluster.register.keys import successor, system_row
 from cluster.register.mutations import Absent, HeadIs
 
@@ -32,6 +32,7 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     quota: Quota | None = None
     creator: str = ""
     changing: bool = False  # a change is fencing the sets at `epoch`, so the record must not be used from a cache
+    sharing: Sharing | None = None
 
 
 def record_ref(table: Table, name: str) -> RegisterRef:

@@ -17,6 +17,7 @@ from cluster.base.errors import (
     SupersededError,
     UnavailableError,
 )
+from cluster.base.ids import DataId, RowKey
 from cluster.erasure.geometry import Geometry
 from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
@@ -25,6 +26,8 @@ from cluster.objects.model import Bucket, Reader
 from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece
 from cluster.objects.settings import SMALL_WORK
+from cluster.objects.sharing.references import read_shared_parts
+from cluster.objects.sharing.referrers import body_ref
 from cluster.objects.spill.registers import find_register, locate_version
 from cluster.register.keys import owner_row
 from cluster.register.mutations import find_version
@@ -109,25 +112,37 @@ class StoredObject:
             return ReadyBytes(b"")
         if version.body is not None and not version.body.count:
             return ReadyBytes(memoryview(await self._body())[start:stop])
-        pieces: list[Piece] = []
+        ranges: list[tuple[Part, int, int]] = []
         offset = 0
         for part in await self.parts():
             low, high = max(start - offset, 0), min(stop - offset, part.size)
             if low < high:
-                shape = Geometry(
-                    size=part.size, k=part.k, block=part.block, chunk=self._context.layout().chunk
-                )
-                pieces += [
-                    Piece(part, shape, run, low, high) for run in shape.chunks_for(low, high)
-                ]
+                ranges.append((part, low, high))
             offset += part.size
-        reader = PartsReader(self._context, self._ref, version.version_id, pieces)
         try:
+            reader = await self._make_reader(ranges)
             await reader.load_first()
         except UnavailableError:
             await self._require_current()
             raise
         return reader
+
+    async def _make_reader(self, ranges: Sequence[tuple[Part, int, int]]) -> "PartsReader":
+        """Returns a reader for byte ranges of parts.
+
+        All references are resolved now, because only the shards of a deleted body have a grace period.
+        """
+        context = self._context
+        shared = await read_shared_parts(context, (part for part, _, _ in ranges))
+        pieces: list[Piece] = []
+        for named, low, high in ranges:
+            part = named if named.shared is None else shared[named.shared]
+            shape = Geometry(
+                size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk
+            )
+            pieces += [Piece(part, shape, run, low, high) for run in shape.chunks_for(low, high)]
+        owners = {part.data_id: body_ref(body) for body, part in shared.items()}
+        return PartsReader(context, self._ref, self.version.version_id, pieces, owners)
 
     async def _require_current(self) -> Version:
         """Looks the version up again after a failed read. Raises SupersededError if it no longer exists."""
@@ -184,11 +199,18 @@ class PartsReader:
     """
 
     def __init__(
-        self, context: StoreContext, ref: RegisterRef, version_id: bytes | None, pieces: list[Piece]
+        self,
+        context: StoreContext,
+        ref: RegisterRef,
+        version_id: bytes | None,
+        pieces: list[Piece],
+        shared: Mapping[DataId, RegisterRef] | None = None,
     ) -> None:
-        self._version_id = version_id
-        self._context, self._ref, self._owner = context, ref, owner_row(ref.row)
-        self._copies: dict[_Content, Part] = {}  # parts that have moved to another set
+        """`shared` has the register of each part that belongs to a shared body, rather than to `ref`."""
+        self._context, self._ref, self._version_id = context, ref, version_id
+        self._shared = shared or {}
+        # Parts that have moved to another set, by the row of their owner.
+        self._copies: dict[RowKey, dict[_Content, Part]] = {}
         self._pieces = pieces[::-1]
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
         self._ahead: deque[_Run] = deque()  # being read, in order
@@ -319,28 +341,30 @@ class PartsReader:
         return round_trip > runs * _RUN_SECONDS
 
     async def _load(self, piece: Piece) -> "_Loaded":
-        content = _content_of(piece.part)
-        part = self._copies.get(content, piece.part)
+        content, holder = _content_of(piece.part), self._shared.get(piece.part.data_id, self._ref)
+        owner = owner_row(holder.row)
+        part = self._copies.get(owner, {}).get(content, piece.part)
         try:
-            return await self._read(replace(piece, part=part))
+            return await self._read(owner, replace(piece, part=part))
         except UnavailableError:
-            if not await self._find_copies(part):
+            if not await self._find_copies(holder, part):
                 raise
-            return await self._read(replace(piece, part=self._copies[content]))
+            return await self._read(owner, replace(piece, part=self._copies[owner][content]))
 
-    async def _find_copies(self, part: Part) -> bool:
+    async def _find_copies(self, holder: RegisterRef, part: Part) -> bool:
         """Looks for a copy of the part under another data id. Parts can move to another set during a long download."""
-        ref, state = await locate_version(self._context.table, self._ref, self._version_id)
+        version_id = self._version_id if holder is self._ref else None
+        ref, state = await locate_version(self._context.table, holder, version_id)
         for version in state.versions:
             with suppress(ClusterError):  # another version may have the copy
                 parts = await StoredObject(self._context, ref, version, {}).parts()
                 copies = {_content_of(found): found for found in parts}
                 if copies.get(_content_of(part), part).data_id != part.data_id:
-                    self._copies = copies
+                    self._copies[owner_row(holder.row)] = copies
                     return True
         return False
 
-    async def _read(self, piece: Piece) -> "_Loaded":
+    async def _read(self, owner: RowKey, piece: Piece) -> "_Loaded":
         data_id, base = piece.part.data_id, piece.run.start * piece.shape.stripe_bytes
         known = self._digests[1] if self._digests[0] == data_id else None
         memory = ChunkBuffer()
@@ -348,7 +372,7 @@ class PartsReader:
             lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
             pooled = self._context.buffers.take_buffer(piece.held_bytes)
             memory = ChunkBuffer(pooled, piece.part.k, lengths)
-        stripes, digests = await ChunkRead(self._context, self._owner, piece).run(known, memory)
+        stripes, digests = await ChunkRead(self._context, owner, piece).run(known, memory)
         self._digests = (data_id, digests)
         buffers: list[memoryview] = []
         at = base

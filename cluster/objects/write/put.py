@@ -20,6 +20,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Imported, PutRequest, Seal, Source
 from cluster.objects.quotas.usage import Usage, version_usage
 from cluster.objects.spill.registers import start_move
+from cluster.objects.write.dedup import DeduplicatedBody, share_part
 from cluster.objects.write.imported import (
     commit_version,
     committed_version,
@@ -142,7 +143,8 @@ async def _receive(
     the early PREPARE for the commit.
     """
     first = bytearray(INLINE_LIMIT + 1)
-    filled = await _fill(request.source, memoryview(first))
+    is_copy = request.same_as is not None
+    filled = 0 if is_copy else await _fill(request.source, memoryview(first))
     begun = context.layout()
     bodies: dict[BodyId, bytes] = {}
     body: BodyRef | None = None
@@ -151,8 +153,8 @@ async def _receive(
     home.require_free_space()
     # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
     is_inline = filled <= INLINE_LIMIT and (not filled or home.takes_bodies)
-    if upload_id is not None or not is_inline:
-        staged = _StagedBody(context, ref, bucket.placement_sets, early)
+    if upload_id is not None or not is_inline or is_copy:
+        staged = _StagedBody(context, ref, bucket, begun, early)
         part, seal = await staged.store(request, first[:filled], number)
         size, parts, early = part.size, (part,), staged.early
     else:
@@ -199,6 +201,8 @@ def without_replaced(part: Part, begun: Layout, layout: Layout) -> Part:
 
     Raises UnavailableError if too few shards remain (I4).
     """
+    if part.shared is not None:
+        return part
     if begun.find_set(part.set_id) is None:  # the set was added during a long-running move
         raise UnavailableError(f"set {part.set_id} was added during the write")
     before, now = (of.erasure_set(part.set_id).positions for of in (begun, layout))
@@ -216,11 +220,22 @@ class _StagedBody:
 
     _context: StoreContext
     _ref: RegisterRef
-    _homes: tuple[int, ...]
+    _bucket: Bucket
+    _begun: Layout
     early: EarlyPrepare | None = None
 
     async def store(self, request: PutRequest, head: bytearray, number: int) -> tuple[Part, Seal]:
-        """See store_shards."""
+        """See store_shards. In a bucket that deduplicates, the result is a reference to a shared body."""
+        context, bucket = self._context, self._bucket
+        if request.same_as is not None or (bucket.deduplicates and request.is_shareable):
+            if self.early is not None:  # its promises would be too old
+                self.early.close()
+                self.early = None
+            if request.same_as is not None:
+                return await share_part(context, bucket, self._ref, request, number)
+            revise = partial(_revise, begun=self._begun, context=context)
+            body = DeduplicatedBody(context, bucket, self._ref, number, revise)
+            return await body.store(request, head)
         try:
             return await store_shards(
                 self._context,
@@ -228,7 +243,7 @@ class _StagedBody:
                 request,
                 head,
                 number,
-                homes=self._homes,
+                homes=bucket.placement_sets,
                 on_closing=self._prepare,
             )
         except BaseException:

@@ -6,7 +6,7 @@ shard is repaired, and the PUT fails if fewer than D shards remain (I4). It also
 because that shard could not be repaired.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 
 import trio
@@ -31,6 +31,7 @@ from cluster.register.keys import owner_row
 from cluster.register.records import Part
 
 _SPLIT_WORK = 1024 * 1024  # larger chunks are hashed and encoded by two threads
+_OnReceived = Callable[[int, Seal], Awaitable[None]] | None
 
 
 async def store_shards(
@@ -42,6 +43,7 @@ async def store_shards(
     *,
     homes: Collection[int] = (),
     on_closing: Callable[[], None],
+    on_received: _OnReceived = None,
 ) -> tuple[Part, Seal]:
     """Stores a body as durable shards. Raises the errors of Objects.put.
 
@@ -53,10 +55,13 @@ async def store_shards(
         number: The part number.
         homes: The bucket's placement sets. If empty, the body stays in its home set whenever possible.
         on_closing: Called when all blocks are queued, but not yet durable.
+        on_received: Called just before that, with the size and the seal. If it raises, the shards are dropped.
     """
     ticket, lacks_shards = context.stop_notices.begin_upload(), False
     try:
-        part, seal = await _store(context, ref, request, head, number, homes, on_closing)
+        part, seal = await _store(
+            context, ref, request, head, number, homes, on_closing, on_received
+        )
         lacks_shards = part.staged.bit_count() < part.k + part.m
         return part, seal
     finally:
@@ -71,6 +76,7 @@ async def _store(
     number: int,
     homes: Collection[int],
     on_closing: Callable[[], None],
+    on_received: _OnReceived,
 ) -> tuple[Part, Seal]:
     layout, sets = context.layout(), SetChoice(context, ref.set_id, request.source.size_hint, homes)
     hasher = _BodyHasher(request.digests)
@@ -84,7 +90,7 @@ async def _store(
     try:
         while True:
             target = await sets.claim(target)
-            body = _Body(context, ref, target, request, hasher, on_closing)
+            body = _Body(context, ref, target, request, hasher, on_closing, on_received)
             try:
                 if first.is_last:
                     return await body.store_whole(lease, filled, number)
@@ -133,9 +139,10 @@ class _Body:
         request: PutRequest,
         hasher: _BodyHasher,
         on_closing: Callable[[], None],
+        on_received: _OnReceived,
     ) -> None:
         layout, k, n = context.layout(), target.k, target.code.n
-        self._hasher, self._on_closing = hasher, on_closing
+        self._hasher, self._on_closing, self._on_received = hasher, on_closing, on_received
         self._context, self._request, self._set_id = context, request, target.set_id
         self._header = ShardHeader(
             data_id=context.draw_data_id(), owner=owner_row(ref.row), position=0, k=k,
@@ -194,6 +201,8 @@ class _Body:
         seal = self._request.seal(self._size)
         digests = b"".join(self._digests)
         timeout = settings.stage_seconds if is_last_attempt else settings.retry_seconds
+        if self._on_received is not None:
+            await self._on_received(self._size, seal)
         self._on_closing()
         staged = await self._staging.close(digests, timeout)
         part = Part(

@@ -1,13 +1,15 @@
 """Durable reference checks, for bodies that are stored outside their register's set or appear to be unreferenced.
 
 A reference check says which register to read, and when, to find out whether a body is still referenced. It proves
-nothing by itself, so duplicates are harmless. There are two kinds:
+nothing by itself, so duplicates are harmless. There are three kinds:
 
 - An OUTGOING check is written by a drive of the register, in the transaction that accepts the state that causes it. It
   is deleted once the drives that hold the body have stored it.
 - An OWN check is kept by a drive that holds the body, for as long as it holds it. The first one is written with the
   shard, in case no record ever references the body. A body in its register's own set starts without a check, because
   its record is on the same drive. The scrubber adds one if no record references an old body.
+- A SHARED check concerns a reference to a shared body, or such a body itself. It is written by a drive that accepts a
+  state without the reference, and by the drives of every new referrer and body, in case nothing else ever does.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -27,13 +29,14 @@ from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.keys import bucket_of, is_object, spills_from
 from cluster.register.messages import CHOSEN
 from cluster.register.mutations import record_data
-from cluster.register.records import BOTTOM, Part, Register, decode_state
+from cluster.register.records import BOTTOM, KeyState, Part, Register, decode_state
 from cluster.register.remote_bodies import (
     BodyVerdict,
     ReferenceCheck,
     checks_on_change,
     checks_on_lists,
     first_check,
+    first_shared_check,
     make_check,
     unreferenced_remote_parts,
 )
@@ -105,7 +108,15 @@ class ReferenceChecks:
             check = make_check(row, home, part, BALLOT_ZERO, None, dead=True)
             self._put(CheckKind.OUTGOING, check, 0)
 
+    def on_shared_write(self, row: RowKey, held: KeyState, state: KeyState) -> None:
+        """Adds the first check of a new referrer or shared body, due once the age rule has decided about it."""
+        with suppress(msgspec.DecodeError):  # such a referrer keeps its body for ever
+            check = None if held.versions else first_shared_check(row, self._acceptor.set_id, state)
+            if check is not None:
+                self._put(CheckKind.SHARED, check, self._until_first_check(DataId(check.data_id)))
+
     def _put(self, kind: CheckKind, check: ReferenceCheck, delay_ms: int) -> None:
+        kind = CheckKind.SHARED if check.shared else kind
         batch, key = self._commits.batch, (int(kind), DataId(check.data_id))
         known = batch.checks.get(key)
         self._unnamed.discard(key[1])
@@ -118,8 +129,10 @@ class ReferenceChecks:
 
     def on_staged(self, row: ShardRow, home: int) -> None:
         """Adds a check for a new shard, due once the age rule prevents any record from introducing its body."""
-        age_ms = max(0, self._clock.hybrid_ms() - data_id_hlc(row.data_id))
-        self._put_first(row.data_id, row.owner, home, self._first_check_ms - age_ms)
+        self._put_first(row.data_id, row.owner, home, self._until_first_check(row.data_id))
+
+    def _until_first_check(self, data_id: DataId) -> int:
+        return self._first_check_ms - max(0, self._clock.hybrid_ms() - data_id_hlc(data_id))
 
     @property
     def _first_check_ms(self) -> int:
@@ -216,6 +229,18 @@ class ReferenceChecks:
             batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
         elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN}:
             batch.repair[data_id, self._acceptor.position] = RowKey(check.owner)
+        self._postpone(CheckKind.OWN, due, verdict, again_ms)
+
+    def finish_shared(self, due: DueCheck, verdict: BodyVerdict, again_ms: int) -> None:
+        """Deletes a SHARED check whose subject was removed (COLLECT), or postpones it as `apply_verdict` does."""
+        if verdict is BodyVerdict.COLLECT:
+            self._replace(CheckKind.SHARED, due, None, 0)
+        else:
+            self._postpone(CheckKind.SHARED, due, verdict, again_ms)
+
+    def _postpone(
+        self, kind: CheckKind, due: DueCheck, verdict: BodyVerdict, again_ms: int
+    ) -> None:
         rest = _decoder.decode(due.row)
         if verdict is BodyVerdict.KEEP:  # any later check outranks it
             zero = BALLOT_ZERO.pack()
@@ -223,7 +248,7 @@ class ReferenceChecks:
         later_ms = {BodyVerdict.COLLECT: _NEVER_MS, BodyVerdict.KEEP: RECHECK_MS}.get(
             verdict, again_ms
         )
-        self._replace(CheckKind.OWN, due, rest, later_ms)
+        self._replace(kind, due, rest, later_ms)
 
     def _replace(
         self, kind: CheckKind, due: DueCheck, rest: ReferenceCheck | None, again_ms: int

@@ -1,4 +1,4 @@
-// The settings of a bucket: versioning, quota, encryption and Object Lock, and its deletion.
+// The settings of a bucket: versioning, quota, deduplication, encryption and Object Lock, and its deletion.
 
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
@@ -36,6 +36,8 @@ export async function settingsTab(bucket, signal) {
       settingCard("Quota", "Limits the size of the bucket.", () => quota(bucket, signal)),
     websiteCard(bucket, signal),
     accessLogCard(bucket, signal),
+    may("admin:ListAllBuckets") &&
+      settingCard("Deduplication", "Stores equal data once.", () => dedup(bucket, signal)),
   ]);
   const remove = button("Delete bucket", {
     icon: "trash",
@@ -193,6 +195,27 @@ function editObjectLock(bucket, { isOn, mode, unit, length }) {
       );
     },
   });
+}
+
+async function dedup(bucket, signal) {
+  const buckets = await api.get("/buckets", {}, { signal });
+  const isOn = buckets.some((one) => one.bucket === bucket && one.dedup);
+  const verb = isOn ? "Turn off" : "Turn on";
+  const onclick = () =>
+    editDialog({
+      title: `${verb} deduplication?`,
+      body: h("p", "This applies to new, unencrypted objects. Existing ones stay as they are."),
+      submit: verb,
+      action: () => api.post("/bucket/dedup", { bucket, enabled: !isOn }),
+    });
+  return {
+    content: isOn
+      ? state("ok", "On", "Equal objects and copies share their data.")
+      : state("neutral", "Off", "Every new object has its own data."),
+    actions:
+      may("admin:SetBucketDedup") &&
+      button(verb, { "aria-label": `${verb} deduplication`, onclick }),
+  };
 }
 
 async function quota(bucket, signal) {

@@ -32,5 +32,11 @@ function draw([usage]) {
       `and ${formatCount(usage.delete_markers)} delete markers`,
     ),
     figure("Incomplete uploads", formatCount(usage.uploads), "that are still open"),
+    usage.account_saved_bytes !== null &&
+      figure(
+        "Saved by deduplication",
+        formatBytes(usage.account_saved_bytes),
+        `of ${formatBytes(usage.account_shared_bytes)} in account ${usage.account}`,
+      ),
   );
 }

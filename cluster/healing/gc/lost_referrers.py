@@ -1,0 +1,57 @@
+"""Restores the referrers of shared bodies, before garbage collection resumes after a forced recovery.
+
+A forced recovery may undo the write of a referrer, but keep the version that was written after it. The body of that
+version would then be deleted with its other referrers.
+"""
+
+from functools import partial
+
+from cluster.base.errors import StaleBucketError, UnavailableError
+from cluster.base.ids import DataId, RowKey
+from cluster.healing.references import read_open_parts, read_parts
+from cluster.healing.row_repair import for_each
+from cluster.healing.settings import healing_ref
+from cluster.metadata.scan import Scanner, Span
+from cluster.metadata.table import Table
+from cluster.objects.model import Bucket
+from cluster.objects.sharing.referrers import add_referrer, hold_open
+from cluster.register.eras import ANY_EPOCH
+from cluster.register.keys import object_row, parts_span
+
+_PAGE_ROWS = 256
+_AT_ONCE = 32
+_NO_BODY = DataId(bytes(16))  # a search for it reads all versions of a key
+
+
+async def restore_referrers(table: Table, bucket: Bucket) -> None:
+    """Writes the referrer of every reference in a bucket again. Raises UnavailableError; it can then be repeated."""
+    stop = parts_span(bucket.bucket_id)[0]  # the part rows follow the object rows
+    for set_id in dict.fromkeys(bucket.placement_sets):
+        cursor: RowKey | None = object_row(bucket.bucket_id, b"")
+        while cursor is not None:
+            span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH)
+            try:
+                rows, cursor = await Scanner(table).scan(
+                    [set_id], span, _PAGE_ROWS, only_live=False
+                )
+            except StaleBucketError:  # the bucket has been deleted
+                return
+            keys = [
+                row.row
+                for row in rows
+                if (state := row.state) and (state.names_data or state.uploads or state.spilled)
+            ]
+            if await for_each(keys, _AT_ONCE, partial(_restore_key, table, set_id)):
+                raise UnavailableError(f"the shared data of bucket {bucket.name} cannot be checked")
+
+
+async def _restore_key(table: Table, set_id: int, row: RowKey) -> bool:
+    ref = healing_ref(row, set_id)
+    # Open uploads are read first, so that the parts of one that is completed meanwhile are found in its version.
+    parts = await read_open_parts(table, ref, (await table.read(ref)).state)
+    parts += await read_parts(table, ref, (await table.read(ref)).state, {_NO_BODY})
+    for part in parts:
+        if part.shared is not None:
+            await add_referrer(table, part, ref)
+            await hold_open(table, part.shared)
+    return True

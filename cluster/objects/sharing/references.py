@@ -1,0 +1,105 @@
+"""Makes new references to shared bodies, and finds the shards behind existing ones."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+import trio
+
+from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.supervision import run_together
+from cluster.layout.quorum import needed_shards
+from cluster.metadata.table import RegisterRef
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Seal
+from cluster.objects.sharing.referrers import (
+    add_referrer,
+    body_ref,
+    delete_if_unused,
+    hold_open,
+    remove_referrer,
+)
+from cluster.register.anti_entropy import FindLacking, Lacking
+from cluster.register.messages import Reply
+from cluster.register.records import Part, SharedBody
+from cluster.register.shared import make_reference
+
+_READS_AT_ONCE = 32
+_INDEXING_SECONDS = 0.1  # a drive lists a new shard with its next commit (ADR 34)
+
+
+def draw_reference(
+    context: StoreContext, body: SharedBody, number: int, size: int, seal: Seal
+) -> Part:
+    """Returns a reference with a new id. It has no referrer yet."""
+    data_id, etag, attributes = context.draw_data_id(), seal.etag, seal.attributes
+    return make_reference(body, data_id, number=number, size=size, etag=etag, attributes=attributes)
+
+
+async def claim_body(context: StoreContext, reference: Part, holder: RegisterRef) -> bool:
+    """Makes a new reference valid, so that the register `holder` may take it. Raises ClusterError.
+
+    Returns False if the body is gone, or is less safe than a new body would be (I4).
+    """
+    table, body = context.table, reference.shared
+    assert body is not None
+    table.members_of(body.set_id).require_free_space()
+    await add_referrer(table, reference, holder)
+    stored = await hold_open(table, body)
+    if stored is not None and stored.size == reference.size:
+        if await _has_enough_shards(context, stored):
+            return True
+        await trio.sleep(_INDEXING_SECONDS)
+        if await _has_enough_shards(context, stored):
+            return True
+    await abandon_reference(context, reference)
+    return False
+
+
+async def abandon_reference(context: StoreContext, reference: Part) -> None:
+    """Gives up a reference that was never proposed. If that fails, a reference check does it later."""
+    assert reference.shared is not None
+    with suppress(ClusterError):
+        await remove_referrer(context.table, reference.shared, reference.data_id)
+        if not context.layout().is_gc_paused:  # other referrers may have been lost
+            await delete_if_unused(context.table, reference.shared)
+
+
+async def _has_enough_shards(context: StoreContext, part: Part) -> bool:
+    """Returns whether as many drives report an intact shard as a PUT would need."""
+    layout, drives = context.layout(), context.drives_of(part.set_id)
+    code, lost = layout.code_of(part.set_id), layout.erasure_set(part.set_id).lost
+    needed = needed_shards(part.k, code.k, code.n, lost)
+    answers: dict[int, bool] = {}
+    decided = trio.Event()
+
+    def ask(position: int) -> None:
+        def on_reply(reply: Reply) -> None:
+            answers[position] = isinstance(reply, Lacking) and not reply.data
+            if sum(answers.values()) >= needed or len(answers) == len(drives):
+                decided.set()
+
+        drives[position].submit(FindLacking(data=[part.data_id], epoch=layout.epoch), on_reply)
+
+    for position in range(len(drives)):
+        ask(position)
+    with trio.move_on_after(context.settings.retry_seconds):
+        await decided.wait()
+    return sum(answers.values()) >= needed
+
+
+async def read_shared_parts(context: StoreContext, parts: Iterable[Part]) -> dict[SharedBody, Part]:
+    """Returns the shards of the bodies that the references among `parts` name. Raises UnavailableError."""
+    bodies = list(dict.fromkeys(part.shared for part in parts if part.shared is not None))
+    found: dict[SharedBody, Part] = {}
+    left = iter(bodies)
+
+    async def read() -> None:
+        for body in left:
+            version = (await context.records.read_object(body_ref(body))).state.live
+            if version is None:
+                raise UnavailableError("the shared data of the object is gone")
+            found[body] = version.parts[0]
+
+    if bodies:
+        await run_together(*[read] * min(len(bodies), _READS_AT_ONCE))
+    return found

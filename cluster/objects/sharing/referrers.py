@@ -1,0 +1,165 @@
+"""Adds and removes the referrers of shared bodies, and deletes a body after its last referrer (I26).
+
+Each referrer is a register of its own, so a body can have any number of them, and its users do not contend. The race
+between a new referrer and the deletion is decided as in Dekker's algorithm. Each side writes first, and then reads what
+the other side writes:
+
+    a new referrer                         the deletion
+    1. commits its register                1. marks the body as closing
+    2. reads the body                      2. scans the referrers, and stops if it finds one
+    3. removes the mark, if there is one   3. closes the body, if it still has that mark
+
+If the scan misses the referrer, the referrer sees the mark, and only one of the two last steps can succeed. Any node can
+continue a deletion from the status of the body alone.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import PreconditionError, UnavailableError
+from cluster.base.ids import DataId, RowKey
+from cluster.metadata.scan import Scanner, Span
+from cluster.metadata.table import RegisterRef, Table
+from cluster.register.eras import ANY_EPOCH
+from cluster.register.keys import object_key, owner_row, successor
+from cluster.register.mutations import (
+    AttributesAre,
+    DeleteVersion,
+    ETagIn,
+    PutVersion,
+    SetAttributes,
+)
+from cluster.register.records import Part, SharedBody, Version
+from cluster.register.shared import (
+    BodyStatus,
+    Referrer,
+    decode_body_status,
+    decode_referrer,
+    index_row,
+    referrer_row,
+    space_of,
+)
+
+_MAX_STEPS = 8  # of one caller, while others keep changing the status of the body
+
+
+def space_ref(row: RowKey, set_id: int) -> RegisterRef:
+    """Returns the address of a register in a space. Spaces have no fences."""
+    return RegisterRef(row, set_id, ANY_EPOCH)
+
+
+def body_ref(body: SharedBody) -> RegisterRef:
+    """Returns the address of the register that owns the shards of a shared body."""
+    return space_ref(body.row, body.set_id)
+
+
+def put_in_space(
+    attributes: msgspec.Struct, *, size: int = 0, etag: str = "", parts: tuple[Part, ...] = ()
+) -> PutVersion:
+    """Returns the mutation that sets a register of a space. Its `size` counts towards the usage of the space."""
+    encoded = msgspec.msgpack.encode(attributes)
+    return PutVersion(
+        version=Version(None, False, BALLOT_ZERO, 0, size, etag, encoded, 0, parts=parts)
+    )
+
+
+async def add_referrer(table: Table, reference: Part, holder: RegisterRef) -> None:
+    """Records that the key of the register `holder` may hold a reference. Raises UnavailableError.
+
+    This alone does not keep the body, unless the body has not been committed yet. See `hold_open`.
+    """
+    assert reference.shared is not None
+    referrer = Referrer(owner_row(holder.row), holder.set_id)
+    ref = _referrer_ref(reference.shared, reference.data_id)
+    await table.commit(ref, put_in_space(referrer, size=reference.size))
+
+
+async def hold_open(table: Table, body: SharedBody) -> Part | None:
+    """Cancels any attempt to close a body, and returns its shards, or None if it is too late. Raises UnavailableError.
+
+    If the caller has added a referrer before, a body that is returned stays until that referrer is removed.
+    """
+    for _ in range(_MAX_STEPS):
+        version = (await table.read(body_ref(body))).state.live
+        if version is None or (status := decode_body_status(version.attributes)).is_closed:
+            return None
+        if not status.closing:
+            return version.parts[0]
+        await _change_status(table, body, version, replace(status, closing=b""))
+    raise UnavailableError("a shared body is being deleted")
+
+
+async def remove_referrer(table: Table, body: SharedBody, reference: DataId) -> None:
+    """Removes the referrer of a reference that is garbage (I7). Idempotent. Raises UnavailableError."""
+    await table.commit(_referrer_ref(body, reference), DeleteVersion())
+
+
+async def delete_if_unused(table: Table, body: SharedBody, near: bytes = b"") -> bool:
+    """Deletes a body if it has no referrers, and returns whether it is gone. Raises UnavailableError.
+
+    `near` is a reference that was just removed. The search begins there, because references are often removed in the
+    order of their ids, and the tombstones before it would have to be skipped.
+    """
+    for _ in range(_MAX_STEPS):
+        version = (await table.read(body_ref(body))).state.live
+        if version is None:
+            return True
+        status = decode_body_status(version.attributes)
+        if status.is_closed:
+            await _delete_closed(table, body, status)
+            return True
+        if await _has_referrers(table, body, near):
+            return False
+        if status.closing:
+            status = replace(status, is_closed=True)
+        else:
+            status = replace(status, closing=table.rng.randbytes(16))
+        await _change_status(table, body, version, status)
+    raise UnavailableError("a shared body changes faster than it can be deleted")
+
+
+async def list_referrers(
+    table: Table, body: SharedBody, limit: int, start: bytes = b""
+) -> Sequence[Referrer]:
+    """Returns up to `limit` referrers of a body, from the reference id `start` on. Raises QuorumError."""
+    stop = successor(referrer_row(body.row, b""))
+    assert stop is not None
+    span = Span(start=referrer_row(body.row, start), stop=RowKey(stop), bucket_epoch=ANY_EPOCH)
+    rows, _ = await Scanner(table).scan([body.set_id], span, limit)
+    states = (row.state for row in rows)
+    return [decode_referrer(v.attributes) for state in states if state for v in state.versions]
+
+
+async def _has_referrers(table: Table, body: SharedBody, near: bytes) -> bool:
+    if near and await list_referrers(table, body, 1, near):
+        return True
+    return bool(await list_referrers(table, body, 1))
+
+
+async def _change_status(table: Table, body: SharedBody, read: Version, new: BodyStatus) -> None:
+    """Replaces the status of a body, unless it has changed since it was read. The caller must read it again."""
+    ballot = read.version_ballot
+    change = SetAttributes(version_ballot=ballot, attributes=msgspec.msgpack.encode(new))
+    unchanged = AttributesAre(version_ballot=ballot, attributes=read.attributes)
+    with suppress(PreconditionError):
+        await table.commit(body_ref(body), change, expect=(unchanged,))
+
+
+async def _delete_closed(table: Table, body: SharedBody, status: BodyStatus) -> None:
+    entry = space_ref(index_row(space_of(body.row), status.sha256), status.index_set)
+    with suppress(PreconditionError):  # the entry is gone, or names another body
+        await table.commit(entry, DeleteVersion(), expect=(ETagIn(etags=(entry_etag(body),)),))
+    await table.commit(body_ref(body), DeleteVersion())
+
+
+def entry_etag(body: SharedBody) -> str:
+    """Returns the ETag of an index entry that names this body."""
+    return object_key(body.row).hex()
+
+
+def _referrer_ref(body: SharedBody, reference: DataId) -> RegisterRef:
+    return space_ref(referrer_row(body.row, reference), body.set_id)

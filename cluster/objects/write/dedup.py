@@ -1,0 +1,172 @@
+"""Stores the body of a PUT in a bucket that deduplicates, and returns a reference to it.
+
+The content is known only after the last byte, so the body is always coded and sent to the drives. If the index then
+names an intact body with the same SHA-256, the new shards are dropped before they are synced. Otherwise they become a
+new shared body. The index is only a hint: if it cannot be read or written, the content is merely stored twice.
+"""
+
+import hashlib
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Protocol, cast
+
+import attrs
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError, NotShareableError, PreconditionError
+from cluster.base.meters import CounterMeter
+from cluster.layout.placement import home_set
+from cluster.metadata.table import RegisterRef
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Bucket, Digest, PutRequest, Seal
+from cluster.objects.sharing.references import abandon_reference, claim_body, draw_reference
+from cluster.objects.sharing.referrers import (
+    add_referrer,
+    body_ref,
+    entry_etag,
+    put_in_space,
+    space_ref,
+)
+from cluster.objects.write.sharded_put import store_shards
+from cluster.register.keys import bucket_of
+from cluster.register.mutations import HeadIs, PutVersion
+from cluster.register.records import Part, SharedBody, Version
+from cluster.register.shared import BodyStatus, body_row, index_row, space_of
+
+_BYTES = CounterMeter(
+    "dedup_written_bytes_total",
+    "Bytes written to buckets that deduplicate: new content, a duplicate, or a copy that moved no data.",
+    "result",
+)
+_INDEX_TRIES = 2
+_entries = msgspec.msgpack.Decoder(SharedBody)
+
+
+class _Sha256(Digest, Protocol):
+    def digest(self) -> bytes: ...
+
+
+class _DuplicateError(Exception):
+    """Ends the writing of shards, because an existing body has the same content."""
+
+    def __init__(self, reference: Part, seal: Seal) -> None:
+        self.reference, self.seal = reference, seal
+
+
+def can_share(bucket: Bucket, part: Part) -> bool:
+    """Returns whether a new version in the bucket may refer to the body of an existing part."""
+    sharing = bucket.sharing
+    if sharing is None or not sharing.is_on or part.shared is None:
+        return False
+    return space_of(part.shared.row) == sharing.space
+
+
+async def share_part(
+    context: StoreContext, bucket: Bucket, holder: RegisterRef, request: PutRequest, number: int
+) -> tuple[Part, Seal]:
+    """Returns a new reference to the body of `request.same_as`. Raises NotShareableError, ClusterError."""
+    original = request.same_as
+    assert original is not None
+    if original.shared is None or not can_share(bucket, original):
+        raise NotShareableError("the bucket cannot share this data")
+    seal = request.seal(original.size)
+    reference = draw_reference(context, original.shared, number, original.size, seal)
+    if not await claim_body(context, reference, holder):
+        raise NotShareableError("the shared data is gone, or lacks shards")
+    _BYTES.add(original.size, ("copy",))
+    return reference, seal
+
+
+@attrs.define
+class DeduplicatedBody:
+    """One body for the register `holder`. `revise` adapts the commit of new shards to a change of the layout."""
+
+    _context: StoreContext
+    _bucket: Bucket
+    _holder: RegisterRef
+    _number: int
+    _revise: Callable[[PutVersion], PutVersion | None]
+    _rejected: Version | None = None  # an index entry whose body cannot be used
+
+    async def store(self, request: PutRequest, head: bytearray) -> tuple[Part, Seal]:
+        """Stores the body, unless its content exists. See store_shards."""
+        context, sharing = self._context, self._bucket.sharing
+        assert sharing is not None
+        request, sha256 = _with_sha256(request)
+        body = SharedBody(body_row(sharing.space, context.draw_data_id()), self._holder.set_id)
+
+        async def refuse_duplicate(size: int, seal: Seal) -> None:
+            if (existing := await self._claim_indexed(sha256.digest(), size, seal)) is not None:
+                raise _DuplicateError(existing, seal)
+
+        try:
+            part, seal = await store_shards(
+                context, body_ref(body), request, head, 1, homes=self._bucket.placement_sets,
+                on_closing=lambda: None, on_received=refuse_duplicate,
+            )  # fmt: skip
+        except _DuplicateError as found:
+            _BYTES.add(found.reference.size, ("duplicate",))
+            return found.reference, found.seal
+        reference = await self._commit(body, part, seal, sha256.digest())
+        _BYTES.add(part.size, ("new" if reference.shared == body else "duplicate",))
+        return reference, seal
+
+    async def _commit(self, body: SharedBody, part: Part, seal: Seal, sha256: bytes) -> Part:
+        """Makes durable shards a shared body. Returns a reference to it, or to an equal body that was indexed first."""
+        context, table, entry = self._context, self._context.table, self._entry_ref(sha256)
+        reference = draw_reference(context, body, self._number, part.size, seal)
+        await add_referrer(table, reference, self._holder)  # first, so that no scan can miss it
+        shards = (replace(part, etag="", attributes=b""),)  # these belong to each reference
+        mutation = put_in_space(BodyStatus(sha256, entry.set_id), size=part.size, parts=shards)
+        await table.commit(body_ref(body), mutation, revise=partial(self._revise, mutation))
+        for _ in range(_INDEX_TRIES):
+            if await self._index(entry, body):
+                break
+            if (existing := await self._claim_indexed(sha256, part.size, seal)) is not None:
+                await abandon_reference(context, reference)
+                return existing
+        return reference
+
+    async def _index(self, entry: RegisterRef, body: SharedBody) -> bool:
+        """Enters a body into the index if possible. Returns False if the entry has changed since it was read."""
+        table, rejected = self._context.table, self._rejected
+        unchanged = HeadIs(version_ballot=None if rejected is None else rejected.version_ballot)
+        with suppress(ClusterError):
+            table.members_of(entry.set_id).require_free_space()
+            try:
+                await table.commit(
+                    entry, put_in_space(body, etag=entry_etag(body)), expect=(unchanged,)
+                )
+            except PreconditionError:
+                return False
+        return True
+
+    async def _claim_indexed(self, sha256: bytes, size: int, seal: Seal) -> Part | None:
+        """Returns a valid reference to the body that the index names, or None if there is none that can be used."""
+        context, self._rejected = self._context, None
+        with suppress(ClusterError):
+            entry = (await context.table.read(self._entry_ref(sha256))).state.live
+            if entry is not None:
+                body = _entries.decode(entry.attributes)
+                reference = draw_reference(context, body, self._number, size, seal)
+                self._rejected = entry
+                if await claim_body(context, reference, self._holder):
+                    return reference
+        return None
+
+    def _entry_ref(self, sha256: bytes) -> RegisterRef:
+        sharing = self._bucket.sharing
+        assert sharing is not None
+        row = index_row(sharing.space, sha256)
+        return space_ref(row, home_set(bucket_of(row), sha256, sharing.index_sets))
+
+
+def _with_sha256(request: PutRequest) -> tuple[PutRequest, _Sha256]:
+    """Returns a request that computes the SHA-256 of its body, and that hash. A signed payload has one already."""
+    for digest in request.digests:
+        if getattr(digest, "name", "") == "sha256":
+            return request, cast("_Sha256", digest)
+    sha256 = hashlib.sha256()
+    return replace(request, digests=[*request.digests, sha256]), sha256

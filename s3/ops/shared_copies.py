@@ -1,0 +1,139 @@
+"""Copies that refer to the data of their source instead of reading it, in buckets that deduplicate (ADR 50).
+
+Every function returns None if the copy cannot be made in this way. The caller then copies the bytes.
+"""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError, NotFoundError, NotShareableError
+from cluster.base.ids import UploadId
+from cluster.base.supervision import run_together
+from cluster.objects.model import (
+    Bucket,
+    Object,
+    Part,
+    PartChoice,
+    Precondition,
+    PutRequest,
+    Seal,
+    Version,
+)
+from cluster.objects.write.dedup import can_share
+from s3.objects.metadata import ObjectMeta, PartMeta, decode, decode_part, encode
+from s3.protocol.checksums import DEFAULT_ALGORITHM, Algorithm
+from s3.request import Context
+
+_PARTS_AT_ONCE = 8
+_ABORT_SECONDS = 10
+_MD5 = re.compile(r"[0-9a-f]{32}")
+
+
+class _NoBytes:
+    """The Source of a request whose body is that of an existing part."""
+
+    def __init__(self, size: int) -> None:
+        self.size_hint = size
+
+    async def readinto(self, buffer: memoryview) -> int:
+        raise NotImplementedError
+
+
+def _same_as(part: Part, seal: Seal, expect: tuple[Precondition, ...] = ()) -> PutRequest:
+    return PutRequest(source=_NoBytes(part.size), seal=lambda _: seal, expect=expect, same_as=part)
+
+
+async def share_object(
+    context: Context,
+    bucket: Bucket,
+    key: bytes,
+    source: Object,
+    meta: ObjectMeta,
+    *,
+    algorithm: Algorithm | None,
+    expect: tuple[Precondition, ...],
+) -> Version | None:
+    """Copies an object with its ETag, checksum and parts. `algorithm` is the checksum that the client asks for."""
+    old, parts = decode(source.version.attributes), await _shareable_parts(bucket, source, meta)
+    if algorithm is not None and algorithm.name != old.checksum:
+        return None
+    if not parts:
+        return None
+    meta = replace(meta, checksum=old.checksum, checksum_type=old.checksum_type)
+    attributes = encode(replace(meta, checksum_value=old.checksum_value))
+    seal = Seal(etag=source.version.etag, attributes=attributes)
+    with suppress(NotShareableError):
+        if source.version.upload_id is None:
+            return await context.objects.put(bucket, key, _same_as(parts[0], seal, expect))
+        upload = await context.objects.create_upload(bucket, key, encode(meta))
+        try:
+            choices = await _share_parts(context, bucket, key, upload, parts)
+            return await context.objects.complete_upload(
+                bucket, key, upload, choices, lambda *_: seal, expect
+            )
+        except BaseException as error:
+            with suppress(ClusterError), trio.move_on_after(_ABORT_SECONDS, shield=True):
+                await context.objects.abort_upload(bucket, key, upload)
+            if not isinstance(error, NotFoundError):  # another client may have aborted the upload
+                raise
+    return None
+
+
+async def _share_parts(
+    context: Context, bucket: Bucket, key: bytes, upload: UploadId, parts: Sequence[Part]
+) -> list[PartChoice]:
+    left = iter(parts)
+
+    async def share() -> None:
+        for part in left:
+            request = _same_as(part, Seal(etag=part.etag, attributes=part.attributes))
+            await context.objects.put_part(bucket, key, upload, part.number, request)
+
+    await run_together(*[share] * min(len(parts), _PARTS_AT_ONCE))
+    return [PartChoice(number=part.number, etag=part.etag) for part in parts]
+
+
+async def whole_part_request(
+    bucket: Bucket, source: Object, start: int, stop: int, upload: ObjectMeta
+) -> PutRequest | None:
+    """Returns the request that adds the bytes start..stop-1 of an object to an upload, if they are one whole part."""
+    part = _find_part(await _shareable_parts(bucket, source, upload), start, stop)
+    if part is None or not _MD5.fullmatch(part.etag):
+        return None
+    if source.version.upload_id is None:
+        old = decode(source.version.attributes)
+        known = {old.checksum: old.checksum_value}
+    else:
+        stored = decode_part(part.attributes)
+        known = {DEFAULT_ALGORITHM.name: stored.default_value, stored.checksum: stored.value}
+    if not upload.checksum:
+        meta = PartMeta(default_value=known.get(DEFAULT_ALGORITHM.name, ""))
+    elif known.get(upload.checksum):
+        meta = PartMeta(checksum=upload.checksum, value=known[upload.checksum])
+    else:
+        return None
+    return _same_as(part, Seal(etag=part.etag, attributes=encode(meta)))
+
+
+async def _shareable_parts(bucket: Bucket, source: Object, target: ObjectMeta) -> Sequence[Part]:
+    """Returns the parts of the source if a new object or upload in the bucket can share all of them, or else none."""
+    if not bucket.deduplicates or target.encryption.algorithm:
+        return ()
+    if decode(source.version.attributes).encryption.algorithm:
+        return ()
+    parts = await source.parts()
+    shareable = [part for part in parts if can_share(bucket, part)]
+    return shareable if len(shareable) == len(parts) else ()
+
+
+def _find_part(parts: Sequence[Part], start: int, stop: int) -> Part | None:
+    offset = 0
+    for part in parts:
+        if (offset, offset + part.size) == (start, stop):
+            return part
+        offset += part.size
+    return None
