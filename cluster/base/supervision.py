@@ -1,8 +1,8 @@
 """Task supervision, so that an unexpected error is reported and ends only its task, not the node."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 import trio
@@ -11,6 +11,7 @@ FIRST_PAUSE_SECONDS = 0.1
 LONGEST_PAUSE_SECONDS = 60.0
 
 Emit = Callable[[object], None]
+_T = TypeVar("_T")
 
 
 class TaskFailed(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,6 +71,19 @@ async def run_together(*jobs: Callable[[], Awaitable[None]]) -> None:
         if error is None:
             raise
         raise error from None
+
+
+async def run_for_each(
+    items: Sequence[_T], work: Callable[[_T], Awaitable[None]], at_once: int
+) -> None:
+    """Calls `work` for every item, `at_once` at a time. It fails like run_together."""
+    left = iter(items)
+
+    async def work_through() -> None:
+        for item in left:
+            await work(item)
+
+    await run_together(*[work_through] * min(len(items), at_once))
 
 
 class Background:

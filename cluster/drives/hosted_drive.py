@@ -6,6 +6,7 @@ from typing import Protocol
 from cluster.base.ids import DataId
 from cluster.drives.drive import CommitWatermark, Drive
 from cluster.drives.rows.layout_copy import LayoutCopy
+from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 
 
@@ -20,6 +21,11 @@ class HostedDrive(Drive, Protocol):
     @property
     def reference_checks(self) -> ReferenceChecks | None:
         """The drive's reference checks."""
+        ...
+
+    @property
+    def outbox(self) -> Outbox | None:
+        """The drive's rows that hold changes for subscribers."""
         ...
 
     @property

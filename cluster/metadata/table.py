@@ -29,6 +29,7 @@ from cluster.metadata.members import DrivesOf, Members, MembersOf, members_under
 from cluster.metadata.queries import BodySearch, QuorumQuery
 from cluster.metadata.rounds import RoundTimer
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
+from cluster.register.changes import Announcement
 from cluster.register.eras import any_revision
 from cluster.register.keys import system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Request
@@ -225,6 +226,7 @@ class Table:
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
         op_id: OpId | None = None,
+        announce: Announcement | None = None,
     ) -> Committed:
         """Applies a mutation to the newest state of a register, atomically with checking its preconditions.
 
@@ -236,6 +238,7 @@ class Table:
             early: The result of an earlier call of `prepare`.
             revise: Called before every attempt. It may replace the mutation, for example after a layout change.
             op_id: Lets several callers run one operation, which is applied once and gives each its result.
+            announce: Records the change for the subscribers of the bucket, as part of the new state.
 
         Raises:
             PreconditionError: A precondition does not hold. Some raise other errors; see `refusal_error`.
@@ -253,6 +256,8 @@ class Table:
             is_ours = await locks.acquire(row, self._settings.lock_seconds)
         try:
             operation = self._new_operation(ref, mutation, expect, bodies, op_id)
+            if announce is not None:
+                operation = replace(operation, announce=announce, wall_ms=self.wall_ms())
             return await self._run_operation(ref, operation, early, revise)
         finally:
             if is_ours:
@@ -380,6 +385,18 @@ class Table:
         self, name: bytes, data: bytes, *, expect: tuple[Precondition, ...] = ()
     ) -> Committed:
         """Writes a system document. Raises the errors of `commit`."""
+        return await self.write_value(self.system_ref(name), data, size=len(data), expect=expect)
+
+    async def write_value(
+        self,
+        ref: RegisterRef,
+        data: bytes,
+        *,
+        size: int,
+        attributes: bytes = b"",
+        expect: tuple[Precondition, ...] = (),
+    ) -> Committed:
+        """Replaces the only version of a register by one with the body row `data`. Raises the errors of `commit`."""
         body = BodyRef(
             id=BodyId(self._runtime.rng.randbytes(16)),
             size=len(data),
@@ -390,15 +407,12 @@ class Table:
             delete_marker=False,
             version_ballot=BALLOT_ZERO,
             op_hlc=0,
-            size=len(data),
+            size=size,
             etag=body.digest.hex(),
-            attributes=b"",
+            attributes=attributes,
             mtime_ms=self.wall_ms(),
             body=body,
         )
         return await self.commit(
-            self.system_ref(name),
-            PutVersion(version=version),
-            expect=expect,
-            bodies={body.id: data},
+            ref, PutVersion(version=version), expect=expect, bodies={body.id: data}
         )

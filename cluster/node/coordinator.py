@@ -30,6 +30,8 @@ from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
 from cluster.drives.remote.peers import Peers
 from cluster.drives.remote.server import ServingSettings
 from cluster.drives.rows.layout_copy import LayoutCopy
+from cluster.feed.model import FeedSettings
+from cluster.feed.subscribers import SubscriberQueues
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.names import name_of
@@ -58,6 +60,7 @@ class CoreSettings:
     access: LeaseSettings | None = None
     is_restart: bool = True  # false if the drives are new
     healing: HealingSettings = attrs.field(factory=HealingSettings)
+    feed: FeedSettings | None = None
     peers: PeerSettings | None = None
     server: ServingSettings | None = None
     write_locks: ProcessLocks | None = None  # None if the node has only one process
@@ -146,6 +149,11 @@ class Coordinator(abc.ABC):
     def layout(self) -> Layout:
         """The current layout of this process."""
         return self.agreement.current
+
+    @property
+    def feed(self) -> SubscriberQueues:
+        """The queues of the change feed."""
+        return SubscriberQueues(self.table, lambda: self.layout)
 
     @abc.abstractmethod
     def clock_doubt(self) -> str:

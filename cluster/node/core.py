@@ -20,6 +20,7 @@ from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.remote.node import RemoteNode
 from cluster.drives.remote.server import DriveServer
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.feed.service import ChangeFeed
 from cluster.healing.background_settings import BackgroundControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.rebalance.full_sets import FullSets
@@ -106,6 +107,7 @@ class Core(Coordinator):
         self.full_sets = FullSets(
             me, self.store, lambda: self.layout, settings.healing, self.background.switch
         )
+        self._feed = ChangeFeed(self.table, lambda: self.layout, own, runtime.emit, settings.feed)
         self.stop_gate = StopGate(
             self.store.context, self.peers, self.layout_drives, own, settings.healing, self.gateways
         )
@@ -118,6 +120,11 @@ class Core(Coordinator):
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,
             rumors_for=self.gossip.rumors_for, invalidate=self._invalidate, settings=settings.server,
         )  # fmt: skip
+
+    @property
+    def feed(self) -> ChangeFeed:
+        """The change feed, which here also delivers changes."""
+        return self._feed
 
     async def drive_statuses(self) -> list[DriveStatus]:
         """Returns the status of the layout's drives by set and position, followed by this node's other drives.
@@ -232,6 +239,7 @@ class Core(Coordinator):
                 "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,
                 "repair": partial(self.repair.run, self.agreement.wait_changed),
+                "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
                 "full sets": self.full_sets.run,
                 "settings of background work": self.background.run,

@@ -21,6 +21,7 @@ from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
+from cluster.register.changes import Announcement, Cause
 from cluster.register.keys import object_row
 from cluster.topology.set_usage import UseSets
 
@@ -50,6 +51,13 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
         """Returns a reference to the register of an object key, in its home set."""
         home = home_set(bucket.bucket_id, key, bucket.placement_sets)
         return RegisterRef(object_row(bucket.bucket_id, key), home, bucket.epoch)
+
+    def announce(self, bucket: Bucket, key: bytes, cause: Cause) -> Announcement | None:
+        """Returns the argument `announce` for the commit of a write, which is None if nobody has subscribed to it."""
+        if not bucket.subscriptions:
+            return None
+        matching = [one for one in bucket.subscriptions if one.may_match(key, cause.name)]
+        return Announcement(bucket.name, cause, matching) if matching else None
 
     def draw_data_id(self) -> DataId:
         """Generates a new, unique data id."""

@@ -7,6 +7,7 @@ from typing import Protocol
 import msgspec
 
 from cluster.base.ids import BucketId, UploadId
+from cluster.register.changes import NO_CAUSE, Cause, Resubscribe, Subscription
 from cluster.register.mutations import (
     Absent,
     AttributesAre,
@@ -20,7 +21,7 @@ from cluster.register.mutations import (
     SizeIs,
 )
 from cluster.register.order import MAX_FOREIGN_ORDER
-from cluster.register.records import Part, Upload, Version, VersionOutline
+from cluster.register.records import ChangeKind, Part, Upload, Version, VersionOutline
 
 _Blob = bytes | bytearray | memoryview
 
@@ -30,6 +31,8 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "Absent",
     "AttributesAre",
     "Bucket",
+    "Cause",
+    "ChangeKind",
     "Digest",
     "ETagIn",
     "ETagNotIn",
@@ -49,10 +52,12 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "PutRequest",
     "Quota",
     "Reader",
+    "Resubscribe",
     "Seal",
     "SealParts",
     "SizeIs",
     "Source",
+    "Subscription",
     "Upload",
     "UploadInfo",
     "Version",
@@ -108,6 +113,7 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     creator: str = ""  # the user whose quota it counts towards; "" if the account created it
     sharing: Sharing | None = None  # None if the bucket has never deduplicated
     is_cached: bool = False  # it is a result of Objects.cached_bucket, and may be stale
+    subscriptions: tuple[Subscription, ...] = ()  # to the change feed
 
     @property
     def names_versions(self) -> bool:
@@ -188,6 +194,7 @@ class PutRequest(msgspec.Struct, frozen=True, kw_only=True):
     is_shareable: bool = True  # False if the body must not be deduplicated
     # A reference whose body is to be shared instead of reading `source`. The write may raise NotShareableError.
     same_as: Part | None = None
+    cause: Cause = NO_CAUSE
 
 
 class UploadInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -304,7 +311,7 @@ class Objects(Protocol):
     """The operations of the object store. The errors are defined in cluster.base.errors.
 
     A `bucket` argument is a result of `get_bucket`. Every operation raises NotFoundError("bucket") if that bucket has
-    since been deleted.
+    since been deleted. The `cause` of a write is reported to the subscribers of the bucket.
     """
 
     async def create_bucket(
@@ -365,11 +372,19 @@ class Objects(Protocol):
         """
         ...
 
-    async def change_bucket(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
-        """Replaces the attributes of a bucket with `change(attributes)`.
+    async def change_bucket(
+        self,
+        bucket: Bucket,
+        change: Callable[[bytes], bytes],
+        resubscribe: Resubscribe | None = None,
+    ) -> Bucket:
+        """Replaces the attributes of a bucket with `change(attributes)`, and atomically some of its subscriptions.
 
-        `change` is called again after each conflicting write. Raises UnavailableError, also if one of the bucket's
-        placement sets has no write quorum.
+        `change` is called again after each conflicting write. New subscriptions apply to every write that takes effect
+        after the call has returned, even if it began earlier.
+
+        Raises UnavailableError, also if one of the bucket's placement sets has no write quorum. The change may then be
+        in effect, except for writes that had begun. Repeating the call completes it.
         """
         ...
 
@@ -403,6 +418,7 @@ class Objects(Protocol):
         *,
         version_id: bytes | None = None,
         imported: Imported | None = None,
+        cause: Cause = NO_CAUSE,
     ) -> Version | None:
         """Deletes the version `version_id`, or the object if that is None.
 
@@ -430,6 +446,8 @@ class Objects(Protocol):
         key: bytes,
         version_id: bytes | None,
         change: Callable[[bytes], bytes],
+        *,
+        cause: Cause = NO_CAUSE,
     ) -> Version:
         """Replaces the attributes of a version with `change(attributes)`.
 
@@ -438,7 +456,13 @@ class Objects(Protocol):
         ...
 
     async def merge_attributes(
-        self, bucket: Bucket, key: bytes, order: bytes, merge: Callable[[bytes], bytes]
+        self,
+        bucket: Bucket,
+        key: bytes,
+        order: bytes,
+        merge: Callable[[bytes], bytes],
+        *,
+        cause: Cause = NO_CAUSE,
     ) -> Version:
         """Like `change_attributes`, for changes from another cluster to the version with this order key.
 
@@ -492,6 +516,8 @@ class Objects(Protocol):
         choices: Sequence[PartChoice],
         seal: SealParts,
         expect: tuple[Precondition, ...] = (),
+        *,
+        cause: Cause = NO_CAUSE,
     ) -> Version:
         """Assembles the object from the chosen parts. A repeated call returns the same version.
 

@@ -29,6 +29,7 @@ from cluster.objects.write.imported import (
     insertion_of,
 )
 from cluster.objects.write.put import put_body
+from cluster.register.changes import Cause
 from cluster.register.keys import object_key, part_row
 from cluster.register.mutations import (
     AbortUpload,
@@ -118,7 +119,8 @@ async def complete_upload(
     upload: UploadId,
     choices: Sequence[PartChoice],
     seal: SealParts,
-    expect: tuple[Precondition, ...] = (),
+    expect: tuple[Precondition, ...],
+    cause: Cause,
 ) -> Version:
     """Assembles the object from the chosen parts with one compare-and-set. Idempotent.
 
@@ -153,6 +155,7 @@ async def complete_upload(
         mutation,
         expect=(UploadOpen(upload_id=upload), *expect, *limit),
         bodies=bodies,
+        announce=context.announce(bucket, key, cause),
     )
     try:
         done = await context.quotas.commit(

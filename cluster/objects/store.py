@@ -15,6 +15,7 @@ from cluster.base.supervision import Background
 from cluster.drives.drive import Drive
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.usage import read_usage
 from cluster.objects import multipart
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
@@ -44,12 +45,12 @@ from cluster.objects.read.get import find_object
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
-from cluster.objects.usage import read_usage
 from cluster.objects.write.attributes import change_attributes, merge_attributes
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.set_choice import SetChoice
 from cluster.objects.write_counts import WriteCounters, WriteCounts
+from cluster.register.changes import NO_CAUSE, Cause, Resubscribe
 from cluster.register.counts import Counts
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
@@ -171,9 +172,14 @@ class ObjectStore:
         """See Objects."""
         return await self._buckets.set_versioning(bucket, versioning)
 
-    async def change_bucket(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
+    async def change_bucket(
+        self,
+        bucket: Bucket,
+        change: Callable[[bytes], bytes],
+        resubscribe: Resubscribe | None = None,
+    ) -> Bucket:
         """See Objects."""
-        return await self._buckets.change_attributes(bucket, change)
+        return await self._buckets.change_attributes(bucket, change, resubscribe)
 
     async def set_quota(self, name: str, quota: Quota) -> None:
         """Sets the quota of a bucket. Raises NotFoundError("bucket"), UnavailableError."""
@@ -252,9 +258,10 @@ class ObjectStore:
         *,
         version_id: bytes | None = None,
         imported: Imported | None = None,
+        cause: Cause = NO_CAUSE,
     ) -> Version | None:
         """See Objects."""
-        return await self._run(delete_key, bucket, key, expect, version_id, imported)
+        return await self._run(delete_key, bucket, key, expect, version_id, imported, cause)
 
     async def change_attributes(
         self,
@@ -262,15 +269,23 @@ class ObjectStore:
         key: bytes,
         version_id: bytes | None,
         change: Callable[[bytes], bytes],
+        *,
+        cause: Cause = NO_CAUSE,
     ) -> Version:
         """See Objects."""
-        return await self._run(change_attributes, bucket, key, version_id, change)
+        return await self._run(change_attributes, bucket, key, version_id, change, cause)
 
     async def merge_attributes(
-        self, bucket: Bucket, key: bytes, order: bytes, merge: Callable[[bytes], bytes]
+        self,
+        bucket: Bucket,
+        key: bytes,
+        order: bytes,
+        merge: Callable[[bytes], bytes],
+        *,
+        cause: Cause = NO_CAUSE,
     ) -> Version:
         """See Objects."""
-        return await self._run(merge_attributes, bucket, key, order, merge)
+        return await self._run(merge_attributes, bucket, key, order, merge, cause)
 
     async def list(
         self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int
@@ -320,10 +335,12 @@ class ObjectStore:
         choices: Sequence[PartChoice],
         seal: SealParts,
         expect: tuple[Precondition, ...] = (),
+        *,
+        cause: Cause = NO_CAUSE,
     ) -> Version:
         """See Objects."""
         return await self._run(
-            multipart.complete_upload, bucket, key, upload, choices, seal, expect
+            multipart.complete_upload, bucket, key, upload, choices, seal, expect, cause
         )
 
     async def abort_upload(self, bucket: Bucket, key: bytes, upload: UploadId) -> None:

@@ -336,6 +336,7 @@ class Acceptor:
             or held.ballot != named.ballot
             or not held.chosen
             or not held.state.is_tombstone
+            or held.state.changes  # I23
         ):
             return False
         self.raise_floor(floor_at(named.ballot.hlc + self.limits.op_ttl_ms))

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from cluster.base.ids import BucketId, RowKey
-from cluster.register.keys import BUCKET_ID_BYTES, SPILL_ROW_BYTES, is_object, is_spill
+from cluster.register.keys import BUCKET_ID_BYTES, SPILL_ROW_BYTES, is_object, is_segment, is_spill
 from cluster.register.records import KeyState
 
 RECORD_BYTES = 128  # the fixed part of the metadata; the key and the attributes are added to it
@@ -56,11 +56,16 @@ def counted_bytes(key: bytes, size: int, attributes: bytes = b"") -> int:
 
 
 def count_register(row: RowKey, state: KeyState) -> Counts:
-    """Returns what a register holds. Parts and system registers count nothing."""
+    """Returns what a register holds. Parts and system registers count nothing.
+
+    The `bytes` of a segment of a queue are the number of its changes.
+    """
     if is_object(row):
         key, objects = row[BUCKET_ID_BYTES + 1 :], int(state.live is not None)
     elif is_spill(row):
         key, objects = row[SPILL_ROW_BYTES:], 0
+    elif is_segment(row):
+        key, objects = b"", 0
     else:
         return NO_COUNTS
     markers = size = quota_bytes = 0

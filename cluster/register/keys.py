@@ -3,6 +3,7 @@
     object   bucket_id(16) ‖ b"o" ‖ key
     part     bucket_id(16) ‖ b"p" ‖ upload_id(16) ‖ part_number(2, big-endian) ‖ key of the upload
     spill    bucket_id(16) ‖ b"v" ‖ BLAKE2b(key)(16) ‖ ~oldest version id(16) ‖ ballot of the move(16) ‖ key
+    segment  QUEUES(6) ‖ BLAKE2b(subscriber)(10) ‖ b"q" ‖ oldest time in ms(8) ‖ ballot(16) ‖ subscriber
     system   sixteen zero bytes ‖ b"s" ‖ name        (b"layout", b"bucket/NAME", b"root-key", b"access/user/NAME")
 
 Within a bucket, object rows sort in the byte order of their keys, which is the order of S3 listings. The spill
@@ -16,7 +17,10 @@ from cluster.base.ids import SYSTEM_BUCKET, BucketId, RowKey, UploadId
 
 BUCKET_ID_BYTES = 16
 _OBJECT, _PART, _SYSTEM, _SPILL = b"o", b"p", b"s", b"v"
-KINDS = frozenset({_OBJECT, _PART, _SYSTEM, _SPILL})
+_SEGMENT = b"q"
+KINDS = frozenset({_OBJECT, _PART, _SYSTEM, _SPILL, _SEGMENT})
+QUEUES = bytes(5) + b"q"  # begins the ids of the pseudo-buckets that hold the change feed's queues
+SEGMENT_ROW_BYTES = BUCKET_ID_BYTES + 1 + 8 + BALLOT_BYTES  # without the subscriber
 SPILL_ROW_BYTES = BUCKET_ID_BYTES + 1 + 16 + 2 * BALLOT_BYTES  # without the key
 LAST_ORDER = b"\xff" * 16  # above the order key of every version
 AFTER_SYSTEM = RowKey(SYSTEM_BUCKET + b"t")  # sorts after system rows, before all others
@@ -100,6 +104,28 @@ def system_row(name: bytes) -> RowKey:
     return RowKey(SYSTEM_BUCKET + _SYSTEM + name)
 
 
+def queue_id(subscriber: str) -> BucketId:
+    """Returns the id of the pseudo-bucket that holds a subscriber's queue in every set."""
+    digest = blake2b(subscriber.encode(), digest_size=BUCKET_ID_BYTES - len(QUEUES)).digest()
+    return BucketId(QUEUES + digest)
+
+
+def segment_row(subscriber: str, oldest_ms: int, unique: Ballot) -> RowKey:
+    """Returns the row key of a segment of a queue, whose oldest change has the time `oldest_ms`."""
+    order = max(oldest_ms, 0).to_bytes(8, "big") + unique.pack()
+    return RowKey(queue_id(subscriber) + _SEGMENT + order + subscriber.encode())
+
+
+def segment_oldest_ms(row: RowKey) -> int:
+    """Returns the time contained in a segment's row key."""
+    return int.from_bytes(row[17:25], "big")
+
+
+def segment_subscriber(row: RowKey) -> str:
+    """Returns the subscriber contained in a segment's row key."""
+    return row[SEGMENT_ROW_BYTES:].decode(errors="replace")
+
+
 def bucket_of(row: RowKey) -> BucketId:
     """Returns the bucket id contained in a row key, which is SYSTEM_BUCKET for system registers."""
     return BucketId(row[:BUCKET_ID_BYTES])
@@ -118,6 +144,11 @@ def is_part(row: RowKey) -> bool:
 def is_spill(row: RowKey) -> bool:
     """Returns whether the row holds old versions of an object."""
     return row[16:17] == _SPILL
+
+
+def is_segment(row: RowKey) -> bool:
+    """Returns whether the row holds changes in the queue of a subscriber."""
+    return row[16:17] == _SEGMENT
 
 
 def successor(prefix: bytes) -> bytes | None:

@@ -39,6 +39,7 @@ from cluster.register.anti_entropy import (
     Sync,
     SyncPage,
 )
+from cluster.register.changes import DropChanges
 from cluster.register.counts import DriveCounts, ReadCounts
 from cluster.register.records import BodyId, KeyState, Register, encode_state
 
@@ -111,16 +112,17 @@ class ReadBody(msgspec.Struct, frozen=True, kw_only=True):
 
 
 # Flags of a stored row. CHOSEN: it is known to be chosen. LIVE: it has a newest version that is not a delete marker.
-# GONE: it is a tombstone, with neither versions nor uploads.
-CHOSEN, LIVE, GONE = 1, 2, 4
+# GONE: it is a tombstone, with neither versions nor uploads. CHANGES: it holds changes for subscribers.
+CHOSEN, LIVE, GONE, CHANGES = 1, 2, 4, 8
 
 
 class Skip(enum.IntEnum):
-    """Selects the rows that a scan omits. Only rows that are known to be chosen are ever omitted."""
+    """Selects the rows that a scan omits. A row is omitted as dead only if it is known to be chosen."""
 
     NOTHING = 0
     GONE = 1
     NOT_LIVE = 2
+    NO_CHANGES = 3
 
     @property
     def pattern(self) -> tuple[int, int]:
@@ -137,6 +139,7 @@ _PATTERNS = {
     Skip.NOTHING: (0, 1),
     Skip.GONE: (CHOSEN | GONE, CHOSEN | GONE),
     Skip.NOT_LIVE: (CHOSEN | LIVE, CHOSEN),
+    Skip.NO_CHANGES: (CHANGES, 0),
 }
 
 
@@ -208,6 +211,7 @@ Request = (
     | DropMissingShards
     | ListChecks
     | ReadCounts
+    | DropChanges
 )
 
 

@@ -18,6 +18,7 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import OpId, RowKey
 from cluster.layout.quorum import Electorate
 from cluster.register.age_rule import OP_TTL_MS
+from cluster.register.changes import Announcement, add_change
 from cluster.register.eras import any_revision, refuses_only_revision
 from cluster.register.messages import (
     Accept,
@@ -58,6 +59,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     expect: tuple[Precondition, ...] = ()
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
     rewrite: bool = False  # write the current state at a new ballot even if it is chosen
+    announce: Announcement | None = None  # records the change for subscribers
+    wall_ms: int = 0  # the time of that change
 
 
 class Send(msgspec.Struct, frozen=True):
@@ -257,7 +260,10 @@ class Proposer:
             done = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
             return done if clean else self._propose(state, base, done)
         self._bases[self.ballot] = state
-        new = replace(changed, ring=self._extend_ring(state, changed))
+        changes = state.changes
+        if op.announce is not None:
+            changes = add_change(op.announce, state, changed, self.ballot, op.wall_ms)
+        new = replace(changed, ring=self._extend_ring(state, changed), changes=changes)
         done = Committed(
             ballot=self.ballot, state=new, base=state, wrote=True, version_ballot=self.ballot
         )
@@ -315,6 +321,9 @@ def newest_register(
     if best.ballot == BALLOT_ZERO:
         # Every accept quorum includes one of these drives, so nothing was ever chosen.
         return BOTTOM, True
+    if best.state.changes:  # those that any copy has dropped are in their queues
+        copies = (one for one in registers.values() if one.ballot == best.ballot)
+        best = min(copies, key=lambda one: len(one.state.changes))
     same = 0
     for index, register in registers.items():
         if register.ballot == best.ballot:

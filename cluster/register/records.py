@@ -155,6 +155,31 @@ class Spilled(_Record, frozen=True):
     row: RowKey = RowKey(b"")  # the spill register being emptied, in BACK, JOIN and DROP
 
 
+class ChangeKind(enum.IntEnum):
+    """What a write has done to the versions of a key."""
+
+    CREATED = 1  # it added a version with data, which may have replaced another
+    MARKER = 2  # it added a delete marker
+    REMOVED = 3  # it removed a version or a delete marker
+    UPDATED = 4  # it changed the attributes of a version, or where its data is
+
+
+class PendingChange(_Record, frozen=True, kw_only=True):
+    """A change that has yet to reach the queues of its subscribers. cluster.feed.model.ObjectChange has the details."""
+
+    sequencer: Ballot  # the ballot at which the write was applied
+    time_ms: int
+    kind: ChangeKind
+    cause: str
+    bucket: str
+    version_id: bytes | None
+    delete_marker: bool
+    size: int
+    etag: str
+    details: bytes
+    recipients: tuple[tuple[str, str], ...]  # pairs of subscriber and label
+
+
 class KeyState(_Record, frozen=True):
     """The value of one register. Without versions and uploads it is a tombstone."""
 
@@ -164,6 +189,7 @@ class KeyState(_Record, frozen=True):
     ring: tuple[Applied, ...] = ()  # the op ring, oldest first; the last entry produced this state
     spilled: Spilled | None = None  # None if all versions are in this record
     deleted: tuple[bytes, ...] = ()  # order keys of deleted versions; see order.remove_version
+    changes: tuple[PendingChange, ...] = ()  # oldest first; see cluster.register.changes
 
     @property
     def head(self) -> Version | None:

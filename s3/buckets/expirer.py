@@ -40,6 +40,7 @@ from s3.buckets.lifecycle import (
     facts_of,
 )
 from s3.buckets.settings import settings_of
+from s3.objects.causes import CauseName, caused_by
 from s3.objects.lock import may_remove
 from s3.objects.metadata import decode
 
@@ -245,7 +246,9 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         if is_current and not version.delete_marker:
             version_id = None  # in a versioned bucket, it becomes a noncurrent version
         try:
-            await self.objects.delete(bucket, key, expect, version_id=version_id)
+            await self.objects.delete(
+                bucket, key, expect, version_id=version_id, cause=caused_by(CauseName.EXPIRY)
+            )
         except PreconditionError:
             return False
         return True

@@ -19,6 +19,7 @@ from s3.buckets.ownership import (
 )
 from s3.buckets.settings import BucketSettings, settings_of
 from s3.errors import S3Error
+from s3.objects.causes import CauseName
 from s3.objects.metadata import ObjectMeta, decode
 from s3.ops.updates import write_attributes, write_settings
 from s3.policies.acl import (
@@ -105,7 +106,7 @@ async def put_object_acl(context: Context, request: S3Request, parsed: PutAcl) -
         acl = _accepted(parsed, ids, settings_of(bucket), owner_id, bucket_owner_id(bucket))
         return replace(meta, acl=acl)
 
-    return await write_attributes(context, request, parsed.needs[0], change)
+    return await write_attributes(context, request, parsed.needs[0], CauseName.ACL, change)
 
 
 def _accepted(

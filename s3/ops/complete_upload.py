@@ -16,6 +16,7 @@ from s3.buckets.ownership import bucket_owner_id, check_acl
 from s3.buckets.settings import settings_of
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error, invalid_argument
+from s3.objects.causes import CauseName, caused_by
 from s3.objects.encrypted import (
     codec_to_write,
     digest_cipher,
@@ -161,7 +162,13 @@ async def complete_multipart_upload(
     choices = choose() if len(listed) <= _PARTS_AT_ONCE else await context.offload(choose)
     try:
         version = await context.objects.complete_upload(
-            bucket, request.key, upload, choices, seal, expect
+            bucket,
+            request.key,
+            upload,
+            choices,
+            seal,
+            expect,
+            cause=caused_by(CauseName.MULTIPART, request),
         )
     except NotFoundError as error:
         if error.kind != "part":

@@ -16,6 +16,7 @@ from cluster.objects.read.source import object_source
 from s3.bodies.decoding import MAX_PUT_BYTES
 from s3.buckets.settings import protected_by
 from s3.errors import S3Error, invalid_argument
+from s3.objects.causes import CauseName, caused_by
 from s3.objects.encrypted import decrypted, encrypted_part, part_etag, store_object, with_key
 from s3.objects.etags import stored_conditions
 from s3.objects.metadata import (
@@ -231,15 +232,17 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     meta, key = await with_key(context, meta, request.headers)
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta)]
     await request.keep_client_waiting(known, makes_version=bucket.names_versions)
-    algorithm = named_algorithm(request.headers)
+    algorithm, cause = named_algorithm(request.headers), caused_by(CauseName.COPY, request)
     version = await share_object(
-        context, bucket, request.key, found, meta, algorithm=algorithm, expect=expect
+        context, bucket, request.key, found, meta, algorithm=algorithm, expect=expect, cause=cause
     )
     if version is not None:
         checksum = checksum_xml(old)
     else:
         async with _reading(context, found, 0, size) as body:
-            put = PutRequest(source=body, digests=copied.digests, seal=seal, expect=expect)
+            put = PutRequest(
+                source=body, digests=copied.digests, seal=seal, expect=expect, cause=cause
+            )
             version = await store_object(context, bucket, request.key, put, key, meta.encryption)
         checksum = checksum_xml(with_checksum(meta, copied.checksum))
     response = _copy_result("CopyObjectResult", version.etag, version.mtime_ms, checksum)

@@ -9,6 +9,7 @@ from cluster.objects.model import AttributesAre, Bucket, Precondition, Version, 
 from s3.authorization.arguments import hold_arguments, retention_arguments
 from s3.buckets.settings import change_settings, settings_of
 from s3.errors import S3Error
+from s3.objects.causes import CauseName, caused_by
 from s3.objects.etags import stored_conditions
 from s3.objects.lock import (
     BYPASS,
@@ -56,13 +57,16 @@ async def remove(
     A bucket with Object Lock is always versioned, so only a deletion by version id removes data and needs the check.
     """
     expect = await stored_conditions(context, bucket, key, expect)
+    cause = caused_by(CauseName.DELETE, request)
     if version_id is None or not settings_of(bucket).lock.enabled:
-        return await context.objects.delete(bucket, key, expect, version_id=version_id)
+        return await context.objects.delete(bucket, key, expect, version_id=version_id, cause=cause)
     for _ in range(_MAX_TRIES):
         try:
             found = (await context.objects.get(bucket, key, version_id)).version
         except NotFoundError:  # also for a delete marker, which is never locked
-            return await context.objects.delete(bucket, key, expect, version_id=version_id)
+            return await context.objects.delete(
+                bucket, key, expect, version_id=version_id, cause=cause
+            )
         lock, bypass = decode(found.attributes).lock, _may_bypass(request, key, {})
         if not may_remove(lock, context.now(), may_bypass=bypass):
             raise protected()
@@ -71,7 +75,7 @@ async def remove(
         unchanged = AttributesAre(version_ballot=found.version_ballot, attributes=found.attributes)
         try:
             return await context.objects.delete(
-                bucket, key, (*expect, unchanged), version_id=version_id
+                bucket, key, (*expect, unchanged), version_id=version_id, cause=cause
             )
         except PreconditionError:
             if expect:
@@ -169,7 +173,7 @@ async def put_retention(context: Context, request: S3Request, parsed: PutRetenti
             _require_trusted_clock(context)
         return new
 
-    return await _change(context, request, parsed, change)
+    return await _change(context, request, parsed, CauseName.RETENTION, change)
 
 
 class PutLegalHold(Parsed, frozen=True):
@@ -186,14 +190,24 @@ async def parse_put_legal_hold(_context: Context, request: S3Request) -> PutLega
 
 async def put_legal_hold(context: Context, request: S3Request, parsed: PutLegalHold) -> Response:
     """PutObjectLegalHold."""
-    return await _change(context, request, parsed, lambda lock: replace(lock, hold=parsed.is_on))
+    return await _change(
+        context,
+        request,
+        parsed,
+        CauseName.LEGAL_HOLD,
+        lambda lock: replace(lock, hold=parsed.is_on),
+    )
 
 
 async def _change(
-    context: Context, request: S3Request, parsed: Parsed, change: Callable[[Lock], Lock]
+    context: Context,
+    request: S3Request,
+    parsed: Parsed,
+    cause: CauseName,
+    change: Callable[[Lock], Lock],
 ) -> Response:
     await _bucket_with_lock(request)
     (need,) = parsed.needs
     return await write_attributes(
-        context, request, need, lambda meta: replace(meta, lock=change(meta.lock))
+        context, request, need, cause, lambda meta: replace(meta, lock=change(meta.lock))
     )

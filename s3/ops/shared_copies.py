@@ -15,6 +15,7 @@ from cluster.base.ids import UploadId
 from cluster.base.supervision import run_together
 from cluster.objects.model import (
     Bucket,
+    Cause,
     Object,
     Part,
     PartChoice,
@@ -56,6 +57,7 @@ async def share_object(
     *,
     algorithm: Algorithm | None,
     expect: tuple[Precondition, ...],
+    cause: Cause,
 ) -> Version | None:
     """Copies an object with its ETag, checksum and parts. `algorithm` is the checksum that the client asks for."""
     old, parts = decode(source.version.attributes), await _shareable_parts(bucket, source, meta)
@@ -68,12 +70,13 @@ async def share_object(
     seal = Seal(etag=source.version.etag, attributes=attributes)
     with suppress(NotShareableError):
         if source.version.upload_id is None:
-            return await context.objects.put(bucket, key, _same_as(parts[0], seal, expect))
+            put = replace(_same_as(parts[0], seal, expect), cause=cause)
+            return await context.objects.put(bucket, key, put)
         upload = await context.objects.create_upload(bucket, key, encode(meta))
         try:
             choices = await _share_parts(context, bucket, key, upload, parts)
             return await context.objects.complete_upload(
-                bucket, key, upload, choices, lambda *_: seal, expect
+                bucket, key, upload, choices, lambda *_: seal, expect, cause=cause
             )
         except BaseException as error:
             with suppress(ClusterError), trio.move_on_after(_ABORT_SECONDS, shield=True):

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from s3.authorization.arguments import tag_arguments
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
+from s3.objects.causes import CauseName
 from s3.objects.metadata import decode
 from s3.objects.tags import MAX_BUCKET_TAGS, MAX_OBJECT_TAGS, parse_tagging, tagging_xml
 from s3.ops.updates import write_attributes, write_settings
@@ -40,14 +41,24 @@ async def put_object_tagging(context: Context, request: S3Request, parsed: PutTa
     """PutObjectTagging."""
     (need,) = parsed.needs
     return await write_attributes(
-        context, request, need, lambda meta: replace(meta, tags=parsed.tags), 200
+        context,
+        request,
+        need,
+        CauseName.PUT_TAGS,
+        lambda meta: replace(meta, tags=parsed.tags),
+        200,
     )
 
 
 async def delete_object_tagging(context: Context, request: S3Request) -> Response:
     """DeleteObjectTagging."""
     return await write_attributes(
-        context, request, request.target, lambda meta: replace(meta, tags={}), 204
+        context,
+        request,
+        request.target,
+        CauseName.DELETE_TAGS,
+        lambda meta: replace(meta, tags={}),
+        204,
     )
 
 

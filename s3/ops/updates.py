@@ -2,7 +2,9 @@
 
 from collections.abc import Callable
 
+from cluster.objects.model import Resubscribe
 from s3.buckets.settings import BucketSettings, change_settings
+from s3.objects.causes import CauseName, caused_by
 from s3.objects.merging import date_changes
 from s3.objects.metadata import ObjectMeta, decode, encode
 from s3.protocol.messages import Response
@@ -15,10 +17,12 @@ async def write_settings(
     request: S3Request,
     change: Callable[[BucketSettings], BucketSettings],
     status: int,
+    *,
+    resubscribe: Resubscribe | None = None,
 ) -> Response:
     """Updates the settings of the request's bucket, and returns an empty response. `change` may be retried."""
     bucket = await find_bucket(request)
-    await context.objects.change_bucket(bucket, change_settings(change))
+    await context.objects.change_bucket(bucket, change_settings(change), resubscribe)
     return Response(status=status)
 
 
@@ -26,6 +30,7 @@ async def write_attributes(
     context: Context,
     request: S3Request,
     need: Need,
+    cause: CauseName,
     change: Callable[[ObjectMeta], ObjectMeta],
     status: int = 200,
 ) -> Response:
@@ -40,5 +45,7 @@ async def write_attributes(
         return encode(date_changes(old, change(old), context.now()))
 
     bucket = await find_bucket(request)
-    version = await context.objects.change_attributes(bucket, request.key, need.version_id, checked)
+    version = await context.objects.change_attributes(
+        bucket, request.key, need.version_id, checked, cause=caused_by(cause, request)
+    )
     return Response(status=status, headers=version_headers(bucket, version))

@@ -37,6 +37,8 @@ AIMS: Mapping[str, Aim] = {
     "memory.get-disk": _WORKER_RSS,
     "permissions.get": {"ratio": 0.95},
     "permissions.put": {"ratio": 0.95},
+    "feed.put": {"ratio": 0.87},  # at most 15 % more
+    "feed.cluster-put": {"ratio": 0.87},
     "idle.node": {},
     "idle.filled": {},
     "idle.gateway": {},

@@ -3,12 +3,14 @@
 from hypothesis import HealthCheck, given, settings, strategies as st
 from msgspec.structs import replace
 
+from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import BucketId, RowKey
 from cluster.drives.index import sqlite
-from cluster.register.anti_entropy import ListRows, RowKind, RowPage
+from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
+from cluster.register.changes import NO_CAUSE, Announcement, DropChanges, Subscription, add_change
 from cluster.register.keys import object_key, object_row, successor
 from cluster.register.messages import Accepted, Done, Page, Scan, Skip
-from cluster.register.records import KeyState
+from cluster.register.records import KeyState, decode_state
 from tests.contracts.benches import BUCKET, accept, at, expect, learn, live, tombstone, version
 from tests.drives.memory import index
 
@@ -158,6 +160,25 @@ async def test_what_is_known_to_be_dead_can_be_left_out(bench):
             for limit in (1, 2, 3, 100):
                 found = await pages(drive, limit, skip=skip)
                 assert [key for rows in found for key in keys_of(rows)] == shown
+
+
+async def test_the_outbox_lists_rows_until_their_changes_are_dropped(bench):
+    ballot, rows = at(bench, 1), [object_row(BUCKET, key) for key in (b"b", b"c", b"d")]
+    everything = Announcement("bucket", NO_CAUSE, [Subscription("all")])
+    changes = add_change(everything, KeyState(), live(ballot), ballot, 0)
+    async with bench.open() as drive:
+        for row in rows:
+            await expect(
+                drive, accept(ballot, replace(live(ballot), changes=changes), row), Accepted
+            )
+        drop = DropChanges(rows=[RowAt(rows[0], ballot), RowAt(rows[1], BALLOT_ZERO)])
+        await expect(drive, drop, Done)
+        await fill(bench, drive, lives=[b"a", b"e"])
+        for limit in (1, 100):
+            found = await pages(drive, limit, skip=Skip.NO_CHANGES)
+            assert [key for page in found for key in keys_of(page)] == [b"c", b"d"]
+        dropped = (await expect(drive, scan(rows[0]), Page)).rows[0]
+        assert (dropped.ballot, decode_state(dropped.encoded)) == (ballot.pack(), live(ballot))
 
 
 async def test_a_long_run_of_dead_rows_costs_a_few_pages(bench, monkeypatch):

@@ -26,6 +26,8 @@ CLUSTER_FAMILIES = {
     if name.startswith(("cluster_", "set_", "drive_", "peer_", "repair_"))
     and name not in {"cluster_buckets", "cluster_objects", "cluster_stored_bytes"}
 }
+# These need a consumer of the change feed. See tests/e2e/test_change_feed.py.
+FEED_FAMILIES = {name for name in METERS if name.startswith("feed_")}
 
 
 def fetch(url: str, path: str, token: str = "") -> tuple[int, str]:

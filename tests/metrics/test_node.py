@@ -28,6 +28,7 @@ from tests.e2e.test_gateways import gateways_of
 from tests.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
+    FEED_FAMILIES,
     Scraper,
     becomes,
     fetch,
@@ -109,7 +110,9 @@ def test_every_metric_of_a_node_changes(tmp_path):
     finally:
         node.kill()
     assert len(METERS) >= 66
-    assert METERS.keys() - metrics.checked == CLUSTER_FAMILIES | {"internal_errors_total"}
+    assert METERS.keys() - metrics.checked - FEED_FAMILIES == CLUSTER_FAMILIES | {
+        "internal_errors_total"
+    }
 
 
 def serve_requests(node, metrics):

@@ -40,6 +40,7 @@ from cluster.objects.read.get import choose_version
 from cluster.objects.spill.listing import versions_after
 from cluster.objects.write.attributes import choose_by_order
 from cluster.objects.write.imported import imported_as, insertion_of
+from cluster.register.changes import NO_CAUSE, Cause, Resubscribe
 from cluster.register.mutations import (
     AbortUpload,
     BelowVersionLimit,
@@ -171,9 +172,16 @@ class FakeObjects:
     async def review_quota(self, bucket: Bucket) -> None:
         await trio.lowlevel.checkpoint()
 
-    async def change_bucket(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
+    async def change_bucket(
+        self,
+        bucket: Bucket,
+        change: Callable[[bytes], bytes],
+        resubscribe: Resubscribe | None = None,
+    ) -> Bucket:
         now = self._now(bucket)
         changed = replace(now, attributes=change(now.attributes))
+        if resubscribe is not None:
+            changed = replace(changed, subscriptions=resubscribe.apply(now.subscriptions))
         self.buckets[bucket.name] = changed
         return changed
 
@@ -267,6 +275,7 @@ class FakeObjects:
         *,
         version_id: bytes | None = None,
         imported: Imported | None = None,
+        cause: Cause = NO_CAUSE,
     ) -> Version | None:
         await trio.lowlevel.checkpoint()
         base, now = self._state(bucket, key), self._now(bucket)
@@ -284,7 +293,13 @@ class FakeObjects:
         return find_version(base, version_id or None)
 
     async def change_attributes(
-        self, bucket: Bucket, key: bytes, version_id: bytes | None, change: Callable[[bytes], bytes]
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version_id: bytes | None,
+        change: Callable[[bytes], bytes],
+        *,
+        cause: Cause = NO_CAUSE,
     ) -> Version:
         version = choose_version(self._state(bucket, key), version_id)
         changed = replace(version, attributes=change(version.attributes))
@@ -296,7 +311,13 @@ class FakeObjects:
         return changed
 
     async def merge_attributes(
-        self, bucket: Bucket, key: bytes, order: bytes, merge: Callable[[bytes], bytes]
+        self,
+        bucket: Bucket,
+        key: bytes,
+        order: bytes,
+        merge: Callable[[bytes], bytes],
+        *,
+        cause: Cause = NO_CAUSE,
     ) -> Version:
         version = choose_by_order(self._state(bucket, key), order)
         if version.delete_marker:
@@ -383,7 +404,7 @@ class FakeObjects:
 
     async def complete_upload(
         self, bucket: Bucket, key: bytes, upload: UploadId, choices: Sequence[PartChoice],
-        seal: SealParts, expect: tuple[Precondition, ...] = (),
+        seal: SealParts, expect: tuple[Precondition, ...] = (), *, cause: Cause = NO_CAUSE,
     ) -> Version:  # fmt: skip
         state = self._state(bucket, key)
         for done in state.done:

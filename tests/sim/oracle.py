@@ -6,6 +6,8 @@ disk, which no message shows. Names of invariants (I1, I4, ...) are the protocol
 
 import hashlib
 
+from msgspec.structs import replace
+
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import SYSTEM_BUCKET
 from cluster.drives.drive import ANSWERING, VOTING
@@ -26,7 +28,7 @@ from cluster.register.messages import (
     ScanUploads,
     Value,
 )
-from cluster.register.records import decode_parts, decode_state
+from cluster.register.records import decode_parts, decode_state, encode_state
 from tests.sim.checkers import ViolationError
 
 
@@ -88,6 +90,9 @@ class Oracle:
             )
 
     def _same_state(self, row, ballot, encoded):
+        state = decode_state(encoded)
+        if state.changes:  # each drive drops them by itself
+            encoded = encode_state(replace(state, changes=()))
         digest = hashlib.blake2b(encoded, digest_size=8).digest()
         if self._states.setdefault((row, ballot), digest) != digest:
             raise ViolationError(f"I1: two states of {row!r} at {ballot}")

@@ -18,6 +18,7 @@ from cluster.drives.index.rows import HeadRow
 from cluster.register.messages import ScanRow
 
 MAX_JOINED_BYTES = 2 << 20  # the result is held three times and copied under the GIL
+_ALL = "head WHERE"
 _JOIN = """
 SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
        json_group_array(json_array(
@@ -30,10 +31,10 @@ _Checked: TypeAlias = tuple[RowKey, bytes | None, int, bytes, bytes]
 
 
 def read_page(
-    db: apsw.Connection, condition: str, arguments: Sequence[Any], limit: int
+    db: apsw.Connection, condition: str, arguments: Sequence[Any], limit: int, source: str = _ALL
 ) -> list[ScanRow]:
     """Returns the first `limit` rows that match the SQL condition. A row that fails its checksum has no ballot."""
-    rows = _read_checked(db, f"{condition} ORDER BY row LIMIT ?", (*arguments, limit))
+    rows = _read_checked(db, f"{condition} ORDER BY row LIMIT ?", (*arguments, limit), source)
     return [ScanRow(row, ballot, flags, state) for row, ballot, flags, state, _ in rows]
 
 
@@ -47,8 +48,10 @@ def read_heads(
     }
 
 
-def _read_checked(db: apsw.Connection, condition: str, arguments: Sequence[Any]) -> list[_Checked]:
-    query = f"SELECT row, ballot, flags, state, bodies, crc FROM head WHERE {condition}"
+def _read_checked(
+    db: apsw.Connection, condition: str, arguments: Sequence[Any], source: str = _ALL
+) -> list[_Checked]:
+    query = f"SELECT row, ballot, flags, state, bodies, crc FROM {source} {condition}"
     joined = _join(db, query, arguments)
     if joined is not None:
         return _split(*joined)

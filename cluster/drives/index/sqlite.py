@@ -40,7 +40,7 @@ from cluster.register.records import INLINE_LIMIT
 
 INDEX_FILE = "meta.db"
 CHECKSUM_VFS = "cksmvfs"
-SCHEMA_VERSION = 2
+SCHEMA_VERSION = 3
 PAGE_BYTES = 4096  # a page of 8,192 bytes would hold only one inline row, doubling the writes
 # Enough for the upper levels of the B-trees. The OS caches the file too, and every commit clears a reader's cache.
 _CACHE_KIB = 1024
@@ -71,9 +71,11 @@ CREATE TABLE note(kind INTEGER, data_id BLOB, due_ms INTEGER NOT NULL, rank BLOB
                   packed BLOB NOT NULL, PRIMARY KEY(kind, data_id)) WITHOUT ROWID;
 CREATE INDEX note_due ON note(kind, due_ms);
 CREATE INDEX gone ON head(row, ballot) WHERE flags & 5 = 5;
+CREATE INDEX outbox ON head(row) WHERE flags & 8 = 8;
 """
 # The condition must match that of the partial index `gone` literally, or SQLite cannot use the index.
 _GONE = "head INDEXED BY gone WHERE flags & 5 = 5 AND"
+_OUTBOX = "head INDEXED BY outbox WHERE flags & 8 = 8"
 
 
 class IndexVersionError(Exception):
@@ -240,6 +242,10 @@ class Index:
         """Returns the highest rowid in the body table, or 0 if it is empty."""
         return self._one("SELECT max(id) FROM body")[0] or 0
 
+    def has_changes(self) -> bool:
+        """Returns whether any row holds changes for subscribers."""
+        return self._one(f"SELECT 1 FROM {_OUTBOX} LIMIT 1") is not None
+
     def scan(self, start: RowKey, stop: RowKey | None, limit: int) -> list[ScanRow]:
         """See IndexReads."""
         return self._scan(start, stop, limit, Skip.NOTHING)
@@ -255,6 +261,10 @@ class Index:
         self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip
     ) -> tuple[list[ScanRow], RowKey | None]:
         """See IndexReads."""
+        if skip is Skip.NO_CHANGES:
+            span, arguments = _span(start, stop)
+            rows = read_page(self._db, span, arguments, limit, source=f"{_OUTBOX} AND")
+            return rows, _next_key(rows[-1].row) if len(rows) == limit else None
         rows = self.scan(start, stop, limit)
         cursor = _next_key(rows[-1].row) if len(rows) == limit else None
         mask, hidden = skip.pattern

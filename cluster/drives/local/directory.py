@@ -86,6 +86,7 @@ class DriveDirectory:
             self.control = self.writer.control()
             self.was_clean = self.writer.value("clean") == b"1"
             self.last_body = self.writer.last_body()
+            self.has_changes = self.writer.has_changes()
             self.durable = int(self.writer.value(COMMIT_SEQ) or 0)
             if (restart := restart_commits_at(self.control.layout, drive)) > self.durable:
                 self.apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b""}))

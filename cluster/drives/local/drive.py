@@ -50,6 +50,7 @@ from cluster.drives.rows.layout_copy import (
     restart_commits_at,
     state_by_vote,
 )
+from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
@@ -111,6 +112,7 @@ class LocalDrive:
             self._reads,
             cache_bytes=settings.cache_bytes,
             last_body=directory.last_body,
+            has_changes=directory.has_changes,
             steady_ms=runtime.steady_ms,
             grace_ms=settings.read_grace_ms,
             on_layout=self._apply_layout,
@@ -223,6 +225,11 @@ class LocalDrive:
     def reference_checks(self) -> ReferenceChecks:
         """The drive's reference checks."""
         return self._registers.reference_checks
+
+    @property
+    def outbox(self) -> Outbox:
+        """See HostedDrive."""
+        return self._registers.rows.outbox
 
     @property
     def is_in_sync(self) -> bool:

@@ -37,6 +37,7 @@ from cluster.register.anti_entropy import (
     SyncPage,
     SyncRow,
 )
+from cluster.register.changes import DropChanges
 from cluster.register.keys import KINDS, SPILL_ROW_BYTES, is_part, is_spill
 from cluster.register.messages import (
     Accept,
@@ -59,10 +60,11 @@ from cluster.register.remote_bodies import ReferenceCheck
 # The most frequent messages.
 _OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)
 _SMALL = (Query, Prepare, Learn, ReadBody, Accepted, Done)
+_NAMING_ROWS = (GetBallots, Purge, DropHints, DropUnneeded, DropChanges)
 MAX_ROW = SPILL_ROW_BYTES + 1024  # the longest row prefix plus the longest object key
 MAX_PAGE_ROWS = 10_000
 MAX_POSITIONS = 32  # drives that take part in a register
-MAX_NAMED_ROWS = 1024  # rows per GetBallots, Purge, DropHints or DropUnneeded
+MAX_NAMED_ROWS = 1024  # rows per message of _NAMING_ROWS
 MAX_SYNC_BYTES = 4 << 20  # bytes per page; an oversized row is sent with the bodies that fit
 _ID_BYTES = 16
 _PART_ROW_BYTES = 16 + 1 + 16 + 2
@@ -96,6 +98,7 @@ _REQUESTS: dict[int, type] = {
     26: anti_entropy.DropMissingShards,
     27: anti_entropy.ListChecks,
     40: counts.ReadCounts,
+    41: DropChanges,
 }
 _REPLIES: dict[int, type] = {
     1: messages.Promise,
@@ -206,7 +209,7 @@ def unpack_request(twin: Any) -> Request:
         raise WireError(f"invalid position {request.position}")
     if isinstance(request, DropHints) and not 0 < request.places <= MAX_POSITIONS:
         raise WireError(f"a set of {request.places} drives")
-    if isinstance(request, GetBallots | Purge | DropHints | DropUnneeded):
+    if isinstance(request, _NAMING_ROWS):
         for named in request.rows:
             _check_row(named.row)
     elif hasattr(request, "row"):
@@ -273,7 +276,7 @@ def _ballots(message: Request | Reply) -> list[Ballot]:
         return found
     if isinstance(message, Accept | Install):
         found += _state_ballots(message.state)
-    if isinstance(message, GetBallots | Purge | DropHints | DropUnneeded | MissingRows | RowPage):
+    if isinstance(message, (*_NAMING_ROWS, MissingRows, RowPage)):
         found += [named.ballot for named in message.rows if named.ballot is not None]
     if isinstance(message, HeldBallots):
         found += [ballot for ballot in message.ballots if ballot is not None]
@@ -290,6 +293,8 @@ def _state_ballots(state: KeyState) -> list[Ballot]:
     found = [applied.ballot for applied in state.ring]
     found += [upload.created for upload in state.uploads]
     found += [done.version_ballot for done in state.done]
+    if state.changes:
+        found += [change.sequencer for change in state.changes]
     if state.spilled is not None:
         found.append(state.spilled.changed)
     for version in state.versions:

@@ -4,11 +4,13 @@ Changing a row also updates everything that depends on it: its bodies, the table
 garbage entries for data that is no longer referenced.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 
 import trio
 from msgspec.structs import replace
 
+from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import FoundHeads, GroupRead
@@ -20,13 +22,25 @@ from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.known_gaps import KnownGaps
 from cluster.drives.rows.queues.hints import HintedHandoff
 from cluster.drives.rows.queues.missing_rows import KnownMissingRows
+from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.queues.undecided_rows import UndecidedRows
 from cluster.drives.rows.superseded import SupersededData
 from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
+from cluster.register.anti_entropy import RowAt
+from cluster.register.changes import without_changes
 from cluster.register.counts import count_register
 from cluster.register.keys import is_object, owner_row
-from cluster.register.messages import CHOSEN, GONE, LIVE, Failed, Reply, ReplyTo
+from cluster.register.messages import (
+    CHANGES,
+    CHOSEN,
+    GONE,
+    LIVE,
+    Failed,
+    Reply,
+    ReplyTo,
+    ignore_reply,
+)
 from cluster.register.records import BOTTOM, KeyState, Register, encode_state
 from cluster.register.shared import is_shared
 
@@ -44,6 +58,7 @@ class RegisterRows:
         *,
         cache_bytes: int,
         last_body: int,
+        has_changes: bool,
         clock: DriveClock,
         grace_ms: int,
         on_write: Callable[[RowKey], None],
@@ -58,6 +73,7 @@ class RegisterRows:
         self.ceiling_seq = 0  # the batch that makes the acceptor's ceiling durable
         self.missing = KnownMissingRows()
         self.undecided = UndecidedRows()
+        self.outbox = Outbox(commits, reads, is_empty=not has_changes)
         self.hints = HintedHandoff(commits, reads)
         self.chosen_flags = ChosenFlags(commits)
         self.bodies = RowBodies(commits, reads, self.cache, last=last_body)
@@ -214,7 +230,11 @@ class RegisterRows:
         self._gaps.add_row(key)
         if write.ceiling_ms is not None:
             self.put_ceiling(write.ceiling_ms)
+        if state.changes:
+            self.outbox.note_write()
         if register.chosen:
+            if self.outbox.on_chosen is not None:
+                self.outbox.on_chosen(key, register)
             if write.missed:
                 row.closed_uploads += tuple(done.upload_id for done in state.done)
             self.superseded.discard_replaced(key, row, register)
@@ -267,6 +287,28 @@ class RegisterRows:
         self.missing.drop_up_to(key, register.ballot)
         self.undecided.drop(key)
         self.superseded.discard_replaced(key, row, register)
+        if self.outbox.on_chosen is not None:
+            self.outbox.on_chosen(key, register)
+
+    def drop_changes(self, rows: Sequence[RowAt]) -> None:
+        """Removes queued changes from rows, which keep their ballots. Nothing waits for this write."""
+        for key, through in rows:
+            row = self.cache.get(key)
+            if row is not None:
+                self._drop_changes(key, through, row)
+            else:
+                self.with_row(key, partial(self._drop_changes, key, through), ignore_reply)
+
+    def _drop_changes(self, key: RowKey, through: Ballot, row: Row) -> None:
+        held, commits = row.register, self._commits
+        if held is None or (state := without_changes(held.state, through)) is None:
+            return
+        row.register, row.flag_seq = Register(held.ballot, state, held.chosen), commits.seq
+        commits.batch.heads[key] = _head_row(key, row.register, encode_state(state), row)
+        commits.batch.chosen.discard(key)
+        self.chosen_flags.drop(key)
+        if not commits.batch.has_deferred:
+            commits.defer()
 
     def delete(self, key: RowKey, row: Row) -> None:
         """Deletes a row and its bodies in the open batch."""
@@ -292,5 +334,7 @@ def _head_row(key: RowKey, register: Register, encoded: bytes, row: Row) -> Head
         flags = 0 if state.uploads else GONE
     if register.chosen:
         flags |= CHOSEN
+    if state.changes:
+        flags |= CHANGES
     bodies = pack_bodies(rowids.items()) if rowids else b""
     return HeadRow(key, register.ballot, flags, encoded, bodies, count_register(key, state))

@@ -27,6 +27,7 @@ from cluster.register.anti_entropy import (
     ListChecks,
     ListMissingShards,
 )
+from cluster.register.changes import DropChanges
 from cluster.register.counts import ReadCounts
 from cluster.register.messages import (
     Accept,
@@ -63,6 +64,7 @@ class Registers:
         *,
         cache_bytes: int,
         last_body: int,
+        has_changes: bool,
         steady_ms: Callable[[], int],
         grace_ms: int,
         on_layout: Callable[[bytes], None],
@@ -76,6 +78,7 @@ class Registers:
             reads,
             cache_bytes=cache_bytes,
             last_body=last_body,
+            has_changes=has_changes,
             clock=self.clock,
             grace_ms=grace_ms,
             on_write=on_write,
@@ -124,6 +127,9 @@ class Registers:
             self._listings.handle(request, reply)
         elif isinstance(request, ReadCounts):
             self._listings.show_counts(request, reply)
+        elif isinstance(request, DropChanges):
+            self.rows.drop_changes(request.rows)
+            reply(Done())
         elif isinstance(request, Fence):
             self._fence(request, reply)
         elif isinstance(request, ListMissingShards | FindLacking | DropMissingShards | ListChecks):

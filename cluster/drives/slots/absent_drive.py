@@ -19,6 +19,7 @@ class AbsentDrive:
     cost = math.inf
     layout: LayoutCopy | None = None
     reference_checks = None
+    outbox = None
     watermark = None
     is_in_sync = False
     fenced = BALLOT_ZERO

@@ -49,6 +49,7 @@ from cluster.objects.buckets.records import (
 )
 from cluster.objects.model import Bucket, Quota, Sharing, Versioning
 from cluster.objects.record_cache import RecordCache
+from cluster.register.changes import Resubscribe
 from cluster.register.eras import any_revision, next_bucket_epoch, pack_bucket_epoch
 from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
@@ -259,11 +260,22 @@ class Buckets:
         await self._fence(bucket.name, record)
         return _bucket(bucket.name, record, era)
 
-    async def change_attributes(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
-        """See Objects.change_bucket."""
-        record, era = await self._change_record(
-            bucket, lambda record: replace(record, attributes=change(record.attributes))
-        )
+    async def change_attributes(
+        self, bucket: Bucket, change: Callable[[bytes], bytes], resubscribe: Resubscribe | None
+    ) -> Bucket:
+        """See Objects.change_bucket. A new subscription begins a new epoch, for the reasons in `set_versioning`."""
+
+        def change_record(record: BucketRecord) -> BucketRecord:
+            record = replace(record, attributes=change(record.attributes))
+            old = record.subscriptions or ()
+            if resubscribe is None or (new := resubscribe.apply(old)) == old:
+                return record
+            epoch = record.epoch if set(new) <= set(old) else next_bucket_epoch(record.epoch)
+            return replace(record, subscriptions=new, epoch=epoch)
+
+        record, era = await self._change_record(bucket, change_record)
+        if resubscribe is not None and resubscribe.subscriptions:
+            await self._fence(bucket.name, record)
         return _bucket(bucket.name, record, era)
 
     async def set_quota(self, bucket: Bucket, quota: Quota | None) -> Bucket:
@@ -372,4 +384,5 @@ def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
         name=name, bucket_id=record.bucket_id, epoch=any_revision(pack_bucket_epoch(era, record.epoch)),
         placement_sets=record.placement_sets, created_ms=record.created_ms, owner=record.owner, attributes=record.attributes,
         versioning=record.versioning, quota=record.quota, creator=record.creator, sharing=record.sharing,
+        subscriptions=record.subscriptions or (),
     )  # fmt: skip

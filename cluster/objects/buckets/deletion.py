@@ -20,6 +20,7 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.base.ids import OpId, RowKey
+from cluster.feed.outboxes import flush_bucket
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Table
 from cluster.objects.buckets.fence import fence_set
@@ -78,6 +79,7 @@ class Deletions:
     ) -> bool | None:
         try:
             if await self._is_empty(record):
+                await self._flush_changes(record)
                 await self._remove(name, record, version_ballot)
                 return True
             again = msgspec.structs.replace(
@@ -97,6 +99,12 @@ class Deletions:
         }
         # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
         return await _is_empty(table.with_members(fenced), record)
+
+    async def _flush_changes(self, record: BucketRecord) -> None:
+        """Queues the changes that the tombstones of the bucket still hold, because they are about to be dropped (I23)."""
+        if record.subscriptions is not None:
+            for set_id in record.placement_sets:
+                await flush_bucket(self._table, set_id, record.bucket_id)
 
     async def _remove(self, name: str, record: BucketRecord, version_ballot: Ballot) -> None:
         table, ref = self._table, record_ref(self._table, name)

@@ -11,6 +11,7 @@ from cluster.layout.document import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.model import Quota, Sharing, Versioning
+from cluster.register.changes import Subscription
 from cluster.register.keys import successor, system_row
 from cluster.register.mutations import Absent, HeadIs
 
@@ -33,6 +34,7 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     creator: str = ""
     changing: bool = False  # a change is fencing the sets at `epoch`, so the record must not be used from a cache
     sharing: Sharing | None = None
+    subscriptions: tuple[Subscription, ...] | None = None  # None if it has never had any
 
 
 def record_ref(table: Table, name: str) -> RegisterRef:

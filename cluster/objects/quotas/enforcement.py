@@ -18,10 +18,10 @@ from cluster.base.errors import QuotaExceededError, UnavailableError
 from cluster.base.ids import BucketId, UploadId
 from cluster.metadata.document import Document
 from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.usage import read_usage
 from cluster.objects.model import Bucket, Quota, Source
 from cluster.objects.quotas.ledger import Ledger, check_quota
 from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage, usage_change
-from cluster.objects.usage import read_usage
 from cluster.register.counts import add_counts
 from cluster.register.keys import object_key
 from cluster.register.mutations import CountPart, Mutation, UploadOpen

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import replace
 
+from cluster.metadata.usage import read_usage
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Sharing
-from cluster.objects.usage import read_usage
 from cluster.register.shared import SPACE_BYTES, SpacePart
 
 

@@ -11,6 +11,7 @@ from cluster.metadata.commit import refusal_error
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Reading, RegisterRef, Table
 from cluster.objects.context import StoreContext
+from cluster.register.changes import Announcement
 from cluster.register.keys import owner_row, spill_ballot, spill_oldest, spill_row, spills_from
 from cluster.register.mutations import (
     AttributesAre,
@@ -92,6 +93,7 @@ async def change_version(
     version_id: bytes | None,
     mutation: DeleteVersion | SetAttributes,
     expect: tuple[Precondition, ...],
+    announce: Announcement | None = None,
 ) -> Committed:
     """Applies a mutation to a version, in whichever register holds it. `ref` is the key's own register.
 
@@ -99,14 +101,14 @@ async def change_version(
     If the result reports no write, the version does not exist. Raises the errors of Table.commit.
     """
     with suppress(MovedError):
-        return await table.commit(ref, mutation, expect=expect)
+        return await table.commit(ref, mutation, expect=expect, announce=announce)
     of_version = tuple(condition for condition in expect if isinstance(condition, AttributesAre))
     of_key = tuple(condition for condition in expect if condition not in of_version)
     for _ in range(_MAX_TRIES):
         state = await finish_move(table, ref)
         with suppress(MovedError):
             if check_not_moved(mutation, state) is None:
-                return await table.commit(ref, mutation, expect=expect)
+                return await table.commit(ref, mutation, expect=expect, announce=announce)
             if not is_spilled(version_id, state):
                 if isinstance(mutation, SetAttributes):  # the null version no longer exists
                     return _no_such_version(state)
@@ -123,7 +125,7 @@ async def change_version(
                 continue  # it has just moved back into the record, where all of `expect` applies
             if isinstance(mutation, DeleteVersion) and version.is_replica:
                 await table.commit(ref, NoteDeletion(order=version.order))
-            done = await table.commit(spill, mutation, expect=of_version)
+            done = await table.commit(spill, mutation, expect=of_version, announce=announce)
             if done.wrote:
                 return done  # otherwise the version has just been deleted there, or has moved
     raise UnavailableError("the versions of the key move faster than one can be changed")

@@ -10,6 +10,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket
 from cluster.objects.read.get import choose_version
 from cluster.objects.spill.registers import change_version, locate_version
+from cluster.register.changes import Cause
 from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
 from cluster.register.records import KeyState, Version
 from cluster.register.spill import find_by_order
@@ -23,16 +24,22 @@ async def change_attributes(
     key: bytes,
     version_id: bytes | None,
     change: Callable[[bytes], bytes],
+    cause: Cause,
 ) -> Version:
     """See Objects.change_attributes."""
-    return await _change(context, bucket, key, version_id, change, choose_version)
+    return await _change(context, bucket, key, version_id, change, cause, choose_version)
 
 
 async def merge_attributes(
-    context: StoreContext, bucket: Bucket, key: bytes, order: bytes, merge: Callable[[bytes], bytes]
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    order: bytes,
+    merge: Callable[[bytes], bytes],
+    cause: Cause,
 ) -> Version:
     """See Objects.merge_attributes."""
-    return await _change(context, bucket, key, order, merge, choose_by_order)
+    return await _change(context, bucket, key, order, merge, cause, choose_by_order)
 
 
 def choose_by_order(state: KeyState, order: bytes | None) -> Version:
@@ -49,9 +56,10 @@ async def _change(
     key: bytes,
     version_id: bytes | None,
     change: Callable[[bytes], bytes],
+    cause: Cause,
     choose: Callable[[KeyState, bytes | None], Version],
 ) -> Version:
-    ref = context.key_ref(bucket, key)
+    ref, announce = context.key_ref(bucket, key), context.announce(bucket, key, cause)
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(context.table, ref, version_id)
         version = choose(state, version_id)
@@ -64,7 +72,9 @@ async def _change(
         is_current = (HeadIs(version_ballot=version.version_ballot),) if version_id is None else ()
         mutation = SetAttributes(version_ballot=version.version_ballot, attributes=attributes)
         expect = (unchanged, *is_current)
-        write = partial(change_version, context.table, ref, version.version_id, mutation, expect)
+        write = partial(
+            change_version, context.table, ref, version.version_id, mutation, expect, announce
+        )
         try:
             done = await context.quotas.commit(bucket, key, mutation, write, known=state)
         except PreconditionError:

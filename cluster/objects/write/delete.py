@@ -13,6 +13,7 @@ from cluster.objects.write.imported import (
     imported_as,
     insertion_of,
 )
+from cluster.register.changes import Cause
 from cluster.register.mutations import (
     BelowVersionLimit,
     DeleteVersion,
@@ -32,13 +33,17 @@ async def delete_key(
     expect: tuple[Precondition, ...],
     version_id: bytes | None,
     imported: Imported | None,
+    cause: Cause,
 ) -> Version | None:
     """See Objects.delete."""
     ref, mutation = context.key_ref(bucket, key), DeleteVersion(version_id=version_id or None)
     try:
         if version_id is None and bucket.versioning is not Versioning.UNVERSIONED:
-            return await _insert_marker(context, bucket, key, expect, imported)
-        write = partial(change_version, context.table, ref, mutation.version_id, mutation, expect)
+            return await _insert_marker(context, bucket, key, expect, imported, cause)
+        announce = context.announce(bucket, key, cause)
+        write = partial(
+            change_version, context.table, ref, mutation.version_id, mutation, expect, announce
+        )
         done = await context.quotas.commit(bucket, key, mutation, write)
     except PreconditionError as error:
         if not error.absent:
@@ -57,6 +62,7 @@ async def _insert_marker(
     key: bytes,
     expect: tuple[Precondition, ...],
     imported: Imported | None,
+    cause: Cause,
 ) -> Version:
     """Inserts a delete marker as the newest version. As in S3, the key need not exist."""
     insertion = insertion_of(imported)
@@ -69,7 +75,10 @@ async def _insert_marker(
     ref = context.key_ref(bucket, key)
     mutation = PutVersion(version=marker, named=named, insertion=insertion)
     conditions = (*expect, BelowVersionLimit()) if named else expect
-    write = partial(commit_version, context.table, ref, mutation, expect=conditions)
+    announce = context.announce(bucket, key, cause)
+    write = partial(
+        commit_version, context.table, ref, mutation, expect=conditions, announce=announce
+    )
     try:
         done = await context.quotas.commit(bucket, key, mutation, write)
     except QuotaExceededError as exceeded:

@@ -13,6 +13,7 @@ from cluster.metadata.commit import Revise
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.model import Imported
 from cluster.objects.spill.registers import find_spill, finish_move
+from cluster.register.changes import Announcement
 from cluster.register.mutations import CompleteUpload, Mutation, Precondition, PutVersion
 from cluster.register.order import Insertion, place_version, was_deleted
 from cluster.register.proposer import Committed
@@ -47,13 +48,15 @@ async def commit_version(
     bodies: Mapping[BodyId, bytes] | None = None,
     early: EarlyPrepare | None = None,
     revise: Revise | None = None,
+    announce: Announcement | None = None,
 ) -> Committed:
     """Commits a mutation that adds a version, like Table.commit.
 
     If the key already has the version of an insertion, the result reports no write, and describes that version.
     Raises ReplicaDeletedError if the version must stay deleted.
     """
-    commit, insertion = partial(table.commit, expect=expect, bodies=bodies), mutation.insertion
+    commit = partial(table.commit, expect=expect, bodies=bodies, announce=announce)
+    insertion = mutation.insertion
     if insertion is None:
         return await commit(ref, mutation, early=early, revise=revise)
 

@@ -90,6 +90,7 @@ async def put_body(
             bodies=bodies,
             early=promises,
             revise=partial(_revise, mutation, begun, context) if version.parts else None,
+            announce=None if upload_id else context.announce(current, key, request.cause),
         )
         if upload_id is None:
             done = await context.quotas.commit(current, key, mutation, write)

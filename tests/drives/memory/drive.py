@@ -37,6 +37,7 @@ from cluster.drives.index.group_commit import (
 from cluster.drives.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.drives.index.rows import Batch, ShardRow
 from cluster.drives.rows.layout_copy import LayoutCopy, adopt_position, state_by_vote
+from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
@@ -124,6 +125,7 @@ class MemoryDrive:
             reads,
             cache_bytes=self._cache_bytes,
             last_body=index.last_body(),
+            has_changes=index.has_changes(),
             steady_ms=self._runtime.steady_ms,
             grace_ms=self._grace_ms,
             on_layout=self._apply_layout,
@@ -265,6 +267,11 @@ class MemoryDrive:
     def reference_checks(self) -> ReferenceChecks:
         """What the drive knows of bodies in other sets than their registers."""
         return self._registers.reference_checks
+
+    @property
+    def outbox(self) -> Outbox:
+        """See HostedDrive."""
+        return self._registers.rows.outbox
 
     @property
     def is_in_sync(self) -> bool:

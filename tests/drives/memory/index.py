@@ -174,6 +174,10 @@ class MemoryIndex:
         """The highest rowid in use."""
         return max(self._bodies, default=0)
 
+    def has_changes(self) -> bool:
+        """Returns whether any row holds changes for subscribers."""
+        return any(not Skip.NO_CHANGES.hides(head.flags) for head in self.rows.values())
+
     def _between(self, start: RowKey, stop: RowKey | None, limit: int) -> Iterator[HeadRow]:
         first = bisect_left(self._keys, start)
         last = len(self._keys) if stop is None else bisect_left(self._keys, stop)

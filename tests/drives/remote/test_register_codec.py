@@ -52,6 +52,7 @@ from cluster.register.anti_entropy import (
     SyncPage,
     SyncRow,
 )
+from cluster.register.changes import DropChanges
 from cluster.register.counts import Counts, DriveCounts, ReadCounts
 from cluster.register.messages import (
     CHOSEN,
@@ -84,9 +85,11 @@ from cluster.register.records import (
     Applied,
     BodyId,
     BodyRef,
+    ChangeKind,
     CompletedUpload as DoneUpload,
     KeyState,
     Part,
+    PendingChange,
     Register,
     Upload,
     Version,
@@ -112,7 +115,13 @@ STATE = KeyState(
         DoneUpload(upload_id=UploadId(b"u" * 16), version_ballot=LOW, etag="v", version_id=None),
     ),
     ring=(Applied(op_id=OpId(b"o" * 16), ballot=LOW, removed=(DataId(b"e" * 16),)),),
-)
+    changes=(
+        PendingChange(
+            sequencer=LOW, time_ms=1, kind=ChangeKind.CREATED, cause="put", bucket="b", version_id=None,
+            delete_marker=False, size=9, etag="etag", details=b"d", recipients=(("name", "label"),),
+        ),
+    ),
+)  # fmt: skip
 REGISTER = Register(ballot=BALLOT, state=STATE, chosen=True)
 SCAN_ROW = ScanRow(ROW, LOW.pack(), CHOSEN | LIVE, encode_state(STATE), True)
 
@@ -151,6 +160,7 @@ REQUESTS = [
     DropMissingShards(data=[DataId(b"d" * 16)], epoch=1),
     ListChecks(after=DataId(bytes(16)), limit=10, epoch=1),
     ReadCounts(buckets=[BucketId(b"b" * 16)], epoch=1),
+    DropChanges(rows=[RowAt(ROW, BALLOT)]),
 ]  # fmt: skip
 REPLIES = [
     Promise(REGISTER),
@@ -209,7 +219,7 @@ def test_every_message_has_a_number_and_its_bytes_are_pinned():
     assert {type(m) for m in REPLIES} == set(messages.Reply.__args__)
     stream = b"".join(request_codec.encode(pack_request(m)) for m in REQUESTS)
     stream += b"".join(reply_codec.encode(pack_reply(m)) for m in REPLIES)
-    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "9dc600d254083b06"
+    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "9f97d22d5c3d487f"
 
 
 def damaged_ballots():

@@ -287,9 +287,9 @@ async def expire_after(client, interference):
     """Runs a round in which `interference` happens between the listing and each deletion. Returns the events."""
 
     class Racing(FakeObjects):
-        async def delete(self, bucket, key, expect=(), *, version_id=None):
+        async def delete(self, bucket, key, expect=(), **options):
             await interference()
-            return await client.objects.delete(bucket, key, expect, version_id=version_id)
+            return await client.objects.delete(bucket, key, expect, **options)
 
     racing, events = Racing(), []
     racing.buckets, racing.rows = client.objects.buckets, client.objects.rows

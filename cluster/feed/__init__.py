@@ -1,0 +1,1 @@
+"""The change feed, which delivers the changes of buckets to their subscribers at least once (ADR 45)."""

@@ -1,0 +1,106 @@
+"""Decides when a node moves the changes of a set from their records to their queues.
+
+The set's leader is the node of its first voting drive. That drive reports each state with changes when it learns that
+the state is chosen, so the leader neither polls nor reads. A change can escape this, for example if a LEARN is lost or
+the leader dies. Each node therefore also takes up the changes that have stayed in the outbox of one of its own drives
+for too long. A chosen change is on a majority of the drives, so some node always does.
+"""
+
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+
+import trio
+
+from cluster.base.cache import MIB, SizedCache
+from cluster.base.clock import Ballot
+from cluster.base.errors import ClusterError
+from cluster.base.ids import RowKey
+from cluster.drives.drive import DriveError
+from cluster.drives.rows.queues.outbox import Outbox
+from cluster.feed.model import FeedSettings
+from cluster.feed.outboxes import OUTBOX_PAGE_ROWS, ChosenChanges, queue_changes, read_changes
+from cluster.metadata.table import Table
+from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.messages import ScanRow
+from cluster.register.records import Register, decode_state
+
+_READY_ROWS = 16_384  # further rows wait in the outboxes
+_QUEUED_BYTES = 2 * MIB
+_ENTRY_BYTES = 250  # memory for a row in that cache, without its key
+_DRIVE_SECONDS = 10.0
+
+
+class ChangeCollector:
+    """Collects the changes of one set on one node, while `run` is running."""
+
+    def __init__(self, table: Table, set_id: int, settings: FeedSettings) -> None:
+        self._table, self._set_id, self._settings = table, set_id, settings
+        self._ready: dict[RowKey, ChosenChanges] = {}
+        self._overdue: dict[Outbox, float] = {}  # to be searched, each for changes of this age
+        # A write may bring back changes that it read before they were dropped. This avoids most such duplicates.
+        self._queued: SizedCache[RowKey, Ballot] = SizedCache(_QUEUED_BYTES)
+        self._woken, self._pause = trio.Event(), trio.CancelScope()
+
+    def add_chosen(self, row: RowKey, chosen: Register) -> None:
+        """Takes a chosen state that has changes."""
+        changes = chosen.state.changes
+        if len(self._ready) < _READY_ROWS or row in self._ready:
+            self._ready[row] = ChosenChanges(chosen.ballot, changes)
+        if len(changes) >= self._settings.crowded_changes:
+            self._pause.cancel()  # every write of the key carries them
+        self._woken.set()
+
+    def search(self, outbox: Outbox, seconds: float) -> None:
+        """Requests that the changes in an outbox that are at least this old be collected."""
+        self._overdue[outbox] = min(seconds, self._overdue.get(outbox, math.inf))
+        self._woken.set()
+
+    async def run(self) -> None:
+        """Runs until cancelled. Whatever fails stays in the outboxes, and is found by a later search."""
+        while True:
+            await self._woken.wait()
+            self._woken = trio.Event()
+            self._pause = trio.move_on_at(trio.current_time() + self._settings.batch_seconds)
+            with suppress(ClusterError):
+                await self._queue_ready()
+            overdue, self._overdue = self._overdue, {}
+            for outbox, seconds in overdue.items():
+                with suppress(ClusterError, DriveError, trio.TooSlowError):
+                    await self._search(outbox, seconds)
+            with self._pause:
+                await trio.sleep_forever()
+
+    async def _queue_ready(self) -> None:
+        ready, self._ready = self._ready, {}
+        await self._queue(ready)
+
+    async def _search(self, outbox: Outbox, seconds: float) -> None:
+        until_ms = self._table.clock.tick().hlc - 1000 * seconds if seconds else math.inf
+        cursor: RowKey | None = AFTER_SYSTEM
+        while cursor is not None:
+            with trio.fail_after(_DRIVE_SECONDS):
+                page, cursor = await outbox.read(cursor, OUTBOX_PAGE_ROWS)
+            if rows := [one.row for one in page if _has_change_until(one, until_ms)]:
+                await self._queue(await read_changes(self._table, self._set_id, rows))
+                await self._queue_ready()  # a long search must not let a hot key grow
+
+    async def _queue(self, rows: Mapping[RowKey, ChosenChanges]) -> None:
+        unqueued = {row: self._without_queued(row, chosen) for row, chosen in rows.items()}
+        await queue_changes(self._table, self._set_id, unqueued)
+        for row, chosen in unqueued.items():
+            if chosen.changes:
+                self._queued.put(row, chosen.ballot, _ENTRY_BYTES + len(row))
+
+    def _without_queued(self, row: RowKey, chosen: ChosenChanges) -> ChosenChanges:
+        through = self._queued.get(row)
+        if through is None:
+            return chosen
+        return ChosenChanges(chosen.ballot, [c for c in chosen.changes if c.sequencer > through])
+
+
+def _has_change_until(copy: ScanRow, until_ms: float) -> bool:
+    """Returns whether a row holds a change from this hybrid time or earlier. A corrupt row is left to its repair."""
+    if copy.ballot is None:
+        return False
+    return any(change.sequencer.hlc <= until_ms for change in decode_state(copy.encoded).changes)

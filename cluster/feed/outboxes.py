@@ -1,0 +1,150 @@
+"""Moves changes from the records that hold them to the queues of their subscribers (I23).
+
+The outbox of a drive is the index of its rows that hold changes. Any node may move any change at any time. If two do so
+at once, the subscriber gets the change twice.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+import trio
+
+from cluster.base.clock import Ballot
+from cluster.base.errors import QuorumError, StaleBucketError
+from cluster.base.ids import BucketId, RowKey
+from cluster.base.meters import CounterMeter
+from cluster.base.supervision import run_for_each
+from cluster.feed.model import ObjectChange
+from cluster.feed.queues import ChangeQueue
+from cluster.metadata.table import RegisterRef, Table
+from cluster.register.anti_entropy import RowAt
+from cluster.register.changes import DropChanges
+from cluster.register.eras import ANY_EPOCH
+from cluster.register.keys import bucket_of, object_key, owner_row, successor
+from cluster.register.messages import Scan, ScanRow, Skip, ignore_reply
+from cluster.register.records import PendingChange
+
+OUTBOX_PAGE_ROWS = 256
+_AT_ONCE = 32  # reads of rows, or appends to queues
+_DROPS_AT_ONCE = 512  # rows
+_FLUSH_POLLS, _FLUSH_POLL_SECONDS = 10, 0.1
+_QUEUED = CounterMeter(
+    "feed_queued_changes_total",
+    "The changes of objects that this node has added to the queues of their subscribers.",
+)
+
+
+class ChosenChanges(msgspec.Struct, frozen=True, gc=False):
+    """The changes of a row that are not known to be queued, and the ballot of the chosen state that holds them."""
+
+    ballot: Ballot
+    changes: Sequence[PendingChange]
+
+
+async def queue_changes(table: Table, set_id: int, rows: Mapping[RowKey, ChosenChanges]) -> None:
+    """Appends changes to their queues, and then tells the drives to drop them. Raises ClusterError."""
+    queues: defaultdict[str, list[ObjectChange]] = defaultdict(list)
+    for row, chosen in rows.items():
+        bucket_id, key = bucket_of(row), object_key(owner_row(row))
+        for change in chosen.changes:
+            for subscriber, label in change.recipients:
+                queues[subscriber].append(_address(change, bucket_id, key, label))
+
+    async def append(subscriber: str) -> None:
+        await ChangeQueue(table, set_id, subscriber).append(queues[subscriber])
+        _QUEUED.add(len(queues[subscriber]))
+
+    await run_for_each(list(queues), append, _AT_ONCE)
+    named = [RowAt(row, chosen.ballot) for row, chosen in rows.items()]
+    for at in range(0, len(named), _DROPS_AT_ONCE):
+        drop = DropChanges(rows=named[at : at + _DROPS_AT_ONCE])
+        for drive in table.members_of(set_id).drives:
+            drive.submit(drop, ignore_reply)
+
+
+def _address(change: PendingChange, bucket_id: BucketId, key: bytes, label: str) -> ObjectChange:
+    return ObjectChange(
+        bucket=change.bucket,
+        bucket_id=bucket_id,
+        key=key,
+        sequencer=change.sequencer.pack(),
+        time_ms=change.time_ms,
+        kind=change.kind,
+        cause=change.cause,
+        label=label,
+        version_id=change.version_id,
+        delete_marker=change.delete_marker,
+        size=change.size,
+        etag=change.etag,
+        details=change.details,
+    )
+
+
+async def read_changes(
+    table: Table, set_id: int, rows: Sequence[RowKey]
+) -> dict[RowKey, ChosenChanges]:
+    """Reads the chosen states of rows, except those of deleted buckets. Raises ClusterError.
+
+    One drive's copy is not enough. Its state may never be chosen (I22), or its changes may have been queued long ago.
+    """
+    found: dict[RowKey, ChosenChanges] = {}
+
+    async def read(row: RowKey) -> None:
+        with suppress(StaleBucketError):
+            reading = await table.read(RegisterRef(row, set_id, ANY_EPOCH))
+            found[row] = ChosenChanges(reading.ballot, reading.state.changes)
+
+    await run_for_each(rows, read, _AT_ONCE)
+    return found
+
+
+async def scan_outboxes(
+    table: Table, set_id: int, start: RowKey, stop: RowKey | None
+) -> tuple[list[ScanRow], RowKey | None]:
+    """Returns a page of the rows with changes from each drive of a read quorum, and where to continue, if anywhere.
+
+    Each change that was chosen before the call is either in its queues or in one of these copies. Raises QuorumError.
+    """
+    try:
+        query = await table.query(set_id, partial(_scan_request, start, stop))
+    except StaleBucketError:  # the changes of a bucket are queued before it is deleted
+        following = successor(bucket_of(start))
+        is_over = following is None or (stop is not None and following >= stop)
+        return [], None if is_over or following is None else RowKey(following)
+    if len(query.pages) < query.needed:
+        raise QuorumError(query.needed, len(query.pages))
+    pages = query.pages.values()
+    end = min((page.next for page in pages if page.next is not None), default=None)
+    return [one for page in pages for one in page.rows if end is None or one.row < end], end
+
+
+def _scan_request(start: RowKey, stop: RowKey | None, epoch: int) -> Scan:
+    return Scan(
+        start=start,
+        stop=stop,
+        limit=OUTBOX_PAGE_ROWS,
+        epoch=epoch,
+        bucket_epoch=ANY_EPOCH,
+        skip=Skip.NO_CHANGES,
+    )
+
+
+async def flush_bucket(table: Table, set_id: int, bucket: BucketId) -> None:
+    """Queues all changes of a fenced bucket, before its rows are dropped. Raises ClusterError.
+
+    It first gives the set's leader a moment to do so, which avoids duplicates.
+    """
+    end = successor(bucket)
+    start, stop = RowKey(bucket), None if end is None else RowKey(end)
+    for _ in range(_FLUSH_POLLS):
+        if await scan_outboxes(table, set_id, start, stop) == ([], None):
+            return
+        await trio.sleep(_FLUSH_POLL_SECONDS)
+    cursor: RowKey | None = start
+    while cursor is not None:
+        copies, cursor = await scan_outboxes(table, set_id, cursor, stop)
+        rows = sorted({copy.row for copy in copies})
+        await queue_changes(table, set_id, await read_changes(table, set_id, rows))

@@ -1,0 +1,147 @@
+"""The durable queues of subscribers. Each subscriber has one in every set, which is a range of registers.
+
+Such a register, a segment, holds a batch of changes as its body row. It is named after its oldest change, so the first
+segment of a queue bounds the age of all others. A segment is deleted when its changes have been processed. If only some
+have been, it keeps the others and is marked as deferred.
+"""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+
+from cluster.base.errors import CorruptError, PreconditionError
+from cluster.base.ids import RowKey
+from cluster.base.supervision import run_together
+from cluster.feed.model import ObjectChange
+from cluster.metadata.scan import Scanner, Span
+from cluster.metadata.table import RegisterRef, Table
+from cluster.register.eras import ANY_EPOCH
+from cluster.register.keys import QUEUES, bucket_of, is_segment, queue_id, segment_row, successor
+from cluster.register.mutations import DeleteVersion, Precondition, Present
+from cluster.register.records import Version
+
+SEGMENT_CHANGES = 256  # at most
+_SEGMENTS_AT_ONCE = 32
+_DEFERRED = b"deferred"  # the attributes of such a segment
+
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(list[ObjectChange])
+
+
+class QueueSegment(msgspec.Struct, frozen=True):
+    """A segment that has been read. It has no changes if no drive could return them."""
+
+    row: RowKey
+    is_deferred: bool
+    changes: Sequence[ObjectChange]
+
+
+def is_deferred(segment: Version) -> bool:
+    """Returns whether the subscriber has been offered the changes of a segment, and has left them."""
+    return segment.attributes == _DEFERRED
+
+
+def in_order(segments: Sequence[QueueSegment]) -> list[ObjectChange]:
+    """Returns the changes of some segments by their sequencers, without duplicates."""
+    changes = {change: None for segment in segments for change in segment.changes}
+    return sorted(changes, key=lambda change: change.sequencer)
+
+
+class ChangeQueue:
+    """The queue of one subscriber in one set. Any number of nodes may use it at once. Methods raise ClusterError."""
+
+    def __init__(self, table: Table, set_id: int, subscriber: str) -> None:
+        self._table, self._set_id, self.subscriber = table, set_id, subscriber
+        self.start = RowKey(queue_id(subscriber))
+
+    async def append(self, changes: Sequence[ObjectChange]) -> None:
+        """Stores changes durably. After an error, some of them may have been stored."""
+        for at in range(0, len(changes), SEGMENT_CHANGES):
+            some = changes[at : at + SEGMENT_CHANGES]
+            oldest_ms = min(change.time_ms for change in some)
+            await self._write(
+                segment_row(self.subscriber, oldest_ms, self._table.clock.tick()), some
+            )
+
+    async def read(
+        self, start: RowKey, *, skips_deferred: bool = False
+    ) -> tuple[list[QueueSegment], RowKey | None]:
+        """Returns the next segments with about SEGMENT_CHANGES changes, and where to continue, or None at the end.
+
+        With `skips_deferred`, the result may be empty before the end.
+        """
+        span = Span(start=start, stop=_end_of(self.start), bucket_epoch=ANY_EPOCH)
+        found, following = await Scanner(self._table).scan([self._set_id], span, _SEGMENTS_AT_ONCE)
+        segments, count = list[QueueSegment](), 0
+        for item in found:
+            if count >= SEGMENT_CHANGES:
+                return segments, item.row
+            state = item.state
+            assert state is not None
+            segment = state.versions[0]
+            if not (skips_deferred and is_deferred(segment)):
+                changes = await self._read_changes(item.row, segment)
+                segments.append(QueueSegment(item.row, is_deferred(segment), changes))
+                count += len(changes)
+        return segments, following
+
+    async def _read_changes(self, row: RowKey, segment: Version) -> Sequence[ObjectChange]:
+        assert segment.body is not None
+        with suppress(CorruptError):  # it must not block the rest of the queue
+            if data := await self._table.read_body(self._ref(row), segment.body):
+                return _decoder.decode(data)
+        return ()
+
+    async def settle(
+        self, segments: Sequence[QueueSegment], left: Collection[ObjectChange]
+    ) -> None:
+        """Removes the changes of these segments from the queue, except those in `left`, which are deferred."""
+        kept = set(left)
+
+        async def settle_one(segment: QueueSegment) -> None:
+            changes = [change for change in segment.changes if change in kept] if kept else []
+            if not changes:
+                await self._table.commit(self._ref(segment.row), DeleteVersion())
+            elif len(changes) < len(segment.changes) or not segment.is_deferred:
+                with suppress(PreconditionError):  # another node has processed all of them
+                    await self._write(segment.row, changes, _DEFERRED, (Present(),))
+
+        await run_together(*(partial(settle_one, one) for one in segments if one.changes))
+
+    async def _write(
+        self,
+        row: RowKey,
+        changes: Sequence[ObjectChange],
+        attributes: bytes = b"",
+        expect: tuple[Precondition, ...] = (),
+    ) -> None:
+        data, size = _encoder.encode(changes), len(changes)
+        await self._table.write_value(
+            self._ref(row), data, expect=expect, size=size, attributes=attributes
+        )
+
+    def _ref(self, row: RowKey) -> RegisterRef:
+        return RegisterRef(row, self._set_id, ANY_EPOCH)
+
+
+async def first_segments(table: Table, set_id: int) -> list[RowKey]:
+    """Returns the first row of each queue in a set that is not empty. It costs a round for each of them."""
+    rows: list[RowKey] = []
+    cursor: RowKey | None = RowKey(QUEUES)
+    stop = _end_of(QUEUES)
+    while cursor is not None and cursor < stop:
+        span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH)
+        found, cursor = await Scanner(table).scan([set_id], span, 1)
+        if found:
+            if is_segment(found[0].row):
+                rows.append(found[0].row)
+            cursor = _end_of(bucket_of(found[0].row))
+    return rows
+
+
+def _end_of(prefix: bytes) -> RowKey:
+    end = successor(prefix)
+    assert end is not None  # QUEUES begins with a zero byte
+    return RowKey(end)

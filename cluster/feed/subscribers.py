@@ -1,0 +1,69 @@
+"""Reads and changes the queues of subscribers in all sets, from any process."""
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+
+from cluster.base.ids import RowKey
+from cluster.feed.backlog import read_backlog_of
+from cluster.feed.model import Deliver, FeedBacklog, ObjectChange
+from cluster.feed.queues import ChangeQueue, in_order
+from cluster.layout.document import Layout
+from cluster.layout.placement import home_set
+from cluster.metadata.table import Table
+
+
+class SubscriberQueues:
+    """The part of the change feed that needs no drives of its own."""
+
+    def __init__(self, table: Table, layout: Callable[[], Layout]) -> None:
+        self._table, self._layout = table, layout
+
+    async def backlog(self, prefix: str) -> FeedBacklog:
+        """Returns the backlogs, in the whole cluster, of the subscribers whose names start with `prefix`.
+
+        In each set it costs three rounds, and one for each queue that is not empty. Raises ClusterError.
+        """
+        while True:
+            set_ids = self._set_ids()
+            backlog = await read_backlog_of(self._table, set_ids, prefix)
+            if self._set_ids() == set_ids:  # otherwise the replies have revealed a new set
+                return backlog
+
+    async def enqueue(
+        self, subscriber: str, changes: Sequence[ObjectChange], placement_sets: Sequence[int] = ()
+    ) -> None:
+        """Durably adds changes to a subscriber's queue. After a ClusterError, some of them may have been added.
+
+        With the `placement_sets` of their bucket, they join the other changes of their keys in the same set.
+        """
+        by_set: defaultdict[int, list[ObjectChange]] = defaultdict(list)
+        set_ids = placement_sets or self._set_ids()
+        for change in changes:
+            by_set[home_set(change.bucket_id, change.key, set_ids)].append(change)
+        for set_id, some in by_set.items():
+            await ChangeQueue(self._table, set_id, subscriber).append(some)
+
+    async def peek(self, subscriber: str, limit: int) -> list[ObjectChange]:
+        """Returns up to `limit` of the oldest changes in a subscriber's queue. Raises ClusterError."""
+        found: list[ObjectChange] = []
+        for set_id in self._set_ids():
+            queue, count = ChangeQueue(self._table, set_id, subscriber), len(found)
+            cursor: RowKey | None = queue.start
+            while cursor is not None and len(found) < count + limit:
+                segments, cursor = await queue.read(cursor)
+                found += in_order(segments)
+        return sorted(found, key=lambda change: (change.time_ms, change.sequencer))[:limit]
+
+    async def drain(self, subscriber: str, deliver: Deliver) -> None:
+        """Offers each change in a queue that nobody serves to `deliver` once. Raises its errors, and ClusterError."""
+        for set_id in self._set_ids():
+            queue = ChangeQueue(self._table, set_id, subscriber)
+            cursor: RowKey | None = queue.start
+            while cursor is not None:
+                segments, cursor = await queue.read(cursor)
+                if changes := in_order(segments):
+                    await queue.settle(segments, await deliver(subscriber, changes))
+
+    def _set_ids(self) -> tuple[int, ...]:
+        """Returns the sets that can have changes. An unused set may be removed, so it must get no queue."""
+        return tuple(one.set_id for one in self._layout().sets if one.is_used)

@@ -1,0 +1,148 @@
+"""The changes that a write leaves in its record for the subscribers of its bucket: a transactional outbox (ADR 45).
+
+A change is part of the state that the drives accept, so it exists if and only if its write takes effect (I22). It stays
+in the record until it has been copied to the queues of its subscribers. Each drive then removes it from its own copy of
+the state, without a new ballot. The copies of one state can therefore differ in their changes, and a change that is
+missing from any of them is known to be in the queues (I23).
+"""
+
+from collections.abc import Callable, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.clock import Ballot
+from cluster.register.anti_entropy import RowAt
+from cluster.register.records import ChangeKind, KeyState, PendingChange, Version
+
+
+class Subscription(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A subscriber's interest in some of the changes of a bucket. An empty filter matches everything.
+
+    A change is delivered once for each distinct pair of subscriber and label among the subscriptions that it matches.
+
+    Attributes:
+        subscriber: The name of the queue, such as "notify:NAME", of at most 255 bytes. It is global, so several buckets
+            can share a queue.
+        label: Opaque, and delivered with each change. It is stored with each of them, so keep it short.
+        kinds: The kinds of change.
+        causes: The names of their causes.
+        prefix: The beginning of their keys.
+        suffix: The end of their keys.
+    """
+
+    subscriber: str
+    label: str = ""
+    kinds: tuple[ChangeKind, ...] = ()
+    causes: tuple[str, ...] = ()
+    prefix: bytes = b""
+    suffix: bytes = b""
+
+    def may_match(self, key: bytes, cause: str) -> bool:
+        """Returns whether a write of this key for this cause matches, if it turns out to be of the right kind."""
+        is_cause = not self.causes or cause in self.causes
+        return is_cause and key.startswith(self.prefix) and key.endswith(self.suffix)
+
+
+class Resubscribe(msgspec.Struct, frozen=True):
+    """Replaces all subscriptions of a bucket whose subscriber starts with `prefix`."""
+
+    prefix: str
+    subscriptions: tuple[Subscription, ...]
+
+    def apply(self, old: Sequence[Subscription]) -> tuple[Subscription, ...]:
+        """Returns the new subscriptions of the bucket, ordered by subscriber."""
+        assert all(one.subscriber.startswith(self.prefix) for one in self.subscriptions)
+        others = (one for one in old if not one.subscriber.startswith(self.prefix))
+        return tuple(sorted((*others, *self.subscriptions), key=lambda one: one.subscriber))
+
+
+def _describe_nothing(_: Version) -> bytes:
+    return b""
+
+
+class Cause(msgspec.Struct, frozen=True):
+    """Why a write happens. The cluster only compares the name with those in subscriptions.
+
+    `describe` returns the opaque details of the change, given the version that was added, removed or updated. It must
+    be pure and must not raise. It is called only if the change has a subscriber.
+    """
+
+    name: str
+    describe: Callable[[Version], bytes] = _describe_nothing
+
+
+NO_CAUSE = Cause("")
+
+
+class Announcement(msgspec.Struct, frozen=True):
+    """Asks a commit to record its change. `subscriptions` are those of the bucket that match the key and the cause."""
+
+    bucket: str
+    cause: Cause
+    subscriptions: Sequence[Subscription]
+
+
+class DropChanges(msgspec.Struct, frozen=True, kw_only=True):
+    """Announces that the changes of each row, up to a ballot at which it was chosen, are in their queues.
+
+    Like LEARN, it states a fact, so every drive obeys it in any epoch. Losing it can only cause duplicates.
+    """
+
+    rows: Sequence[RowAt]
+
+
+def add_change(
+    announcement: Announcement, base: KeyState, new: KeyState, ballot: Ballot, time_ms: int
+) -> tuple[PendingChange, ...]:
+    """Returns the changes of `base`, and the one that leads to `new` at `ballot` if a subscription matches it."""
+    found = _find_difference(base, new)
+    if found is None:
+        return base.changes
+    kind, version = found
+    recipients = {
+        (one.subscriber, one.label): None
+        for one in announcement.subscriptions
+        if not one.kinds or kind in one.kinds
+    }
+    if not recipients:
+        return base.changes
+    change = PendingChange(
+        sequencer=ballot,
+        time_ms=time_ms,
+        kind=kind,
+        cause=announcement.cause.name,
+        bucket=announcement.bucket,
+        version_id=version.version_id,
+        delete_marker=version.delete_marker,
+        size=version.size,
+        etag=version.etag,
+        details=announcement.cause.describe(version),
+        recipients=tuple(recipients),
+    )
+    return (*base.changes, change)
+
+
+def _find_difference(base: KeyState, new: KeyState) -> tuple[ChangeKind, Version] | None:
+    """Returns what a write did to the versions. A version that a new one replaces is not reported, as in S3."""
+    left = {version.version_ballot: version for version in base.versions}
+    updated = None
+    for version in new.versions:
+        old = left.pop(version.version_ballot, None)
+        if old is None:
+            return ChangeKind.MARKER if version.delete_marker else ChangeKind.CREATED, version
+        if old != version:
+            updated = version
+    if left:
+        return ChangeKind.REMOVED, next(iter(left.values()))
+    return None if updated is None else (ChangeKind.UPDATED, updated)
+
+
+def without_changes(state: KeyState, through: Ballot) -> KeyState | None:
+    """Returns the state without its changes up to the ballot `through`, or None if it has no such change."""
+    changes = state.changes
+    if not changes or changes[0].sequencer > through:
+        return None
+    if changes[-1].sequencer <= through:
+        return replace(state, changes=())
+    return replace(state, changes=tuple(one for one in changes if one.sequencer > through))

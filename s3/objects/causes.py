@@ -1,0 +1,60 @@
+"""Why S3 changes an object, as the change feed reports it to subscribers (ADR 45)."""
+
+import enum
+from functools import partial
+
+import msgspec
+
+from cluster.objects.model import Cause, Version
+from s3.objects.metadata import size_of
+from s3.request import S3Request
+
+
+class CauseName(enum.StrEnum):
+    """The names of causes. They are stored in subscriptions and queues, so they must never change."""
+
+    PUT = "put"
+    POST = "post"  # a browser's form
+    COPY = "copy"
+    MULTIPART = "multipart"
+    DELETE = "delete"
+    PUT_TAGS = "put-tags"
+    DELETE_TAGS = "delete-tags"
+    ACL = "acl"
+    RETENTION = "retention"
+    LEGAL_HOLD = "legal-hold"
+    EXPIRY = "expiry"
+
+
+class ChangeDetails(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The `details` of a change. The fields about the request are empty if the store itself made the change."""
+
+    size: int = 0  # bytes of the object as clients see it, also if it is encrypted
+    account: str = ""  # of the caller; empty for an anonymous one
+    user: str = ""  # empty for the account's root user
+    remote: str = ""  # the client's address
+    request_id: str = ""
+
+
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(ChangeDetails)
+
+
+def caused_by(name: CauseName, request: S3Request | None = None) -> Cause:
+    """Returns the cause of a write that a request makes, or that the store makes by itself."""
+    return Cause(name, partial(_describe, request))
+
+
+def _describe(request: S3Request | None, version: Version) -> bytes:
+    size = 0 if version.delete_marker else size_of(version)
+    if request is None:
+        return _encoder.encode(ChangeDetails(size))
+    caller = request.identity
+    return _encoder.encode(
+        ChangeDetails(size, caller.owner, caller.user, request.head.remote, request.request_id)
+    )
+
+
+def decode_details(details: bytes) -> ChangeDetails:
+    """Decodes the `details` of a change."""
+    return _decoder.decode(details) if details else ChangeDetails()

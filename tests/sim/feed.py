@@ -1,0 +1,293 @@
+"""The change feed under faults: clients write, subscribers come and go, and the feed must reproduce the buckets (I22 to I24)."""
+
+import math
+from collections import defaultdict
+from contextlib import suppress
+from functools import partial
+from itertools import count
+
+import attrs
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError, ExistsError, OutcomeUnknownError
+from cluster.drives.drive import VOTING, DriveError
+from cluster.feed.model import SubscriberUnavailableError
+from cluster.objects.model import (
+    Absent,
+    Cause,
+    ChangeKind,
+    Resubscribe,
+    Subscription,
+    Versioning,
+    VersionPosition,
+)
+from cluster.register.messages import CHANGES
+from tests.sim import changing, cluster
+from tests.sim.changing import ChangingWorld
+from tests.sim.checkers import ViolationError
+from tests.sim.cluster import ClusterWorld
+from tests.sim.content import put_request
+from tests.sim.network import LinkSettings
+from tests.sim.world import persist
+
+PREFIX = "sim:"
+STEADY, MOODY = "sim:steady", "sim:moody"  # the second one is often down, and defers changes
+SUBSCRIBE = Resubscribe(PREFIX, (Subscription(STEADY), Subscription(MOODY)))
+DRAIN_SECONDS = 150
+TURNS = {"put": 8, "create": 2, "delete": 4, "remove": 3, "tag": 2, "burst": 1, "temporary": 1}
+
+
+@attrs.define
+class Write:
+    """What a client knows of one write. Its number is in the details of its change."""
+
+    bucket: bytes
+    key: bytes
+    start: float
+    end: float = math.inf
+    outcome: str = "unknown"  # or "changed", or "nothing" if it certainly had no effect
+
+
+class FeedClients:
+    """The writers and the subscribers of a run."""
+
+    def __init__(self, rng, trace, habits):
+        self.rng, self.trace, self.habits = rng, trace, habits
+        self.writes: dict[int, Write] = {}
+        self.changes = {}  # by the number of the write
+        self.done_at = defaultdict(dict)  # for each subscriber, when it first processed each write
+        self.deliveries = 0
+        self.marks = []  # (when it was asked for, when it was answered, the backlog)
+        self.is_moody = True
+        self._numbers = count(1)
+        self._versions = []  # (bucket name, key, version id)
+        self.buckets = {}
+
+    async def open_bucket(self, store, name, versioning=Versioning.UNVERSIONED):
+        with suppress(ExistsError):
+            await store.create_bucket(name, "root", b"", versioning)
+        return await store.change_bucket(await store.get_bucket(name), bytes, SUBSCRIBE)
+
+    async def set_up(self, store):
+        for name, mode in (("plain", Versioning.UNVERSIONED), ("kept", Versioning.ENABLED)):
+            self.buckets[name] = await persist(partial(self.open_bucket, store, name, mode))
+
+    # -- writers
+
+    async def turn(self, store, _who):
+        rng = self.rng
+        (kind,) = rng.choices(list(TURNS), list(TURNS.values()))
+        bucket, key = rng.choice(list(self.buckets.values())), rng.choice(self.habits.keys[:3])
+        if kind == "burst":  # enough for a record to spill
+            for _ in range(rng.choice([3, 18])):
+                await self.put(store, bucket, key)
+        elif kind == "temporary":
+            with suppress(ClusterError):
+                await self.use_and_delete(store, f"temporary-{next(self._numbers)}")
+        elif kind in {"put", "create"}:
+            await self.put(store, bucket, key, (Absent(),) if kind == "create" else ())
+        elif kind == "delete":
+            await self.delete(store, bucket, key)
+        elif self._versions:
+            name, key, version_id = rng.choice(self._versions)
+            change = self.delete if kind == "remove" else self.tag
+            await change(store, self.buckets[name], key, version_id)
+
+    async def use_and_delete(self, store, name):
+        bucket = await self.open_bucket(store, name)
+        await self.put(store, bucket, b"key")
+        await self.delete(store, bucket, b"key")
+        await store.delete_bucket(bucket)
+
+    async def put(self, store, bucket, key, expect=(), source=None):
+        def work(number, cause):
+            value = number, self.rng.choice([1, 1, 1, 5000]) if source is None else 1
+            request = put_request(value, self.rng, expect, source)
+            return store.put(bucket, key, replace(request, cause=cause))
+
+        version = await self._write(bucket, key, "put", work)
+        if version is not None and bucket.name in self.buckets:
+            self._versions.append((bucket.name, key, version.version_id or b""))
+
+    async def delete(self, store, bucket, key, version_id=None):
+        def work(_, cause):
+            return store.delete(bucket, key, version_id=version_id, cause=cause)
+
+        await self._write(bucket, key, "delete", work)
+
+    async def tag(self, store, bucket, key, version_id):
+        def work(number, cause):
+            tags = b"%d" % number
+            return store.change_attributes(bucket, key, version_id, lambda _: tags, cause=cause)
+
+        await self._write(bucket, key, "tag", work)
+
+    async def _write(self, bucket, key, name, work):
+        number, version = next(self._numbers), None
+        write = self.writes[number] = Write(bucket.bucket_id, key, trio.current_time())
+        try:
+            with trio.move_on_after(self.rng.choice(self.habits.patience)):
+                version = await work(number, Cause(name, lambda _: b"%d" % number))
+        except OutcomeUnknownError:
+            pass
+        except ClusterError:
+            write.outcome = "nothing"
+        if version is not None:
+            write.outcome, write.end = "changed", trio.current_time()
+        self.trace.say(name, bucket.name, key, number, write.outcome)
+        return version
+
+    # -- subscribers
+
+    async def deliver(self, subscriber, changes):
+        await trio.sleep(self.rng.choice([0, 0, 0.01, 0.3]) if self.is_moody else 0)
+        is_moody = self.is_moody and subscriber == MOODY
+        if is_moody and self.rng.random() < 0.5:
+            raise SubscriberUnavailableError
+        left = [change for change in changes if is_moody and self.rng.random() < 0.3]
+        for change in changes:
+            number = int(change.details)
+            if self.changes.setdefault(number, change) != change:
+                raise ViolationError(f"I22: write {number} has two changes")
+            if change not in left:
+                self.deliveries += 1
+                self.done_at[subscriber].setdefault(number, trio.current_time())
+                self.trace.say("delivered", subscriber, number)
+        return left
+
+    async def note_mark(self, feed):
+        asked = trio.current_time()
+        with suppress(ClusterError):
+            backlog = await feed.backlog(PREFIX)
+            self.marks.append((asked, trio.current_time(), backlog))
+
+    # -- what must hold
+
+    def check_deliveries(self):
+        for number, write in self.writes.items():
+            seen = [number in self.done_at[subscriber] for subscriber in (STEADY, MOODY)]
+            if write.outcome == "nothing" and number in self.changes:
+                raise ViolationError(f"I22: write {number} failed, and has a change")
+            if (write.outcome == "changed" or number in self.changes) and not all(seen):
+                raise ViolationError(f"I23: the change of write {number} was lost")
+
+    def check_marks(self):
+        for asked, answered, backlog in self.marks:
+            for subscriber, done_at in self.done_at.items():
+                mark = backlog.high_water_ms(subscriber)
+                for number, change in self.changes.items():
+                    is_covered = self.writes[number].end < asked and change.time_ms < mark
+                    if is_covered and done_at[number] > answered:
+                        raise ViolationError(f"I24: at {asked}, the mark had passed write {number}")
+
+    def check_order(self):
+        """Sequencers follow real time. Changes of older versions of a key are only ordered for each version."""
+        lanes = defaultdict(list)
+        for number, change in sorted(self.changes.items(), key=lambda item: item[1].sequencer):
+            lanes[change.bucket_id, change.key, change.version_id].append(number)
+            if change.kind in {ChangeKind.CREATED, ChangeKind.MARKER}:
+                lanes[change.bucket_id, change.key].append(number)
+        for numbers in lanes.values():
+            begun = -math.inf
+            for number in numbers:
+                if self.writes[number].end < begun:
+                    raise ViolationError(f"the sequencer of write {number} is out of order")
+                begun = max(begun, self.writes[number].start)
+
+    def replay(self, bucket):
+        """Returns the ETag and the attributes of each version that the feed says the bucket has."""
+        versions = {}
+        for change in sorted(self.changes.values(), key=lambda change: change.sequencer):
+            if change.bucket_id == bucket.bucket_id:
+                if change.kind is ChangeKind.REMOVED:
+                    versions.pop((change.key, change.version_id), None)
+                else:
+                    tags = change.details if change.kind is ChangeKind.UPDATED else b""
+                    versions[change.key, change.version_id] = change.etag, tags
+        return versions
+
+
+async def list_all(store, bucket):
+    found, start = {}, VersionPosition(b"")
+    while start is not None:
+        page = await store.list_versions(bucket, prefix=b"", delimiter=b"", start=start, limit=1000)
+        for entry in page.entries:
+            found[entry.key, entry.version.version_id] = (
+                entry.version.etag,
+                entry.version.attributes,
+            )
+        start = page.resume
+    return found
+
+
+class WithFeed:
+    """Makes a world's nodes serve the subscribers, and replaces its clients and its checks."""
+
+    make_clients = FeedClients
+
+    def start(self, node):
+        super().start(node)
+        self._nursery.start_soon(self._serve, self.processes[node])
+
+    async def _serve(self, process):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(process.core.feed.serve, PREFIX, self.clients.deliver)
+            await process.died.wait()
+            nursery.cancel_scope.cancel()
+
+    async def live_through(self, *around):
+        self.network.use(LinkSettings())  # some seeds can commit next to nothing over their links
+        await self.clients.set_up(self.processes[self.nodes[0]].store)
+        self.network.use(cluster.LINKS[self.links])
+        await super().live_through(*around, self._ask_for_marks)
+
+    async def _ask_for_marks(self):
+        while True:
+            await trio.sleep(self.rng.choice([0.05, 0.3, 1]))
+            with trio.move_on_after(3):
+                await self.clients.note_mark(self.processes[self.pick()].core.feed)
+
+    def outbox_rows(self):
+        voting = (drive for drive in self.drives if drive.state in VOTING)
+        heads = (head for drive in voting for head in drive.disk.index.rows.values())
+        return [head.row for head in heads if head.flags & CHANGES]
+
+    async def drain(self):
+        """Waits until no drive has a change, and no queue."""
+        self.clients.is_moody = False
+        feed = self.processes[self.nodes[0]].core.feed
+        with trio.move_on_after(DRAIN_SECONDS):
+            while self.outbox_rows() or (await persist(partial(feed.backlog, ""))).subscribers:
+                for drive in self.drives:
+                    with suppress(DriveError):
+                        await drive.collect()
+                await trio.sleep(1)
+            return
+        backlog = await persist(partial(feed.backlog, ""))
+        raise ViolationError(f"the feed does not drain: {self.outbox_rows()}, {backlog}")
+
+    async def check(self, store):
+        clients = self.clients
+        await self.drain()
+        for bucket in clients.buckets.values():
+            stored, told = await persist(partial(list_all, store, bucket)), clients.replay(bucket)
+            if stored != told:
+                different = sorted(map(str, stored.items() ^ told.items()))
+                raise ViolationError(f"I22: the feed does not reproduce the bucket: {different}")
+        clients.check_deliveries()
+        clients.check_marks()
+        clients.check_order()
+        self.oracle.look()
+
+
+class FeedWorld(WithFeed, ClusterWorld):
+    """With crashes, partitions and failing drives."""
+
+
+class ChangingFeedWorld(WithFeed, ChangingWorld):
+    """Drives are also replaced and moved, and sets are added."""
+
+
+scenario = partial(cluster.scenario, make_world=FeedWorld)
+changing_scenario = partial(changing.scenario, make_world=ChangingFeedWorld)

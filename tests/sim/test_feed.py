@@ -1,0 +1,306 @@
+"""The change feed in the simulator: random runs, and for each safeguard one scenario that fails without it."""
+
+from contextlib import asynccontextmanager
+from functools import partial
+
+import pytest
+import trio
+
+from cluster.base.errors import ClusterError
+from cluster.feed import backlog, collector, outboxes
+from cluster.feed.collector import ChangeCollector
+from cluster.feed.model import SubscriberUnavailableError
+from cluster.feed.outboxes import ChosenChanges
+from cluster.feed.queues import ChangeQueue
+from cluster.layout.document import DriveRef
+from cluster.objects.buckets.catalog import Buckets
+from cluster.objects.buckets.deletion import Deletions
+from cluster.objects.model import Resubscribe
+from cluster.register import proposer
+from cluster.register.acceptor import Acceptor
+from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.messages import Accept, Failed, Scan
+from cluster.register.records import decode_state
+from cluster.topology.changes.positions import PositionRef, replace_drive
+from tests.drives.memory.drive import MemoryDrive
+from tests.sim import feed
+from tests.sim.checkers import ViolationError
+from tests.sim.cluster import NODES
+from tests.sim.content import Bytes
+from tests.sim.feed import MOODY, PREFIX, STEADY, SUBSCRIBE, WithFeed
+from tests.sim.mutants import edited, replaced
+from tests.sim.quiet import quiet_world
+from tests.sim.run import simulate
+from tests.sim.seeds import find_violation, sweep
+from tests.sim.test_takeovers import QuietChanges
+
+pytestmark = pytest.mark.sim
+LEADER, SECOND, THIRD = NODES
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("world", "scenario", "share"),
+    [("feed", feed.scenario, 8), ("feed-changing", feed.changing_scenario, 16)],
+    ids=["cluster", "changing"],
+)
+def test_seeds(request, world, scenario, share):
+    sweep(scenario, range(max(1, request.config.getoption("--seeds") // share)), world)
+
+
+class QuietFeed(WithFeed, QuietChanges):
+    """Nothing goes wrong unless the test does it."""
+
+
+@asynccontextmanager
+async def subscribed(rng, trace):
+    """Yields a quiet world, its clients, the store of a node that does not lead, and a bucket. Checks the feed in the end."""
+    async with quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=QuietFeed) as (
+        world,
+        _,
+    ):
+        clients, store = world.clients, world.processes[SECOND].store
+        clients.is_moody, clients.habits.patience = False, (60,)
+        await clients.set_up(store)
+        yield world, clients, store, clients.buckets["plain"]
+        await world.check(store)
+
+
+def stalled_collectors():
+    async def do_nothing(*_):
+        await trio.lowlevel.checkpoint()
+
+    return replaced(ChangeCollector, "_queue", lambda _: do_nothing)
+
+
+async def an_idle_store(rng, trace):
+    async with subscribed(rng, trace) as (_, clients, store, bucket):
+        await trio.sleep(3)
+        await clients.put(store, bucket, b"key")
+        await trio.sleep(0.1)
+        assert clients.deliveries == 2
+        await trio.sleep(3)
+        requests = []
+
+        def counted(submit):
+            return lambda drive, request, reply: (
+                requests.append(request),
+                submit(drive, request, reply),
+            )
+
+        with replaced(MemoryDrive, "submit", counted):
+            await trio.sleep(5)
+        assert not [one for one in requests if isinstance(one, Scan) and one.start >= AFTER_SYSTEM]
+        assert clients.deliveries == 2
+
+
+def test_a_change_is_delivered_once_and_at_once_and_then_nothing_polls():
+    simulate(an_idle_store, seed=1)
+
+
+async def a_hot_key_while_a_subscriber_is_down(rng, trace):
+    async with subscribed(rng, trace) as (world, clients, store, bucket):
+        deliver, longest = clients.deliver, 0
+
+        async def refuse_moody(subscriber, changes):
+            if subscriber == MOODY:
+                raise SubscriberUnavailableError
+            return await deliver(subscriber, changes)
+
+        clients.deliver = refuse_moody
+        await world.crash(LEADER, 0.1)  # it now serves with that function
+        await trio.sleep(3)
+        for _ in range(60):
+            await clients.put(store, bucket, b"hot")
+            heads = world.drives[1].disk.index.rows.values()
+            longest = max(longest, *(len(decode_state(head.state).changes) for head in heads))
+        await trio.sleep(1)
+        world.calendar.leap(24)
+        assert longest < 32
+        assert len(clients.done_at[STEADY]) == clients.deliveries == 60
+        assert not world.outbox_rows()
+        pending = await world.processes[THIRD].core.feed.backlog(PREFIX)
+        assert {name: one.changes for name, one in pending.subscribers.items()} == {MOODY: 60}
+        assert pending.high_water_ms(MOODY) == min(c.time_ms for c in clients.changes.values())
+        assert pending.high_water_ms(STEADY) == pending.as_of_ms
+        clients.deliver = deliver
+        await world.crash(LEADER, 0.1)
+
+
+def test_a_subscriber_that_is_down_delays_nobody_and_loses_nothing():
+    simulate(a_hot_key_while_a_subscriber_is_down, seed=1)
+
+
+async def the_leader_dies(rng, trace):
+    async with subscribed(rng, trace) as (world, clients, store, bucket):
+        world.processes[LEADER].die()
+        await clients.put(store, bucket, b"key")
+        await trio.sleep(6)
+        if clients.deliveries != 2:
+            raise ViolationError("I23: nobody has taken over")
+        world.start(LEADER)
+        await trio.sleep(10)
+        assert clients.deliveries == 2  # the drives that missed it all bring no duplicate
+
+
+async def all_drives_are_replaced(rng, trace):
+    """One after the other, while the change is still in its record."""
+    async with subscribed(rng, trace) as (world, clients, store, bucket):
+        with stalled_collectors():
+            await clients.put(store, bucket, b"key")
+            for position, old in enumerate(list(world.drives)):
+                place, node = PositionRef(0, position), world.node_of(old)
+                new = DriveRef(world.add_drive(node, place).drive_id, node)
+                await world.propose(partial(replace_drive, target=place, new=new))
+                world.discard(old)
+                await world.until_whole()
+        assert not clients.deliveries
+
+
+@pytest.mark.long
+def test_a_change_outlives_all_drives_that_accepted_it():
+    simulate(all_drives_are_replaced, seed=1)
+
+
+async def only_the_leader_accepts(rng, trace):
+    """The write is on the leader's drive alone, and is superseded before anybody reads it there."""
+    async with subscribed(rng, trace) as (world, clients, store, bucket):
+
+        def one_acceptor(submit):
+            def filtered(drive, request, reply):
+                if not isinstance(request, Accept) or not request.row.endswith(b"key"):
+                    submit(drive, request, reply)
+                    return
+                if drive.drive_id == world.drives[0].drive_id:
+                    submit(drive, request, reply)
+                else:
+                    reply(Failed("lost"))
+
+            return filtered
+
+        with replaced(MemoryDrive, "submit", one_acceptor):
+            await clients.put(store, bucket, b"key")
+            await trio.sleep(6)
+        for other in (SECOND, THIRD):
+            world.network.partition(LEADER, other)
+        await trio.sleep(4)
+        await clients.delete(store, bucket, b"key")
+        await store.context.table.confirm(store.context.key_ref(bucket, b"key"), rewrite=True)
+        world.network.heal()
+
+
+def _trusts_one_copy(_):
+    async def read_changes(table, set_id, rows):
+        await trio.lowlevel.checkpoint()
+        heads = table.members_of(set_id).drives[0].disk.index.rows
+        return {
+            row: ChosenChanges(heads[row].ballot, decode_state(heads[row].state).changes)
+            for row in rows
+        }
+
+    return read_changes
+
+
+async def a_key_is_written_twice(rng, trace):
+    async with subscribed(rng, trace) as (_, clients, store, bucket):
+        with stalled_collectors():
+            for _ in range(2):
+                await clients.put(store, bucket, b"key")
+
+
+async def a_tombstone_grows_old(rng, trace):
+    async with subscribed(rng, trace) as (world, clients, store, bucket):
+        with stalled_collectors():
+            await clients.put(store, bucket, b"key")
+            await clients.delete(store, bucket, b"key")
+            world.calendar.leap(1)
+            await trio.sleep(25)
+
+
+async def a_bucket_is_deleted_at_once(rng, trace):
+    async with subscribed(rng, trace) as (_, clients, store, _):
+        with stalled_collectors():
+            await clients.use_and_delete(store, "temporary")
+            await trio.sleep(1)
+
+
+async def the_queue_cannot_be_written(rng, trace):
+    async with subscribed(rng, trace) as (_, clients, store, bucket):
+
+        async def fail(*_):
+            await trio.lowlevel.checkpoint()
+            raise ClusterError("no quorum")
+
+        with replaced(ChangeQueue, "append", lambda _: fail):
+            await clients.put(store, bucket, b"key")
+            await trio.sleep(1)
+
+
+async def an_upload_outlasts_the_subscription(rng, trace):
+    async with subscribed(rng, trace) as (world, clients, store, bucket):
+        before = await store.change_bucket(bucket, bytes, Resubscribe(PREFIX, ()))
+
+        class Slow(Bytes):
+            async def readinto(self, buffer):
+                if not self.at:
+                    await world.processes[THIRD].store.change_bucket(before, bytes, SUBSCRIBE)
+                return await super().readinto(buffer)
+
+        await clients.put(store, before, b"key", source=Slow(b"x", rng))
+        assert [write.outcome for write in clients.writes.values()] == ["changed"]
+
+
+async def a_mark_is_read_before_the_collection(rng, trace):
+    async with subscribed(rng, trace) as (world, clients, store, bucket):
+        with stalled_collectors():
+            await clients.put(store, bucket, b"key")
+            await trio.sleep(5)  # longer than the clocks differ
+            await clients.note_mark(world.processes[THIRD].core.feed)
+
+
+MUTANTS = {
+    "nobody searches the outboxes": (
+        the_leader_dies, "I23",
+        lambda: replaced(ChangeCollector, "search", lambda _: lambda *_: None),
+    ),
+    "an accepted change counts as chosen": (
+        only_the_leader_accepts, "I22",
+        lambda: replaced(collector, "read_changes", _trusts_one_copy),
+    ),
+    "a write forgets earlier changes": (
+        a_key_is_written_twice, "I23",
+        lambda: edited(proposer.add_change, "(*base.changes, change)", "(change,)"),
+    ),
+    "a tombstone with changes is purged": (
+        a_tombstone_grows_old, "I23",
+        lambda: edited(Acceptor.purge, "or held.state.changes", ""),
+    ),
+    "a bucket is deleted with its changes": (
+        a_bucket_is_deleted_at_once, "I23",
+        lambda: edited(Deletions._flush_changes, "record.subscriptions is not None", "False"),
+    ),
+    "changes are dropped before they are queued": (
+        the_queue_cannot_be_written, "reproduce",
+        lambda: edited(
+            outboxes.queue_changes,
+            "await run_for_each(list(queues), append, _AT_ONCE)",
+            "with suppress(Exception): await run_for_each(list(queues), append, _AT_ONCE)",
+        ),
+    ),
+    "a subscription begins no epoch": (
+        an_upload_outlasts_the_subscription, "reproduce",
+        lambda: edited(Buckets.change_attributes, "next_bucket_epoch(record.epoch)", "record.epoch"),
+    ),
+    "the mark ignores the outboxes": (
+        a_mark_is_read_before_the_collection, "I24",
+        lambda: edited(backlog._read_outboxes, "return changes,", "return set(),"),
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_safeguard_holds_and_its_mutant_is_caught(name):
+    scenario, said, mutant = MUTANTS[name]
+    simulate(scenario, seed=1)
+    with mutant():
+        find_violation(scenario, [1], said)
