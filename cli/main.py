@@ -37,6 +37,7 @@ _GROUPS = {
     "salvage": ("cli.salvage.command", "salvage_command"),
     "scrub": ("cli.commands.healing", "scrub"),
     "share": ("cli.commands.data.share", "share"),
+    "tier": ("cli.commands.data.tiers", "tier"),
     "token": ("cli.commands.sessions", "token"),
     "top": ("cli.commands.observe.top", "top"),
     "trace": ("cli.commands.observe.trace", "trace"),

@@ -19,6 +19,7 @@ BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "oidc": "ext.identity.oidc.extension:setup",
     "remotes": "ext.remotes.operations:setup_remotes",
     "website": "ext.website.extension:setup_website",
+    "tier": "ext.tier.extension:setup_tier",
 }
 
 

@@ -152,6 +152,7 @@ class Context:
     offload: Offload
     # Returns why `now` cannot be trusted to end a retention period, or "" if it can.
     clock_doubt: Callable[[], str] = str
+    day_seconds: float = 86_400.0  # of lifecycle rules and restores; shorter in tests
     key_encryption_keys: KeySource | None = None  # None disables encryption
     # Maps (account, user) to an id, or to None if unknown. User "" is the account itself. Raises UnavailableError.
     find_id: Callable[[str, str], Awaitable[str | None]] = _name_as_id

@@ -31,16 +31,22 @@ def print_usage(rows: list[BucketUsage]) -> None:
     """Prints the output of `bucket usage`, with a total if there are several buckets."""
     names = [(row.bucket, row.account) for row in rows]
     numbers: list[tuple[int, ...]] = [
-        (row.objects, row.versions, row.delete_markers, row.uploads, row.bytes) for row in rows
+        (row.objects, row.versions, row.delete_markers, row.uploads, row.bytes, row.tiered_bytes)
+        for row in rows
     ]
+    sizes = ("size", "on tiers") if any(row.tiered_bytes for row in rows) else ("size",)
     if len(rows) > 1:
         names.append(("(all)", ""))
         numbers.append(tuple(map(sum, zip(*numbers, strict=True))))
     table(
-        ("bucket", "account", "objects", "versions", "delete markers", "uploads", "size"),
+        ("bucket", "account", "objects", "versions", "delete markers", "uploads", *sizes),
         [
-            (*name, *(f"{count:,}" for count in counts), format_size(size))
-            for name, (*counts, size) in zip(names, numbers, strict=True)
+            (
+                *name,
+                *(f"{count:,}" for count in row[:4]),
+                *map(format_size, row[4 : 4 + len(sizes)]),
+            )
+            for name, row in zip(names, numbers, strict=True)
         ],
     )
     sharing: dict[tuple[str, int, int], list[str]] = {}

@@ -98,6 +98,10 @@ def print_object(found: ObjectPlacement) -> None:
     version = found.version
     paragraph(f"{found.bucket.name}/{found.key}   {version.size} bytes   ETag {version.etag}")
     storage = "inline" if version.inline else "sharded"
+    if version.tier is not None:
+        storage = (
+            f"{'restored from' if found.parts else 'on'} tier {version.tier} as {version.copy}"
+        )
     paragraph(f"home set {found.home_set}   ballot {list(found.ballot)}   {storage}")
     for part in found.parts:
         paragraph(

@@ -48,6 +48,12 @@ if TYPE_CHECKING:
     type=click.Path(path_type=Path),
     help="A file from `cluster backup`, to decrypt encrypted objects. --state works too.",
 )
+@click.option(
+    "--tier-copies",
+    multiple=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="A directory into which the prefix of a tier was downloaded. May be repeated.",
+)
 @PASSPHRASE
 @LOCAL_STATE
 @JSON
@@ -58,6 +64,7 @@ def salvage_command(
     buckets: tuple[str, ...],
     prefix: str,
     backup: Path | None,
+    tier_copies: tuple[Path, ...],
     passphrase_file: Path | None,
     state: Path | None,
     as_json: bool,
@@ -84,6 +91,7 @@ def salvage_command(
             Selection(buckets=frozenset(buckets), prefix=os.fsencode(prefix)),
             read_backup(backup, passphrase_file) if backup is not None else None,
             StateDirectory(state) if state is not None else None,
+            tier_copies,
         )
     except ConfigError as error:
         fail(str(error), exits.CONFIG)

@@ -83,6 +83,7 @@ def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dic
         "legal_hold": lock.hold,
         "encryption": "SSE-C" if encryption.algorithm == CUSTOMER else encryption.algorithm,
         "encryption_key": encryption.master,
+        "tier_copy": found.copy_name,
     }
     return {
         **entry,

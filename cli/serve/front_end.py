@@ -62,6 +62,7 @@ class FrontEnd:
             region=config.region,
             now=machine.now,
             clock_doubt=core.clock_doubt,
+            day_seconds=config.lifecycle_day_seconds,
             offload=machine.offload,
             key_encryption_keys=core.key_encryption_keys,
             find_id=core.directory.find_id,

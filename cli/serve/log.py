@@ -44,6 +44,7 @@ _WARNINGS = frozenset({
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",
     "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
     "MinioBucketShadowed", "MinioVariablesIgnored",
+    "TierTaskFailed", "TransitionFailed",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

@@ -132,6 +132,21 @@ class Registry(Generic[_S]):
 
         await self._change(drop)
 
+    async def update(self, name: str, change: Callable[[_S | None], _S | None]) -> None:
+        """Atomically replaces the settings of an entry, where None stands for no entry. It ignores holders.
+
+        `change` may be called again after a conflict, and may raise an error to leave the entry as it is.
+        """
+
+        def apply(entries: _Stored) -> None:
+            old = entries.pop(check_name(self._kind, name), None)
+            new = change(None if old is None else self._decoder.decode(old.settings))
+            if new is not None:
+                entry = old or StoredEntry(name, b"", b"", ())
+                entries[name] = replace(entry, settings=msgspec.msgpack.encode(new))
+
+        await self._change(apply)
+
     async def hold(self, name: str, holder: str) -> None:
         """Keeps an entry from being removed, for a holder such as "storage class COLD". Raises NotFoundError.
 

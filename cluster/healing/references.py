@@ -117,9 +117,9 @@ async def decide_bodies(
 
 
 def _may_be_a_copy(check: ReferenceCheck, verdict: BodyVerdict) -> bool:
-    """Returns whether a remote body would be collected only for its age. A data move may still have proposed it."""
+    """Returns whether a body would be collected only for its age. A move or a restore may still have proposed it."""
     is_known = check.seen or check.dead or bool(check.upload)
-    return verdict is BodyVerdict.COLLECT and not is_known and check.set_id != check.home
+    return verdict is BodyVerdict.COLLECT and not is_known
 
 
 async def _fence_spills(table: Table, ref: RegisterRef) -> None:
@@ -132,5 +132,6 @@ async def _fence_spills(table: Table, ref: RegisterRef) -> None:
             [ref.set_id], span, _SPILLS_AT_A_TIME, only_live=False
         )
         for row in rows:
-            if row.state is not None and row.state.names_data:
+            state = row.state
+            if state is not None and (state.names_data or any(v.tiered for v in state.versions)):
                 await table.confirm(healing_ref(row.row, ref.set_id), rewrite=True)

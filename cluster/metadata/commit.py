@@ -39,10 +39,18 @@ from cluster.register.proposer import (
     TooOld,
     Unknown,
 )
-from cluster.register.records import BodyId, KeyState
+from cluster.register.records import BodyId, KeyState, Version
 
 ReadBodies = Callable[[KeyState, Mapping[BodyId, bytes]], Awaitable[Mapping[BodyId, bytes] | None]]
 Revise = Callable[[], Mutation | None]  # returns None to keep the mutation
+
+
+class UnreleasedError(UnavailableError):
+    """An operation was refused because it would drop the copies of these versions, which need RELEASE tasks first."""
+
+    def __init__(self, versions: tuple[Version, ...]) -> None:
+        super().__init__("the deletion of the version's copy on a tier could not be queued in time")
+        self.versions = versions
 
 
 @attrs.frozen(kw_only=True)
@@ -184,6 +192,8 @@ def refusal_error(refused: Refused) -> ClusterError:
         return NotFoundError("upload")
     if refused.reason == "moved":
         return MovedError("the version's metadata is being moved")
+    if refused.reason == "tiered":
+        return UnreleasedError(refused.base.versions)
     if refused.reason == "no-room":
         return TooManyVersionsError(len(refused.base.versions))
     if refused.reason == "uploads":

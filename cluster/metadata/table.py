@@ -8,7 +8,7 @@
 A commit cannot be cancelled after its first ACCEPT, so that a client that disconnects does not leave it half done.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from copy import copy
 from functools import partial
 
@@ -18,24 +18,32 @@ import xxhash
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock
-from cluster.base.errors import CorruptError, QuorumError, StaleBucketError
+from cluster.base.errors import CorruptError, OutcomeUnknownError, QuorumError, StaleBucketError
 from cluster.base.ids import OpId, RowKey
 from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.attempt import EarlyPrepare
-from cluster.metadata.commit import Committer, Revise, TableSettings, date_version
+from cluster.metadata.commit import Committer, Revise, TableSettings, UnreleasedError, date_version
 from cluster.metadata.members import DrivesOf, Members, MembersOf, members_under
 from cluster.metadata.queries import BodySearch, QuorumQuery
 from cluster.metadata.rounds import RoundTimer
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
 from cluster.register.changes import Announcement
 from cluster.register.eras import any_revision
-from cluster.register.keys import system_row
+from cluster.register.keys import owner_row, system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Request
 from cluster.register.mutations import Mutation, Precondition, PutVersion
 from cluster.register.proposer import MAX_TRIES, Committed, Operation, newest_register
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
+from cluster.register.tiering import (
+    NO_RELEASE,
+    Release,
+    TaskKind,
+    TierTask,
+    encode_task,
+    task_name,
+)
 
 _LAYOUTS_TRIED = 4  # attempts of one query while the replies keep reporting a newer layout
 _QUERY_SECONDS = HistogramMeter(
@@ -227,6 +235,7 @@ class Table:
         revise: Revise | None = None,
         op_id: OpId | None = None,
         announce: Announcement | None = None,
+        release: Release = NO_RELEASE,
     ) -> Committed:
         """Applies a mutation to the newest state of a register, atomically with checking its preconditions.
 
@@ -239,6 +248,7 @@ class Table:
             revise: Called before every attempt. It may replace the mutation, for example after a layout change.
             op_id: Lets several callers run one operation, which is applied once and gives each its result.
             announce: Records the change for the subscribers of the bucket, as part of the new state.
+            release: Set by the commit itself, which starts again if the mutation drops a copy on a tier.
 
         Raises:
             PreconditionError: A precondition does not hold. Some raise other errors; see `refusal_error`.
@@ -258,10 +268,44 @@ class Table:
             operation = self._new_operation(ref, mutation, expect, bodies, op_id)
             if announce is not None:
                 operation = replace(operation, announce=announce, wall_ms=self.wall_ms())
+            if release is not NO_RELEASE:
+                operation = replace(operation, release=release)
             return await self._run_operation(ref, operation, early, revise)
+        except UnreleasedError as refusal:
+            if release is not NO_RELEASE:
+                raise
+            dropped = refusal.versions
         finally:
             if is_ours:
                 locks.release(row)
+        release = await self._release(ref, dropped)
+        return await self.commit(
+            ref, mutation, expect=expect, bodies=bodies, revise=revise, op_id=op_id, announce=announce, release=release
+        )
+
+    async def _release(self, ref: RegisterRef, versions: Sequence[Version]) -> Release:
+        """Queues the deletion of the copies of these versions, and returns the permission to drop them (I25)."""
+        now_ms = self.clock.tick().hlc
+        until_ms, owner = now_ms + self.op_ttl_ms, owner_row(ref.row)
+        tasks = [
+            TierTask(
+                TaskKind.RELEASE, copy.tier, copy.copy_id, owner, ref.set_id, v.version_id, until_ms
+            )
+            for v in versions
+            if (copy := v.tiered) is not None
+        ]
+        for task in tasks:
+            try:
+                await self.add_tier_task(task, now_ms)
+            except OutcomeUnknownError as error:  # the outcome of the caller's mutation is known
+                raise UnreleasedError(tuple(versions)) from error
+        return Release(frozenset(task.copy_id for task in tasks), until_ms)
+
+    async def add_tier_task(self, task: TierTask, due_ms: int) -> RegisterRef:
+        """Stores a task that is due at a hybrid time, and returns its register. Raises the errors of `commit`."""
+        ref = self.system_ref(task_name(task, due_ms, self.rng.randbytes(8)))
+        await self.commit(ref, PutVersion(version=encode_task(task)))
+        return ref
 
     def prepare(self, ref: RegisterRef) -> EarlyPrepare | None:
         """Requests promises before the mutation is known. The result must be passed to one `commit`, or closed.

@@ -21,6 +21,7 @@ from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
+from cluster.objects.tier_storage import Tiers
 from cluster.register.changes import Announcement, Cause
 from cluster.register.keys import object_row
 from cluster.topology.set_usage import UseSets
@@ -46,6 +47,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     records: RecordCache
     quotas: Quotas
     stop_notices: StopNotices
+    tiers: Tiers = msgspec.field(default_factory=Tiers)
 
     def key_ref(self, bucket: Bucket, key: bytes) -> RegisterRef:
         """Returns a reference to the register of an object key, in its home set."""

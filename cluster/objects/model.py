@@ -21,7 +21,7 @@ from cluster.register.mutations import (
     SizeIs,
 )
 from cluster.register.order import MAX_FOREIGN_ORDER
-from cluster.register.records import ChangeKind, Part, Upload, Version, VersionOutline
+from cluster.register.records import ChangeKind, Part, PartOutline, Tiered, Upload, Version, VersionOutline
 
 _Blob = bytes | bytearray | memoryview
 
@@ -47,6 +47,7 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "Part",
     "PartChoice",
     "PartInfo",
+    "PartOutline",
     "Precondition",
     "Present",
     "PutRequest",
@@ -58,6 +59,7 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "SizeIs",
     "Source",
     "Subscription",
+    "Tiered",
     "Upload",
     "UploadInfo",
     "Version",
@@ -298,7 +300,7 @@ class Object(Protocol):
         """The version's metadata. It may lack the part list, which `parts` returns."""
         ...
 
-    async def parts(self) -> tuple[Part, ...]:
+    async def parts(self) -> tuple[PartOutline, ...]:
         """Returns the part list, fetching it if necessary. Inline and empty objects have no parts."""
         ...
 

@@ -2,8 +2,9 @@
 
 import functools
 import heapq
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import repeat
+from pathlib import Path
 
 import attrs
 from msgspec.structs import replace
@@ -12,6 +13,8 @@ from cluster.base.errors import ConfigError, CorruptError
 from cluster.base.ids import BucketId
 from cluster.layout.document import SYSTEM, Layout
 from cluster.objects.buckets.records import bucket_name, decode_bucket
+from cluster.objects.tier_format import unpack_outlines
+from cluster.offline.copies import OfflineCopies
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.registers import FoundRegister, OfflineRegisters
 from cluster.offline.shards import OfflineShards
@@ -26,7 +29,7 @@ from cluster.register.keys import (
     spills_from,
     system_row,
 )
-from cluster.register.records import Part, SharedBody, Version, decode_parts
+from cluster.register.records import Part, PartOutline, SharedBody, Version, decode_parts
 from cluster.register.shared import is_shared
 from cluster.topology.agreement import LAYOUT_DOCUMENT, read_copy
 
@@ -42,17 +45,31 @@ class OfflineObject:
     _register: FoundRegister
     _shards: OfflineShards
     _find_shared: Callable[[SharedBody], Part]
+    _copies: OfflineCopies
 
-    def parts(self) -> tuple[Part, ...]:
+    @property
+    def copy_name(self) -> str | None:
+        """The name of the version's copy below the prefix of its tier, if it has one."""
+        return self._copies.name_of(self.version)
+
+    def parts(self) -> tuple[PartOutline, ...]:
         """Returns the object's parts, of which an inline object has none. Raises CorruptError."""
+        if self.version.is_cold:
+            return unpack_outlines(self.version, self._body() if self.version.body else None)
+        return self._local_parts()
+
+    def _local_parts(self) -> tuple[Part, ...]:
         body = self.version.body
         return decode_parts(self._body()) if body is not None and body.count else self.version.parts
 
     def read(self) -> Iterator[bytes | memoryview]:
         """Yields the bytes as they are stored. Raises CorruptError, possibly after the last byte."""
+        if self.version.is_cold or self._copies.has(self.version):
+            yield from self._copies.read(self.version)
+            return
         if self.version.body is not None and not self.version.body.count:
             yield self._body()
-        for part in self.parts():
+        for part in self._local_parts():
             if part.shared is None:
                 yield from self._shards.read_part(owner_row(self._register.row), part)
             else:
@@ -70,9 +87,9 @@ class OfflineObject:
 class OfflineStore:
     """A read-only view of the store on these drives. Its memory use does not grow with the number of objects."""
 
-    def __init__(self, found: OfflineDrives) -> None:
-        """Raises ConfigError if no drive has a readable layout."""
-        self._found = found
+    def __init__(self, found: OfflineDrives, tier_copies: Sequence[Path] = ()) -> None:
+        """Raises ConfigError if no drive has a readable layout. See OfflineCopies for `tier_copies`."""
+        self._found, self._copies = found, OfflineCopies(found.cluster, tier_copies)
         self.layout = layout = _find_layout(found)
         self._system = OfflineRegisters(layout, SYSTEM, found.drives)
         self._sets = {
@@ -104,6 +121,7 @@ class OfflineStore:
                 yield OfflineObject(
                     bucket=name, key=object_key(record.row), version=version, register=register,
                     is_latest=version is record.state.head, shards=self._shards, find_shared=self._find_shared,
+                    copies=self._copies,
                 )  # fmt: skip
 
     def _find_shared(self, body: SharedBody) -> Part:

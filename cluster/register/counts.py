@@ -24,6 +24,7 @@ class Counts(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
     uploads: int = 0
     bytes: int = 0  # of the versions' data
     quota_bytes: int = 0  # see counted_bytes; it includes delete markers and open uploads
+    tiered_bytes: int = 0  # the part of `bytes` that has moved to a tier, even if it is restored
 
 
 NO_COUNTS = Counts()
@@ -68,15 +69,17 @@ def count_register(row: RowKey, state: KeyState) -> Counts:
         key, objects = b"", 0
     else:
         return NO_COUNTS
-    markers = size = quota_bytes = 0
+    markers = size = quota_bytes = tiered_bytes = 0
     for version in state.versions:
         markers += version.delete_marker
         size += version.size
+        if version.tiered is not None:
+            tiered_bytes += version.size
         quota_bytes += counted_bytes(key, version.size, version.attributes)
     for upload in state.uploads:
         quota_bytes += counted_bytes(key, 0, upload.attributes) + upload.counted_bytes
     versions = len(state.versions) - markers
-    return Counts(objects, versions, markers, len(state.uploads), size, quota_bytes)
+    return Counts(objects, versions, markers, len(state.uploads), size, quota_bytes, tiered_bytes)
 
 
 def add_counts(counts: Iterable[Counts]) -> Counts:

@@ -41,6 +41,7 @@ from cluster.register.spill import (
     may_change,
     may_delete,
 )
+from cluster.register.tiering import SetTiered, apply_tiered
 
 
 class _Data(msgspec.Struct, frozen=True, tag=True, kw_only=True):
@@ -221,6 +222,7 @@ Mutation: TypeAlias = (
     | SetAttributes
     | MovePart
     | MoveListedParts
+    | SetTiered
     | OpenUpload
     | CountPart
     | AbortUpload
@@ -232,7 +234,8 @@ Mutation: TypeAlias = (
 class Refused(_Data, frozen=True):
     """A precondition does not hold.
 
-    `reason` is "exists", "absent", "mismatch", "changed", "no-upload", "no-room", "uploads" or "moved".
+    `reason` is "exists", "absent", "mismatch", "changed", "no-upload", "no-room", "uploads", "moved" or "tiered".
+    For the last one, `base` has only the versions whose copies need a RELEASE task (cluster.register.tiering).
     """
 
     reason: str
@@ -271,6 +274,7 @@ def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None
             SetAttributes(version_ballot=version_ballot)
             | MovePart(version_ballot=version_ballot)
             | MoveListedParts(version_ballot=version_ballot)
+            | SetTiered(version_ballot=version_ballot)
         ):
             is_here = may_change(version_ballot, base)
         case _:
@@ -366,6 +370,8 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return replace(base, versions=tuple(versions))
         case MovePart() | MoveListedParts():
             return _move(mutation, base, ballot)
+        case SetTiered():
+            return apply_tiered(mutation, base, ballot) or Unchanged()
         case OpenUpload() | CountPart():
             return replace(base, uploads=_change_uploads(mutation, base.uploads, ballot))
         case AbortUpload(upload_id=upload_id):

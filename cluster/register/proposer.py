@@ -43,6 +43,8 @@ from cluster.register.mutations import (
     removed_data,
 )
 from cluster.register.records import BOTTOM, Applied, BodyId, KeyState, Register
+from cluster.register.spill import SpillMutation
+from cluster.register.tiering import NO_RELEASE, Release, find_unreleased
 
 RING_KEPT = 64
 MAX_TRIES = 12
@@ -61,6 +63,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     rewrite: bool = False  # write the current state at a new ballot even if it is chosen
     announce: Announcement | None = None  # records the change for subscribers
     wall_ms: int = 0  # the time of that change
+    release: Release = NO_RELEASE
 
 
 class Send(msgspec.Struct, frozen=True):
@@ -251,11 +254,11 @@ class Proposer:
             return Unknown()
         clean = known and self.first_accept is None
         refusal = check_not_moved(op.mutation, state) or check_preconditions(op.expect, state)
-        if refusal is not None:
-            declined = Declined(refusal)
+        changed = refusal or self._apply(op.mutation, state)
+        if isinstance(changed, Refused):
+            declined = Declined(changed)
             # An earlier proposal of this or another operation may still be chosen. Supersede it before refusing.
             return declined if clean else self._propose(state, base, declined)
-        changed = apply_mutation(op.mutation, state, self.ballot)
         if isinstance(changed, Unchanged):
             done = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
             return done if clean else self._propose(state, base, done)
@@ -268,6 +271,16 @@ class Proposer:
             ballot=self.ballot, state=new, base=state, wrote=True, version_ballot=self.ballot
         )
         return self._propose(new, base, done, op.bodies)
+
+    def _apply(self, mutation: Mutation, state: KeyState) -> KeyState | Unchanged | Refused:
+        """Applies the mutation, unless the cluster would lose track of a copy on a tier (I25)."""
+        changed = apply_mutation(mutation, state, self.ballot)
+        if isinstance(changed, Unchanged):
+            return changed
+        unreleased = find_unreleased(state, changed, self.operation.release, self.ballot)
+        if unreleased and not isinstance(mutation, SpillMutation):  # that only moves versions
+            return Refused(reason="tiered", base=KeyState(versions=unreleased))
+        return changed
 
     def _may_have_left_ring(self, state: KeyState) -> bool:
         """Returns whether this operation may have been applied and then dropped from the op ring of `state`."""

@@ -43,16 +43,21 @@ class SharedBody(_Record, frozen=True):
     set_id: int
 
 
-class Part(_Record, frozen=True):
-    """An erasure-coded body: the data of a whole PUT, or of one part of a multipart upload.
-
-    With `shared`, it is a reference. It then has a unique data id but no shards, its set is NO_SET, and its code is 0+0.
-    """
+class PartOutline(_Record, frozen=True):
+    """What clients can know of a part. It is all that remains of a part whose data has moved to a tier."""
 
     number: int  # the S3 part number; 1 for a plain PUT
     size: int  # bytes of plaintext
     etag: str  # the part's ETag
     attributes: bytes  # opaque: the part's checksums
+
+
+class Part(PartOutline, frozen=True):
+    """An erasure-coded body: the data of a whole PUT, or of one part of a multipart upload.
+
+    With `shared`, it is a reference. It then has a unique data id but no shards, its set is NO_SET, and its code is 0+0.
+    """
+
     data_id: DataId
     intro: Ballot  # ballot of the state that introduced this data
     codec: str  # identity of the code, e.g. "isa_l_rs_cauchy/8"
@@ -71,7 +76,23 @@ class BodyRef(_Record, frozen=True):
     id: BodyId
     size: int  # bytes of the body row
     digest: bytes  # XXH3-128 of the body row
-    count: int = 0  # number of parts in a part list; 0 for an inline object
+    count: int = 0  # number of parts in a part list; 0 for an inline object, and for part outlines
+
+
+class Tiered(_Record, frozen=True):
+    """The copy of a version's data on a tier, which is a server outside the cluster. See cluster.register.tiering."""
+
+    tier: str  # the name of the tier, which is the version's storage class
+    copy_id: DataId  # names the copy there
+    mac_key: bytes  # verifies its frames; see cluster.objects.tier_format
+    block: int  # bytes of data in a frame
+    changed: Ballot  # the ballot at which this struct last changed
+    # Those of a cold multipart object, unless there are more than PARTS_IN_RECORD, which are in its `body`.
+    parts: tuple[PartOutline, ...] = ()
+    restore_days: int = 0  # not 0 while a restore has been requested, and is not complete
+    restored_until_ms: int = (
+        0  # the wall time at which the local data of a restored version expires
+    )
 
 
 class VersionOutline(_Record, frozen=True, forbid_unknown_fields=False):
@@ -100,11 +121,19 @@ class Version(VersionOutline, frozen=True, forbid_unknown_fields=True):
     is_imported: bool = False  # `mtime_ms` is the time at which another store received the version
     is_replica: bool = False  # it was imported by replication
     null_order: bytes = b""  # the order key of a null version, unless that is its packed ballot
+    tiered: Tiered | None = None
 
     @property
     def order(self) -> bytes:
         """The order key: 16 bytes that sort the versions of a key in the same way in every cluster."""
         return self.version_id or self.null_order or self.version_ballot.pack()
+
+    @property
+    def is_cold(self) -> bool:
+        """Whether the data is only on a tier. A restored version has both a copy there and parts."""
+        if self.tiered is None:
+            return False
+        return not self.parts and (self.body is None or not self.body.count)
 
 
 class Upload(_Record, frozen=True):

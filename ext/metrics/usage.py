@@ -42,6 +42,11 @@ _OF_BUCKET: Measures[Counts] = {
         "The size of all versions of a bucket, before erasure coding.",
         "bucket",
     ): lambda counts: counts.bytes,
+    GaugeMeter(
+        "bucket_tiered_bytes",
+        "The size of the versions of a bucket whose data has moved to a tier.",
+        "bucket",
+    ): lambda counts: counts.tiered_bytes,
 }
 _OF_QUOTA: Measures[Quota] = {
     GaugeMeter(

@@ -9,7 +9,6 @@ conditional on the exact version that was examined.
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from itertools import groupby
 from random import Random
 
 import attrs
@@ -28,9 +27,8 @@ from cluster.objects.model import (
     HeadIsNot,
     Objects,
     Version,
-    VersionEntry,
-    VersionPosition,
 )
+from s3.buckets.key_pages import KeyPages
 from s3.buckets.lifecycle import (
     DAY_SECONDS,
     LifecycleRule,
@@ -178,33 +176,25 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         """Removes expired versions page by page, and returns their number."""
         if not any(rule.enabled for rule in rules):
             return 0
-        removed = 0
-        entries: list[VersionEntry] = []
-        position: VersionPosition | None = VersionPosition(b"")
-        while position is not None:
+        removed, pages = 0, KeyPages(self.objects, bucket)
+        while pages.has_more:
             await self.wait_running()
             began = trio.current_time()
-            page = await self.objects.list_versions(
-                bucket, prefix=b"", delimiter=b"", start=position, limit=_PAGE
-            )
-            entries += page.entries
-            position = page.resume
-            # The versions of the last key may continue on the next page.
-            last = entries[-1].key if position is not None else None
-            whole = [entry for entry in entries if entry.key != last]
-            entries = [entry for entry in entries if entry.key == last]
+            keys = await pages.read()
             now = self._trusted_now()
-            removed += await self._remove_all(bucket, self._find_expired(rules, whole, now))
+            removed += await self._remove_all(bucket, self._find_expired(rules, keys, now))
             await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
         return removed
 
     def _find_expired(
-        self, rules: Sequence[LifecycleRule], entries: Sequence[VersionEntry], now: float
+        self,
+        rules: Sequence[LifecycleRule],
+        keys: Sequence[tuple[bytes, list[Version]]],
+        now: float,
     ) -> list[tuple[bytes, Version, bool]]:
-        """Returns (key, version, whether it is current) for each expired version among the entries."""
+        """Returns (key, version, whether it is current) for each expired version of these keys."""
         found = []
-        for key, group in groupby(entries, key=lambda entry: entry.key):
-            versions = [entry.version for entry in group if entry.version is not None]
+        for key, versions in keys:
             stored = [self._facts_of(one, now) for one in versions]
             positions = expired_versions(
                 rules, key.decode(), stored, now, self.settings.day_seconds

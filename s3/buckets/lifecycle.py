@@ -26,10 +26,20 @@ _LAST_MIDNIGHT = (
 _MAX_RULES = 1000
 _MAX_ID = 255
 _ACTIONS = ("Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload")
+_TRANSITIONS = ("Transition", "NoncurrentVersionTransition")
+
+
+class Transition(msgspec.Struct, frozen=True, array_like=True):
+    """The age at which versions move to a tier, or else the date. See s3.buckets.transitions."""
+
+    storage_class: str
+    days: int | None  # Days or NoncurrentDays
+    date: int | None = None  # seconds since 1970
+    old_kept: int = 0  # NewerNoncurrentVersions
 
 
 class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """A filter for objects, and the ages at which their versions and incomplete uploads are removed."""
+    """A filter for objects, and the ages at which their versions and incomplete uploads are moved or removed."""
 
     rule_id: str
     enabled: bool
@@ -47,6 +57,13 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     # and whether it had a Prefix element, even an empty one.
     wrappers: tuple[str, ...] = ("Filter",)
     has_prefix: bool = False
+    transitions: tuple[Transition, ...] = ()
+    old_transitions: tuple[Transition, ...] = ()  # of noncurrent versions
+
+    @property
+    def storage_classes(self) -> list[str]:
+        """The tiers to which the rule moves versions."""
+        return [one.storage_class for one in (*self.transitions, *self.old_transitions)]
 
     def is_about(self, key: str, size: int, tags: Mapping[str, str]) -> bool:
         """Returns whether an object matches the rule's filter."""
@@ -177,7 +194,7 @@ def parse_lifecycle(body: bytes) -> tuple[LifecycleRule, ...]:
 
 def _parse_rule(node: Element, number: int) -> LifecycleRule:
     status, rule_id = node.get("Status"), node.get("ID") or f"rule-{number}"
-    actions = [child for child in node.children if child.name in _ACTIONS]
+    actions = [child for child in node.children if child.name in _ACTIONS + _TRANSITIONS]
     if status not in {"Enabled", "Disabled"} or not actions or not all(a.children for a in actions):
         raise S3Error("MalformedXML")
     if len(rule_id) > _MAX_ID:
@@ -200,9 +217,44 @@ def _parse_rule(node: Element, number: int) -> LifecycleRule:
         upload_days=_days(uploads, "DaysAfterInitiation"),
         wrappers=wrappers,
         has_prefix=bool(filters.all("Prefix")),
+        transitions=tuple(_parse_transition(one, "Days") for one in node.all(_TRANSITIONS[0])),
+        old_transitions=tuple(
+            _parse_transition(one, "NoncurrentDays") for one in node.all(_TRANSITIONS[1])
+        ),
     )
     _refuse_ineffective(rule)
+    _check_order(rule.transitions, rule.days, rule.date)
+    _check_order(rule.old_transitions, rule.old_days, None)
     return rule
+
+
+def _parse_transition(node: Element, days_name: str) -> Transition:
+    storage_class, days, date = node.get("StorageClass"), node.get(days_name), node.get("Date")
+    if not storage_class or (days is None) == (date is None):
+        raise S3Error("MalformedXML", f"{node.name} needs a StorageClass, and an age or a date.")
+    return Transition(
+        storage_class,
+        None if days is None else parse_count(days, days_name),
+        None if date is None else _midnight(date),
+        _days(node, "NewerNoncurrentVersions") or 0,
+    )
+
+
+def _check_order(transitions: Sequence[Transition], days: int | None, date: int | None) -> None:
+    """Raises S3Error, as S3 does, unless a rule's transitions have an order, and precede its expiration."""
+    if not transitions:
+        return
+    by_days = {one.days for one in transitions if one.days is not None}
+    by_date = {one.date for one in transitions if one.date is not None}
+    if (by_days or days is not None) and (by_date or date is not None):
+        raise S3Error("InvalidRequest", "The actions of a rule cannot mix Date and Days.")
+    times, end = by_days | by_date, date if days is None else days
+    if min(len(times), len({one.storage_class for one in transitions})) < len(transitions):
+        raise S3Error(
+            "InvalidRequest", "The transitions of a rule must differ in time and storage class."
+        )
+    if end is not None and end <= max(times):
+        raise S3Error("InvalidArgument", "The expiration of a rule must follow its transitions.")
 
 
 def _filters(rule: Element) -> tuple[tuple[str, ...], Element]:
@@ -281,18 +333,30 @@ def _rule_xml(rule: LifecycleRule) -> str:
     )
     for name in reversed(rule.wrappers):
         about = f"<{name}>{about}</{name}>"
-    date = (
-        None
-        if rule.date is None
-        else datetime.fromtimestamp(rule.date, UTC).strftime("%Y-%m-%dT00:00:00.000Z")
-    )
     marker = element("ExpiredObjectDeleteMarker", rule.marker)
     actions = {
-        "Expiration": element("Days", rule.days) + element("Date", date) + marker,
+        "Expiration": element("Days", rule.days) + _date_xml(rule.date) + marker,
         "NoncurrentVersionExpiration": element("NoncurrentDays", rule.old_days)
         + element("NewerNoncurrentVersions", rule.old_kept or None),
         "AbortIncompleteMultipartUpload": element("DaysAfterInitiation", rule.upload_days),
     }
     rows = "".join(f"<{name}>{content}</{name}>" for name, content in actions.items() if content)
+    rows += _transitions_xml(_TRANSITIONS[0], "Days", rule.transitions)
+    rows += _transitions_xml(_TRANSITIONS[1], "NoncurrentDays", rule.old_transitions)
     status = element("Status", "Enabled" if rule.enabled else "Disabled")
     return element("ID", rule.rule_id) + about + status + rows
+
+
+def _transitions_xml(name: str, days_name: str, transitions: Iterable[Transition]) -> str:
+    return "".join(
+        f"<{name}>{element(days_name, one.days)}{_date_xml(one.date)}"
+        f"{element('NewerNoncurrentVersions', one.old_kept or None)}"
+        f"{element('StorageClass', one.storage_class)}</{name}>"
+        for one in transitions
+    )
+
+
+def _date_xml(seconds: int | None) -> str:
+    if seconds is None:
+        return ""
+    return element("Date", datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT00:00:00.000Z"))

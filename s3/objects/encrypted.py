@@ -15,7 +15,7 @@ from cluster.objects.model import (
     Bucket,
     Digest,
     Object,
-    Part,
+    PartOutline,
     PutRequest,
     Reader,
     Seal,
@@ -145,7 +145,7 @@ def stored_part_etag(encryption: Encryption, cipher: DigestCipher, number: int, 
     return cipher.encrypt(etag, b"%d" % number) if encryption.algorithm == AES256 else etag
 
 
-def part_etag(cipher: DigestCipher, part: Part) -> str:
+def part_etag(cipher: DigestCipher, part: PartOutline) -> str:
     """Returns the ETag of a part as clients see it."""
     return cipher.decrypt(part.etag, b"%d" % part.number)
 
@@ -321,7 +321,7 @@ class _DecryptedObject:
         self.version = version
         self._found, self._find_key = found, find_key
 
-    async def parts(self) -> tuple[Part, ...]:
+    async def parts(self) -> tuple[PartOutline, ...]:
         """See Object."""
         return tuple(replace(part, size=part_size(part)) for part in await self._found.parts())
 
@@ -335,14 +335,14 @@ class _DecryptedObject:
         return _DecryptingReader(await self._found.open(first, last), segments)
 
 
-def find_regions(key: bytes, size: int, parts: Sequence[Part] | None) -> list[Region]:
+def find_regions(key: bytes, size: int, parts: Sequence[PartOutline] | None) -> list[Region]:
     """Splits an object into the regions that have their own key. `parts` is None unless it is a multipart object."""
     if parts is None:
         return [Region(key, size)]
     return [Region(part_key(key, decode_part(p.attributes).salt), part_size(p)) for p in parts]
 
 
-def part_size(part: Part) -> int:
+def part_size(part: PartOutline) -> int:
     """Returns the size in bytes of a part's plaintext."""
     meta = decode_part(part.attributes)
     return meta.size if meta.salt else part.size

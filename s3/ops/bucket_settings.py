@@ -1,5 +1,6 @@
 """Operations on a bucket's versioning, CORS, lifecycle and default encryption settings."""
 
+import msgspec
 from msgspec.structs import replace
 
 from cluster.objects.model import Versioning
@@ -7,6 +8,7 @@ from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
 from s3.buckets.lifecycle import lifecycle_xml, parse_lifecycle
 from s3.buckets.settings import change_settings, settings_of
+from s3.buckets.transitions import DEFAULT_MINIMUM, MINIMUMS, TIER_KIND
 from s3.errors import S3Error, invalid_argument
 from s3.ops.updates import write_settings
 from s3.protocol.documents import parse_document
@@ -19,10 +21,12 @@ _STATUS = {Versioning.ENABLED: "Enabled", Versioning.SUSPENDED: "Suspended"}
 _MAX_CORS_BYTES = 64 * 1024
 _MAX_ENCRYPTION_BYTES = 4096
 _MAX_LIFECYCLE_BYTES = 1 << 20
-# The size below which objects are not transitioned. It is only stored and reported, as transitions are not supported.
+# The size below which objects are not transitioned.
 _MINIMUM_SIZE = b"x-amz-transition-default-minimum-object-size"
-_DEFAULT_MINIMUM = "all_storage_classes_128K"
-_MINIMUMS = frozenset({_DEFAULT_MINIMUM, "varies_by_storage_class"})
+
+
+class _Tier(msgspec.Struct, frozen=True):
+    """A tier, of which only the name matters here."""
 
 
 def parse_versioning(body: bytes) -> tuple[Versioning, bool]:
@@ -124,11 +128,18 @@ async def get_bucket_lifecycle(_context: Context, request: S3Request) -> Respons
 
 async def put_bucket_lifecycle(context: Context, request: S3Request) -> Response:
     """PutBucketLifecycleConfiguration."""
-    minimum = request.headers.get(_MINIMUM_SIZE) or _DEFAULT_MINIMUM
-    if minimum not in _MINIMUMS:
+    minimum = request.headers.get(_MINIMUM_SIZE) or DEFAULT_MINIMUM
+    if minimum not in MINIMUMS:
         raise invalid_argument(_MINIMUM_SIZE.decode(), minimum)
     body = await request.body().read_all(_MAX_LIFECYCLE_BYTES)
     rules = await parse_large_body(context, parse_lifecycle, body)
+    for name in {name for rule in rules for name in rule.storage_classes}:
+        if name not in await context.find_registered(TIER_KIND, _Tier):
+            raise S3Error(
+                "InvalidStorageClass",
+                "The storage class of a transition must be a tier, which an administrator adds with `storectl tier add`.",
+                StorageClassRequested=name,
+            )
     response = await write_settings(
         context, request, lambda s: replace(s, lifecycle=rules, transition_minimum=minimum), 200
     )

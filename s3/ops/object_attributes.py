@@ -2,9 +2,7 @@
 
 from collections.abc import Sequence
 
-from cluster.objects.model import (
-    Part,
-)
+from cluster.objects.model import PartOutline
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error
 from s3.objects.encrypted import digest_cipher
@@ -79,7 +77,7 @@ async def get_object_attributes(
     )
 
 
-def _object_parts(request: S3Request, parts: Sequence[Part], cipher: DigestCipher) -> str:
+def _object_parts(request: S3Request, parts: Sequence[PartOutline], cipher: DigestCipher) -> str:
     limit = min(_count_header(request, b"x-amz-max-parts", 1000), 1000)
     marker = _count_header(request, b"x-amz-part-number-marker", 0)
     rest = [part for part in parts if part.number > marker]

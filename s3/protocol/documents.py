@@ -68,7 +68,8 @@ SCHEMAS: Mapping[str, ElementSchema] = {
             Expiration=_one("Date", "Days", "ExpiredObjectDeleteMarker"),
             NoncurrentVersionExpiration=_one("NoncurrentDays", "NewerNoncurrentVersions"),
             AbortIncompleteMultipartUpload=_one("DaysAfterInitiation"),
-            Transition=_UNSUPPORTED, NoncurrentVersionTransition=_UNSUPPORTED,
+            Transition=_many("Date", "Days", "StorageClass"),
+            NoncurrentVersionTransition=_many("NoncurrentDays", "NewerNoncurrentVersions", "StorageClass"),
         )
     ),
     "ObjectLockConfiguration": _one(
@@ -78,6 +79,10 @@ SCHEMAS: Mapping[str, ElementSchema] = {
     "OwnershipControls": _one(Rule=_one("ObjectOwnership")),
     "PublicAccessBlockConfiguration": _one(
         "BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"
+    ),
+    "RestoreRequest": _one(
+        "Days", "Tier", GlacierJobParameters=_one("Tier"),
+        Description=_UNSUPPORTED, OutputLocation=_UNSUPPORTED, SelectParameters=_UNSUPPORTED, Type=_UNSUPPORTED,
     ),
     "Retention": _one("Mode", "RetainUntilDate", EventHold=_UNSUPPORTED, EventHoldDuration=_UNSUPPORTED),
     "ServerSideEncryptionConfiguration": _one(

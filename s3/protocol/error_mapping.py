@@ -83,9 +83,7 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
         case UnavailableError():
             return S3Error("ServiceUnavailable", headers=RETRY_AFTER)
         case CorruptError():
-            return S3Error(
-                "InternalError", "The object's data is damaged beyond what its parity can restore."
-            )
+            return S3Error("InternalError", "The object's data is damaged beyond repair.")
         case _:
             return S3Error("InternalError")
 

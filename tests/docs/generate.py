@@ -45,7 +45,7 @@ has the label `node`, the name of the node that reports it. The label `drive` ho
 # The first words of the names in each section. All other metrics are in the last one.
 _METRIC_SECTIONS = {
     "S3 requests": ("s3", "health", "tls", "website", "access"),
-    "Buckets": ("bucket", "feed", "lifecycle"),
+    "Buckets": ("bucket", "feed", "lifecycle", "tier"),
     "The cluster and its erasure sets": ("cluster", "set", "peer"),
     "Drives": ("drive",),
     "Data and background work": ("background", "erasure", "metadata", "repair", "scrub", "shard"),

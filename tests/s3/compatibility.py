@@ -26,13 +26,14 @@ NOTES = {
     "CreateMultipartUpload": "a key may have 1,000 open uploads",
     "PutBucketAcl": "grants to accounts, and to the groups AllUsers and AuthenticatedUsers",
     "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster; SSE-C can be blocked",
-    "PutBucketLifecycleConfiguration": "no transitions, because all storage classes are stored alike",
+    "PutBucketLifecycleConfiguration": "the storage class of a transition must be [a tier](how-to/cold-tier.md)",
     "PutBucketLogging": "see [the guide](how-to/access-logs.md); no target grants",
     "PutBucketPolicy": "condition keys for access points, VPCs, organizations and bucket tags are refused",
     "PutBucketVersioning": "no MFA delete",
     "PutBucketWebsite": "see [the guide](how-to/websites.md)",
     "PutObject": "SSE-S3, SSE-KMS with named keys of the cluster, and SSE-C over HTTPS; all storage classes except the archive classes are accepted, and stored alike",
     "PutObjectAcl": "as PutBucketAcl",
+    "RestoreObject": "only with `Days`; all retrieval tiers are alike, and objects can be read without a restore",
 }
 ELSEWHERE = {"WriteGetObjectResponse": "Lambda", "ListDirectoryBuckets": "directory buckets"}
 HEAD = """# S3 compatibility
@@ -53,7 +54,7 @@ model.
 | The request contains | Response |
 |---|---|
 | an XML element that S3 does not have, or a second one where S3 allows one | 400 MalformedXML |
-| an element or a header of a missing feature: transitions, MFA, event holds, grants on access logs, appending, directory buckets | 501 NotImplemented |
+| an element or a header of a missing feature: MFA, event holds, grants on access logs, appending, directory buckets | 501 NotImplemented |
 | in a request that changes something, any `x-amz-*` header, precondition or `Content-Range` that the operation does not evaluate | 501 NotImplemented |
 | in such a request, `versionId`, `partNumber`, `prefix` or `delimiter` where it does not apply | 400 InvalidArgument |
 | an extension of MinIO, Ceph, Google Cloud Storage or another server, such as `x-minio-force-delete` on an object, or the `events` of `mc watch` | 501 NotImplemented |
@@ -61,7 +62,7 @@ model.
 
 Some members are accepted because they cannot change anything here: `x-amz-request-payer`,
 `x-amz-optional-object-attributes`, `x-amz-object-annotation-directive`, and a header whose value is empty or `false`.
-A bucket key and the minimum object size for transitions are stored and reported. As in S3, a copy ignores the metadata
+A bucket key is stored and reported. As in S3, a copy ignores the metadata
 and the tags of the request unless their directive is `REPLACE`. Unknown headers of GET and HEAD, and unknown query
 parameters, are ignored. So are response headers that a client sends back, and the `x-amz-copy-source-*` headers that
 the AWS Common Runtime repeats with the other requests of a multipart copy.

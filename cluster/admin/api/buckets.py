@@ -41,6 +41,7 @@ class BucketUsage(AdminResponse, frozen=True, kw_only=True):
     delete_markers: int
     uploads: int  # open multipart uploads
     bytes: int  # of all versions
+    tiered_bytes: int  # of those whose data has moved to a tier
     dedup: bool = False  # new data is deduplicated
     # The buckets of an account share data, so these two cover all of them. Null if this one has never deduplicated.
     account_shared_bytes: int | None = (

@@ -88,6 +88,8 @@ class VersionInfo(AdminResponse, frozen=True):
     ballot: tuple[int, ...]  # of the write that created it
     mtime_ms: int
     inline: bool  # its data is stored with its metadata
+    tier: str | None = None  # the tier that has a copy of its data
+    copy: str | None = None  # the name of that copy below the prefix of the tier
 
 
 class ShardInfo(AdminResponse, frozen=True):

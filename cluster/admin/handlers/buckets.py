@@ -67,6 +67,7 @@ async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> li
             delete_markers=counts.delete_markers,
             uploads=counts.uploads,
             bytes=counts.bytes,
+            tiered_bytes=counts.tiered_bytes,
             dedup=bucket.deduplicates,
             account_shared_bytes=savings[bucket.sharing.space].referenced
             if bucket.sharing

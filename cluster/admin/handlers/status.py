@@ -19,6 +19,7 @@ from cluster.layout.quorum import data_shards
 from cluster.metadata.table import RegisterRef
 from cluster.node.running import Node
 from cluster.objects.sharing.references import read_shared_parts
+from cluster.objects.tier_format import copy_name
 from cluster.register.keys import object_row
 from cluster.register.records import Part, decode_parts
 from cluster.topology.remaining import RemainingTolerance, remaining_tolerance
@@ -160,7 +161,9 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
         ballot=astuple(reading.ballot),
         version=api.VersionInfo(
             size=live.size, etag=live.etag, ballot=astuple(live.version_ballot), mtime_ms=live.mtime_ms,
-            inline=live.body is not None and not live.body.count,
+            inline=live.body is not None and not live.body.count and not live.is_cold,
+            tier=None if live.tiered is None else live.tiered.tier,
+            copy=None if live.tiered is None else copy_name(node.layout.cluster, live.tiered.copy_id),
         ),
         parts=[await _describe_part(node, part) for part in parts],
     )  # fmt: skip

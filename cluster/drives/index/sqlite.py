@@ -53,9 +53,10 @@ _RESERVED_BYTES = 8  # at the end of every page, for its checksum
 _SCHEMA = """
 CREATE TABLE head(row BLOB PRIMARY KEY, ballot BLOB NOT NULL, flags INTEGER NOT NULL, state BLOB NOT NULL,
                   bodies BLOB NOT NULL, crc INTEGER NOT NULL,
-                  numbers INTEGER NOT NULL, bytes INTEGER NOT NULL, surplus INTEGER NOT NULL) WITHOUT ROWID;
+                  numbers INTEGER NOT NULL, bytes INTEGER NOT NULL, surplus INTEGER NOT NULL,
+                  tiered INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE usage(bucket BLOB PRIMARY KEY, objects INTEGER, versions INTEGER, delete_markers INTEGER,
-                   uploads INTEGER, bytes INTEGER, quota_bytes INTEGER) WITHOUT ROWID;
+                   uploads INTEGER, bytes INTEGER, quota_bytes INTEGER, tiered_bytes INTEGER) WITHOUT ROWID;
 CREATE TABLE body(id INTEGER PRIMARY KEY, data BLOB NOT NULL, crc INTEGER NOT NULL);
 CREATE TABLE upload(row BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE shard(data_id BLOB, position INTEGER, owner BLOB NOT NULL, bytes INTEGER NOT NULL, digests BLOB,

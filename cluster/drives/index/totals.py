@@ -23,6 +23,7 @@ _OF_A_ROW = (
     "({0}.numbers >> 33)",
     "{0}.bytes",
     "({0}.bytes + {0}.surplus)",
+    "{0}.tiered",
 )
 _ADD = f"""
 CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers BEGIN
@@ -51,12 +52,12 @@ def create_total_triggers(db: apsw.Connection) -> None:
     db.execute(_SUBTRACT, can_cache=False)
 
 
-def pack_counts(counts: Counts) -> tuple[int, int, int]:
-    """Returns the columns `numbers`, `bytes` and `surplus` of a head row. A record has at most 10,000 versions."""
+def pack_counts(counts: Counts) -> tuple[int, int, int, int]:
+    """Returns the columns `numbers`, `bytes`, `surplus` and `tiered` of a head row, which has at most 10,000 versions."""
     numbers = (
         counts.objects | counts.versions << 1 | counts.delete_markers << 17 | counts.uploads << 33
     )
-    return numbers, counts.bytes, counts.quota_bytes - counts.bytes
+    return numbers, counts.bytes, counts.quota_bytes - counts.bytes, counts.tiered_bytes
 
 
 def read_totals(db: apsw.Connection, buckets: Sequence[BucketId]) -> list[Counts]:

@@ -23,11 +23,11 @@ from cluster.register.messages import CHOSEN
     _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE,
 ) = range(24)  # fmt: skip
 _LAST_FREQUENT = _DROP_BODY  # small PUTs and DELETEs use only the kinds up to this one
-_EACH = "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j, new.k, new.l)"  # one change names up to twelve rows
+_EACH = "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j, new.k, new.l, new.m)"  # one change names up to 13 rows
 _TRIGGERS = {
     _PUT_HEAD: (  # also inserts a body row, since most heads come with one
-        "INSERT OR REPLACE INTO head VALUES (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i); "
-        "INSERT INTO body SELECT new.j, new.k, new.l WHERE new.j IS NOT NULL"
+        "INSERT OR REPLACE INTO head VALUES (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j); "
+        "INSERT INTO body SELECT new.k, new.l, new.m WHERE new.k IS NOT NULL"
     ),
     _DROP_HEAD: "DELETE FROM head WHERE row=new.a",
     _MARK_CHOSEN: f"UPDATE head SET flags=flags|{CHOSEN} WHERE row {_EACH}",
@@ -71,9 +71,9 @@ _TRIGGERS = {
 }
 # One statement is compiled for each size. A batch uses the smallest that fits and is padded with no-op rows.
 _SIZES = (2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 128, 256)
-_COLUMNS = 13
+_COLUMNS = 14
 _STATEMENTS = {
-    size: f"INSERT INTO change VALUES {','.join(['(?,?,?,?,?,?,?,?,?,?,?,?,?)'] * size)}"
+    size: f"INSERT INTO change VALUES {','.join(['(?,?,?,?,?,?,?,?,?,?,?,?,?,?)'] * size)}"
     for size in _SIZES
 }
 _PADDING = [(None,) * (_COLUMNS - length) for length in range(_COLUMNS + 1)]
@@ -89,7 +89,7 @@ def create_triggers(db: apsw.Connection) -> None:
     run = partial(db.execute, can_cache=False)
     run("PRAGMA temp_store=MEMORY")  # SQLite collects the rows before the triggers run
     run(
-        "CREATE TEMP VIEW change(kind, a, b, c, d, e, f, g, h, i, j, k, l) AS SELECT 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0"
+        "CREATE TEMP VIEW change(kind, a, b, c, d, e, f, g, h, i, j, k, l, m) AS SELECT 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0"
     )
     run("CREATE TEMP VIEW rare_change(kind, a, b, c, d, e, f) AS SELECT 0, 0, 0, 0, 0, 0, 0")
     for kind, sql in _TRIGGERS.items():

@@ -300,6 +300,8 @@ def _state_ballots(state: KeyState) -> list[Ballot]:
     for version in state.versions:
         found.append(version.version_ballot)
         found += [part.intro for part in version.parts]
+        if version.tiered is not None:
+            found.append(version.tiered.changed)
     return found
 
 

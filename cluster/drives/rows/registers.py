@@ -171,7 +171,8 @@ class Registers:
             return
         self._cache.note_use(request.row)
         live = register.state.live
-        if request.bodies and live is not None and live.body is not None and not live.body.count:
+        wants_body = request.bodies and live is not None and live.tiered is None
+        if wants_body and live is not None and live.body is not None and not live.body.count:
             body = live.body.id
             self.rows.bodies.read(
                 request.row,

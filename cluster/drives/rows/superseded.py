@@ -15,6 +15,7 @@ from cluster.register.messages import ScanRow
 from cluster.register.mutations import record_data
 from cluster.register.records import BodyId, Register, decode_parts, decode_state
 from cluster.register.spill import has_moved, may_have_moved
+from cluster.register.tiering import final_below
 
 ReadBodyOf = Callable[[RowKey, Row, BodyId, Callable[[bytes | None], None]], None]
 PARTS_AT_ONCE = 250  # part rows deleted per step; an upload may have 10,000
@@ -94,7 +95,7 @@ class SupersededData:
         def on_old(data: bytes | None, _: str) -> None:
             if data is not None:
                 parts = [
-                    p for p in decode_parts(data) if made is None or p.intro <= made.version_ballot
+                    p for p in decode_parts(data) if made is None or p.intro <= final_below(made)
                 ]
                 self.discard({part.data_id for part in parts} - referred)
                 self._reference_checks.on_unreferenced(key, parts, referred, upload, chosen.ballot)

@@ -22,9 +22,10 @@ from cluster.erasure.geometry import Geometry
 from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket, Reader
+from cluster.objects.model import Bucket, Object, Reader
 from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece
+from cluster.objects.read.tiered import ColdObject, FallbackReader, open_copy
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref
@@ -42,7 +43,7 @@ _Content = tuple[int, bytes, int, int, int]
 
 async def find_object(
     context: StoreContext, bucket: Bucket, key: bytes, version_id: bytes | None
-) -> "StoredObject":
+) -> Object:
     """Finds a version of a key. See Objects.get."""
     ref = context.key_ref(bucket, key)
     for _ in range(_MAX_READS):
@@ -50,6 +51,8 @@ async def find_object(
         ref = ref.validated()
         holder, state = await find_register(context.table, ref, reading.state, version_id)
         found = StoredObject(context, holder, choose_version(state, version_id), reading.bodies)
+        if found.version.is_cold:
+            return found.as_cold()
         try:
             await found.fetch_inline()
         except SupersededError:
@@ -73,7 +76,7 @@ def choose_version(state: KeyState, version_id: bytes | None) -> Version:
 
 
 class StoredObject:
-    """One version of a key. Implements model.Object."""
+    """One version of a key. Implements model.Object, unless the version is cold."""
 
     def __init__(
         self,
@@ -86,6 +89,10 @@ class StoredObject:
         self._context, self._ref, self.version = context, ref, version
         self._bodies = bodies
         self._parts = version.parts if version.body is None else None
+
+    def as_cold(self) -> ColdObject:
+        """Returns the object through which a cold version is read."""
+        return ColdObject(self._context, self.version, self._body, self._require_current)
 
     async def fetch_inline(self) -> None:
         """Fetches the bytes of an inline object now, because an overwrite removes them without a grace period.
@@ -123,9 +130,13 @@ class StoredObject:
             reader = await self._make_reader(ranges)
             await reader.load_first()
         except UnavailableError:
-            await self._require_current()
-            raise
-        return reader
+            current = await self._require_current()
+            if current.tiered is None:
+                raise
+            return await open_copy(self._context, current, start, stop, self._require_current)
+        if len(pieces) == 1:
+            return reader
+        return FallbackReader(self._context, reader, start, stop, self._require_current)
 
     async def _make_reader(self, ranges: Sequence[tuple[Part, int, int]]) -> "PartsReader":
         """Returns a reader for byte ranges of parts.
@@ -166,7 +177,10 @@ class StoredObject:
             if data is not None:
                 return data
             # The version may have moved to another register, or have a new part list because its parts moved.
-            tried, body = (self._ref, body), (await self._require_current()).body
+            tried, current = (self._ref, body), await self._require_current()
+            if current.is_cold != self.version.is_cold:
+                raise SupersededError("the version's data moved to or from a tier during the read")
+            body = current.body
         raise UnavailableError("no reachable drive has the object's inline data or part list")
 
 

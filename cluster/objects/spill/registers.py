@@ -1,13 +1,15 @@
 """Finds old versions in spill registers, changes them, and moves versions to and from these registers."""
 
+from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import ClusterError, MovedError, UnavailableError
 from cluster.base.ids import RowKey
-from cluster.metadata.commit import refusal_error
+from cluster.metadata.commit import Revise, refusal_error
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Reading, RegisterRef, Table
 from cluster.objects.context import StoreContext
@@ -24,7 +26,7 @@ from cluster.register.mutations import (
 )
 from cluster.register.order import NoteDeletion
 from cluster.register.proposer import Committed
-from cluster.register.records import KeyState, Move, Spilled
+from cluster.register.records import BodyId, KeyState, Move, Spilled
 from cluster.register.spill import (
     MOST_VERSIONS,
     CloseSpill,
@@ -34,6 +36,7 @@ from cluster.register.spill import (
     is_spilled,
     leaving_versions,
 )
+from cluster.register.tiering import SetTiered
 
 _MAX_TRIES = 16  # retries are needed if other requests move versions of the same key
 _MAX_STEPS = 32  # of a move, in which a register with thousands of versions may be split
@@ -91,26 +94,30 @@ async def change_version(
     table: Table,
     ref: RegisterRef,
     version_id: bytes | None,
-    mutation: DeleteVersion | SetAttributes,
+    mutation: DeleteVersion | SetAttributes | SetTiered,
     expect: tuple[Precondition, ...],
     announce: Announcement | None = None,
+    *,
+    bodies: Mapping[BodyId, bytes] | None = None,
+    revise: Revise | None = None,
 ) -> Committed:
     """Applies a mutation to a version, in whichever register holds it. `ref` is the key's own register.
 
     AttributesAre conditions in `expect` are checked against the version, and all others against the key's own register.
     If the result reports no write, the version does not exist. Raises the errors of Table.commit.
     """
+    commit = partial(table.commit, mutation=mutation, bodies=bodies, revise=revise, announce=announce)
     with suppress(MovedError):
-        return await table.commit(ref, mutation, expect=expect, announce=announce)
+        return await commit(ref, expect=expect)
     of_version = tuple(condition for condition in expect if isinstance(condition, AttributesAre))
     of_key = tuple(condition for condition in expect if condition not in of_version)
     for _ in range(_MAX_TRIES):
         state = await finish_move(table, ref)
         with suppress(MovedError):
             if check_not_moved(mutation, state) is None:
-                return await table.commit(ref, mutation, expect=expect, announce=announce)
+                return await commit(ref, expect=expect)
             if not is_spilled(version_id, state):
-                if isinstance(mutation, SetAttributes):  # the null version no longer exists
+                if not isinstance(mutation, DeleteVersion):  # the null version no longer exists
                     return _no_such_version(state)
                 await _begin_return(table, ref, state)
                 continue
@@ -125,7 +132,7 @@ async def change_version(
                 continue  # it has just moved back into the record, where all of `expect` applies
             if isinstance(mutation, DeleteVersion) and version.is_replica:
                 await table.commit(ref, NoteDeletion(order=version.order))
-            done = await table.commit(spill, mutation, expect=of_version, announce=announce)
+            done = await commit(spill, expect=of_version)
             if done.wrote:
                 return done  # otherwise the version has just been deleted there, or has moved
     raise UnavailableError("the versions of the key move faster than one can be changed")

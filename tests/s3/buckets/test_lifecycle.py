@@ -150,7 +150,6 @@ def test_uploads_are_given_up():
         (document(rule("<Expiration><Date>9999-12-31T12:00:00-12:00</Date></Expiration>")), "MalformedXML"),
         (document(rule(name=f"<ID>{'x' * 256}</ID>")), "InvalidArgument"),
         (document(rule(name="<ID>x</ID>"), rule(name="<ID>x</ID>")), "InvalidArgument"),
-        (document(rule("<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>")), "NotImplemented"),
         (document(rule("<Expiration/>")), "MalformedXML"),
         (document(rule("<Expiration><ExpiredObjectDeleteMarker>yes</ExpiredObjectDeleteMarker></Expiration>")), "MalformedXML"),
         (document(rule(f"<NoncurrentVersionExpiration>{NEWER}</NoncurrentVersionExpiration>")), "InvalidRequest"),

@@ -1,4 +1,4 @@
-// The lifecycle rules of a bucket, which delete objects, versions and incomplete uploads by age.
+// The lifecycle rules of a bucket, which move or delete objects and versions by age.
 
 import { ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
@@ -8,9 +8,14 @@ import { checkbox, field } from "../../ui/form.js";
 import { badge } from "../../ui/layout.js";
 import { keyText } from "../objects/names.js";
 import { rulesCard } from "./rules.js";
+import { tiersCard } from "./tiers.js";
 
 /** Returns the content of the tab. */
 export function lifecycleTab(bucket, signal) {
+  return Promise.all([rules(bucket, signal), tiersCard(signal)]);
+}
+
+function rules(bucket, signal) {
   return rulesCard(bucket, signal, {
     title: "Lifecycle rules",
     description:
@@ -22,6 +27,7 @@ export function lifecycleTab(bucket, signal) {
     columns: [
       { title: "Rule", cell: (node) => name(parse(node)) },
       { title: "Applies to", cell: (node) => scope(parse(node)) },
+      { title: "Moves", cell: (node) => parse(node).transitions.map(transition) },
       { title: "Deletes", wide: true, cell: (node) => effects(parse(node)) },
     ],
     form: (node) => form(parse(node)),
@@ -36,8 +42,9 @@ function parse(node) {
     id: textOf(node, "ID"),
     isEnabled: textOf(node, "Status") !== "Disabled",
     prefix: textOf(conditions, "Prefix"),
-    // The form has no inputs for these conditions and for the date, and keeps them as they are.
+    // The form has no inputs for these conditions, the transitions and the date, and keeps them.
     others: children(conditions, "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"),
+    transitions: children(node, "Transition", "NoncurrentVersionTransition"),
     date: textOf(node, "Expiration", "Date"),
     days: textOf(node, "Expiration", "Days"),
     dropsMarkers: textOf(node, "Expiration", "ExpiredObjectDeleteMarker") === "true",
@@ -61,6 +68,15 @@ function condition(node) {
     return ["tagged ", keyText(`${textOf(node, "Key")}=${textOf(node, "Value")}`)];
   const comparison = node.localName === "ObjectSizeLessThan" ? "smaller" : "larger";
   return `${comparison} than ${formatBytes(Number(node.textContent))}`;
+}
+
+function transition(node) {
+  const what = node.localName === "Transition" ? "Objects" : "Old versions";
+  const [date, kept] = [textOf(node, "Date"), textOf(node, "NewerNoncurrentVersions")];
+  const days = Number(textOf(node, "Days") || textOf(node, "NoncurrentDays"));
+  const when = date ? `from ${date.slice(0, 10)} on` : `after ${plural(days, "day")}`;
+  const except = kept ? `, except for the newest ${kept}` : "";
+  return h("p", `${what} to ${textOf(node, "StorageClass")} ${when}${except}`);
 }
 
 function effects({ days, date, dropsMarkers, oldDays, oldKept, uploadDays }) {
@@ -107,7 +123,7 @@ function form(rule) {
   ];
 }
 
-function build(values, { others, date }) {
+function build(values, { others, transitions, date }) {
   const given = (element, key) => xml(element, values[key] || null);
   // A rule for the age of objects removes such delete markers anyway, and S3 refuses both together.
   const expiration =
@@ -122,6 +138,7 @@ function build(values, { others, date }) {
       given("NewerNoncurrentVersions", "oldKept"),
     ),
     xml("AbortIncompleteMultipartUpload", given("DaysAfterInitiation", "uploadDays")),
+    ...transitions,
   ];
   if (!actions.some(Boolean))
     throw new ApiError(400, "Choose at least one thing that the rule deletes.");

@@ -25,6 +25,8 @@ function draw([usage]) {
     "div.columns",
     { style: { "--column": "10rem" } },
     figure("Size", formatBytes(usage.bytes), "of all versions"),
+    usage.tiered_bytes > 0 &&
+      figure("On tiers", formatBytes(usage.tiered_bytes), "moved by lifecycle rules"),
     figure("Objects", formatCount(usage.objects), "that are not deleted"),
     figure(
       "Old versions",

@@ -100,9 +100,19 @@ async function overview({ bucket, key, signal }) {
       ["Modified", formatTime(Date.parse(headers["last-modified"]))],
       ["Content type", keyText(type)],
       ["ETag", h("span.mono", headers.etag.replaceAll('"', ""))],
+      ...storage(headers),
       ...protection(headers),
       ...metadata(headers),
     ]),
+  ];
+}
+
+function storage(headers) {
+  const [storageClass, restore] = [headers["x-amz-storage-class"], headers["x-amz-restore"]];
+  const until = Date.parse(/expiry-date="([^"]*)"/.exec(restore)?.[1]);
+  return [
+    storageClass && ["Storage class", storageClass],
+    restore && ["Restored", until ? `Until ${formatTime(until)}` : "In progress"],
   ];
 }
 

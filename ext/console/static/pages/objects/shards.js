@@ -15,7 +15,10 @@ export async function shards({ bucket, key, signal }) {
     api.get("/object", { bucket, key }, { signal }),
     may("admin:ListDrives") ? api.get("/drives", {}, { signal }) : [],
   ]);
-  const { parts, home_set: home } = placement;
+  const { parts, version, home_set: home } = placement;
+  if (version.tier && !parts.length) {
+    return banner("info", h("p", `The data of this object has moved to the tier ${version.tier}.`));
+  }
   if (!parts.length) {
     const text = `This object is small, so it is stored with its metadata on every drive of erasure set ${home}.`;
     return banner("info", h("p", text));

@@ -18,6 +18,8 @@ const MAX_COPY_BYTES = 5 * 1024 ** 3; // of one CopyObject
 const COPY_PART_BYTES = 1024 ** 3;
 // CopyObject keeps the metadata and the tags of its source, but not these properties.
 const NOT_COPIED = /^x-amz-(server-side-encryption(-aws-kms-key-id)?|storage-class)$/;
+// Any other storage class is a tier, to which only lifecycle rules can move data.
+const WRITABLE_CLASS = /^(REDUCED_REDUNDANCY|(STANDARD|ONEZONE)_IA|INTELLIGENT_TIERING|GLACIER_IR)$/;
 
 /** Renders the section. `changed` must be called after a change. */
 export async function versions({ bucket, key, signal, changed }) {
@@ -96,6 +98,7 @@ async function copyToTop(bucket, { key, versionId, size }) {
     Object.fromEntries(
       stored
         .filter(([name]) => pattern.test(name))
+        .filter(([name, value]) => name !== "x-amz-storage-class" || WRITABLE_CLASS.test(value))
         .map(([name, value]) => [name.replace("x-stored-", ""), value]),
     );
   const source = {

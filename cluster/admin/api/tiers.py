@@ -1,0 +1,78 @@
+"""Admin operations on tiers, which are storage classes whose data is kept on a remote."""
+
+import msgspec
+
+from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+
+MOST_TASKS_COUNTED = 1000
+
+
+class TierLocation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Where the data of a tier is kept: in a bucket of a remote, under keys that begin with `prefix`."""
+
+    remote: Name
+    bucket: Name
+    prefix: str = ""
+
+
+class TierInfo(AdminResponse, frozen=True):
+    """A tier. `cleanups` counts its copies that may have to be deleted, up to 1000."""
+
+    tier: str
+    location: TierLocation
+    is_being_removed: bool
+    cleanups: int
+
+
+class TransitionProgress(AdminResponse, frozen=True, kw_only=True):
+    """What a scan of a bucket has done so far. `problem` is the latest reason why a version could not be moved."""
+
+    is_finished: bool = False
+    versions: int = 0
+    bytes: int = 0
+    failed: int = 0
+    problem: str | None = None
+
+
+class RemovalProgress(AdminResponse, frozen=True):
+    """Whether a tier is removed. Otherwise the node is still looking for versions that are stored on it."""
+
+    is_finished: bool
+
+
+class ListTiers(AdminRequest[list[TierInfo]], frozen=True):
+    """Lists the tiers."""
+
+    route = "GET /tiers"
+
+
+class AddTier(AdminRequest[None], frozen=True):
+    """Adds a tier, if a test object can be written to its location, read and deleted. Repeating it is harmless."""
+
+    route = "POST /tier/add"
+    tier: Name
+    location: TierLocation
+
+
+class RemoveTier(AdminRequest[RemovalProgress], frozen=True):
+    """Removes a tier that no version and no lifecycle rule uses. It answers within 30 seconds.
+
+    With `force`, copies that have yet to be deleted are left on the remote. With `join`, it waits for the removal that
+    an earlier request has begun on this node.
+    """
+
+    route = "POST /tier/remove"
+    tier: Name
+    force: bool = False
+    join: bool = False
+
+
+class RunTransitions(AdminRequest[TransitionProgress], frozen=True):
+    """Moves the versions of a bucket whose transitions are due, without waiting for the daily scan.
+
+    It answers within 30 seconds. With `join`, it waits for the scan that an earlier request has begun on this node.
+    """
+
+    route = "POST /tier/run"
+    bucket: Name
+    join: bool = False

@@ -1,0 +1,214 @@
+"""Restores: local shards that a tiered version has for some days, in addition to its copy on the tier.
+
+A request only marks the version. The worker of its RESTORE task downloads the data, and drops it when it has expired.
+"""
+
+import enum
+from collections.abc import Callable, Mapping
+from contextlib import aclosing
+
+import attrs
+from msgspec.structs import replace
+
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import data_id_hlc
+from cluster.base.wire import MAX_HLC
+from cluster.healing.settings import healing_ref
+from cluster.healing.tiering.tasks import find_referrer, settle
+from cluster.layout.document import Layout
+from cluster.metadata.table import RegisterRef
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Bucket, Object, PutRequest, Seal
+from cluster.objects.read.get import StoredObject, choose_version
+from cluster.objects.read.source import object_source
+from cluster.objects.spill.registers import change_version, locate_version
+from cluster.objects.tier_format import pack_outlines
+from cluster.objects.tier_storage import TIER_OPERATIONS
+from cluster.objects.write.put import without_replaced
+from cluster.objects.write.sharded_put import store_shards
+from cluster.register.records import (
+    PARTS_IN_RECORD,
+    BodyId,
+    Part,
+    PartOutline,
+    Tiered,
+    Version,
+    make_part_list,
+)
+from cluster.register.tiering import LocalData, SetTiered, TaskKind, TierTask
+
+# Returns the wall time in milliseconds at which data expires that is restored now for this many days.
+ExpiryOf = Callable[[int], int]
+
+_MAX_TRIES = 8  # retries are needed if a restore ends or expires during the request
+
+
+class RestoreOutcome(enum.Enum):
+    """The answer to a request for a restore."""
+
+    STARTED = enum.auto()
+    IN_PROGRESS = enum.auto()  # an earlier request is still being served
+    EXTENDED = enum.auto()  # the version was restored already, and has a new expiry
+    NOT_TIERED = enum.auto()
+
+
+async def request_restore(
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    version_id: bytes | None,
+    days: int,
+    expiry_of: ExpiryOf,
+) -> tuple[RestoreOutcome, Version]:
+    """Durably asks for a version's data to be restored for some days. Raises the errors of Objects.get."""
+    table, ref = context.table, context.key_ref(bucket, key)
+    for _ in range(_MAX_TRIES):
+        _, state = await locate_version(table, ref, version_id)
+        version = choose_version(state, version_id)
+        tiered = version.tiered
+        if tiered is None:
+            return RestoreOutcome.NOT_TIERED, version
+        if tiered.restore_days:
+            return RestoreOutcome.IN_PROGRESS, version
+        if version.is_cold:
+            outcome, wanted = RestoreOutcome.STARTED, replace(tiered, restore_days=days)
+        else:
+            outcome = RestoreOutcome.EXTENDED
+            wanted = replace(tiered, restored_until_ms=expiry_of(days))
+        now_ms = context.clock.tick().hlc
+        task = TierTask(
+            TaskKind.RESTORE,
+            tiered.tier,
+            tiered.copy_id,
+            ref.row,
+            ref.set_id,
+            version.version_id,
+            now_ms + table.op_ttl_ms,
+        )
+        await table.add_tier_task(task, now_ms)
+        mutation = _change(version, wanted, task.until_ms)
+        if (await change_version(table, ref, version.version_id, mutation, ())).wrote:
+            return outcome, version
+    raise UnavailableError("the object changes faster than a restore can be requested")
+
+
+@attrs.frozen
+class Restorer:
+    """Does what RESTORE tasks call for. `max_put_ms` is that of the age rule (I8), and limits a restore's duration."""
+
+    _context: StoreContext
+    _expiry_of: ExpiryOf
+    _max_put_ms: int
+
+    async def run(self, task: TierTask) -> int | None:
+        """Returns in how many milliseconds the task must run again, or None if it is done. Raises ClusterError."""
+        context = self._context
+        found = await find_referrer(context.table, task)
+        if found is not None and _is_at_rest(found[1]):
+            if not await settle(context.table, task):
+                return 0  # the request may still be under way
+            found = await find_referrer(context.table, task)
+        if found is None or _is_at_rest(found[1]):
+            return None
+        holder, version = found
+        assert version.tiered is not None
+        stored = StoredObject(context, holder, version, {})
+        if version.is_cold:
+            await self._download(task, stored.as_cold(), version.tiered)
+            return 0
+        left_ms = version.tiered.restored_until_ms - context.runtime.wall_ms()
+        if left_ms > 0:
+            return left_ms
+        return None if await self._drop(task, stored, version.tiered) else 0
+
+    async def cancel(self, task: TierTask) -> None:
+        """Withdraws the request for a restore that cannot succeed. Raises ClusterError."""
+        found = await find_referrer(self._context.table, task)
+        if found is not None and (tiered := found[1].tiered) is not None and tiered.restore_days:
+            await self._commit(task, _change(found[1], replace(tiered, restore_days=0)), {})
+
+    async def _download(self, task: TierTask, cold: Object, tiered: Tiered) -> None:
+        context, begun = self._context, self._context.layout()
+        ref, parts, offset = healing_ref(task.owner, task.home), [], 0
+        context.table.members_of(ref.set_id).require_free_space()
+        for outline in await cold.parts():
+            parts.append(await self._store_part(ref, cold, offset, outline))
+            offset += outline.size
+        context.clock.advance_past(tiered.changed)
+        intro = context.clock.tick()
+        listed = tuple(replace(part, intro=intro) for part in parts)
+        body, bodies = make_part_list(listed) if len(listed) > PARTS_IN_RECORD else (None, {})
+        until_ms = self._expiry_of(tiered.restore_days)
+        mutation = _change(
+            cold.version,
+            replace(tiered, parts=(), restore_days=0, restored_until_ms=until_ms),
+            data_id_hlc(listed[0].data_id) + self._max_put_ms,
+            LocalData(body, listed if body is None else ()),
+        )
+        is_done = await self._commit(task, mutation, bodies, _ShardsInPlace(context, begun, listed))
+        TIER_OPERATIONS.add(is_done, (task.tier, "restore", "ok"))
+
+    async def _store_part(
+        self, ref: RegisterRef, cold: Object, offset: int, outline: PartOutline
+    ) -> Part:
+        seal = Seal(etag=outline.etag, attributes=outline.attributes)
+        async with aclosing(await object_source(cold, offset, offset + outline.size)) as source:
+            request = PutRequest(source=source, seal=lambda _: seal)
+            part, _ = await store_shards(
+                self._context, ref, request, bytearray(), outline.number, on_closing=lambda: None
+            )
+        return part
+
+    async def _drop(self, task: TierTask, stored: StoredObject, tiered: Tiered) -> bool:
+        body_id = BodyId(self._context.draw_data_id())
+        outlines, body, bodies = pack_outlines(stored.version, await stored.parts(), body_id)
+        cold = replace(tiered, parts=outlines, restored_until_ms=0)
+        return await self._commit(
+            task, _change(stored.version, cold, local=LocalData(body)), bodies
+        )
+
+    async def _commit(
+        self,
+        task: TierTask,
+        mutation: SetTiered,
+        bodies: Mapping[BodyId, bytes],
+        check: Callable[[], None] | None = None,
+    ) -> bool:
+        table, ref = self._context.table, healing_ref(task.owner, task.home)
+        done = await change_version(
+            table, ref, task.version_id, mutation, (), bodies=bodies, revise=check
+        )
+        return done.wrote
+
+
+@attrs.frozen
+class _ShardsInPlace:
+    """A function that raises UnavailableError if a drive of the new parts was replaced since the layout `_begun`."""
+
+    _context: StoreContext
+    _begun: Layout
+    _parts: tuple[Part, ...]
+
+    def __call__(self) -> None:
+        begun, layout = self._begun, self._context.layout()
+        if layout is not begun and any(
+            without_replaced(p, begun, layout) != p for p in self._parts
+        ):
+            raise UnavailableError("drives were replaced while an object was restored to them")
+
+
+def _is_at_rest(version: Version) -> bool:
+    """Returns whether a tiered version neither has a restore nor waits for one."""
+    return version.is_cold and version.tiered is not None and not version.tiered.restore_days
+
+
+def _change(
+    version: Version, tiered: Tiered, until_ms: int = MAX_HLC, local: LocalData | None = None
+) -> SetTiered:
+    return SetTiered(
+        version_ballot=version.version_ballot,
+        since=tiered.changed,
+        until_ms=until_ms,
+        tiered=tiered,
+        local=local,
+    )

@@ -1,0 +1,164 @@
+"""Works off the tasks of the tiers: deletes the copies that no version refers to, and restores data.
+
+Every node reads the tasks that are due, and runs its share. It is safe for two nodes to run the same task.
+"""
+
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.errors import ClusterError, CorruptError
+from cluster.base.ids import DataId, RowKey
+from cluster.base.supervision import keep_all_running
+from cluster.healing.tiering.restore import Restorer
+from cluster.healing.tiering.tasks import QueuedTask, find_referrer, read_tasks, remove_task, settle
+from cluster.objects.context import StoreContext
+from cluster.objects.tier_storage import TIER_OPERATIONS
+from cluster.register.tiering import TaskKind, TaskQueue, TierTask
+
+_PAGE = 256
+_FAILURES_IN_A_PASS = 8  # a tier that fails this often is left alone until the next pass
+_AT_ONCE = {TaskQueue.CLEANUP: 16, TaskQueue.RESTORE: 2}
+
+
+class TierTaskFailed(msgspec.Struct, frozen=True, kw_only=True):
+    """Event: a copy on a tier could not be deleted or restored. Unless it is corrupt, this is tried again."""
+
+    tier: str
+    queue: str
+    copy: str
+    reason: str
+
+
+@attrs.frozen(kw_only=True)
+class TaskSettings:
+    """The intervals of the worker.
+
+    Attributes:
+        poll_seconds: Between passes over the queues.
+        grace_seconds: How long a copy that is no longer needed is kept for reads that are running.
+        retry_seconds: The delay of a task that has failed.
+    """
+
+    poll_seconds: float = 5.0
+    grace_seconds: float = 900.0
+    retry_seconds: float = 30.0
+
+
+@attrs.define
+class _Pass:
+    """One pass over a queue of one tier."""
+
+    failures: int = 0
+
+
+@attrs.frozen(kw_only=True)
+class TierWorker:
+    """The worker of one node.
+
+    Attributes:
+        list_tiers: Returns the names of all tiers. Raises ClusterError.
+        is_mine: Returns whether this node is responsible for the work item with a number.
+        wait_running: Waits while background work or garbage collection is paused.
+    """
+
+    context: StoreContext
+    restorer: Restorer
+    settings: TaskSettings
+    list_tiers: Callable[[], Awaitable[Iterable[str]]]
+    is_mine: Callable[[int], bool]
+    wait_running: Callable[[], Awaitable[None]]
+    _busy: set[tuple[TaskQueue, DataId]] = attrs.field(init=False, factory=set)
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        services = {f"tier {one.value}": partial(self._serve, one) for one in TaskQueue}
+        await keep_all_running(services, self.context.runtime.emit)
+
+    async def _serve(self, queue: TaskQueue) -> None:
+        slots = trio.Semaphore(_AT_ONCE[queue])
+        async with trio.open_nursery() as nursery:  # a long task outlives its pass
+            while True:
+                jitter = 0.75 + self.context.runtime.rng.random() / 2
+                await trio.sleep(self.settings.poll_seconds * jitter)
+                with suppress(ClusterError):  # no quorum now
+                    for tier in await self.list_tiers():
+                        await self._start_due(tier, queue, slots, nursery)
+
+    async def _start_due(
+        self, tier: str, queue: TaskQueue, slots: trio.Semaphore, nursery: trio.Nursery
+    ) -> None:
+        table, this_pass = self.context.table, _Pass()
+        grace_seconds = self.settings.grace_seconds if queue is TaskQueue.CLEANUP else 0
+        due_ms = table.clock.tick().hlc - int(grace_seconds * 1000)
+        start: RowKey | None = None
+        while True:
+            page, start = await read_tasks(
+                table, tier, queue, limit=_PAGE, due_ms=due_ms, start=start
+            )
+            for queued in page:
+                copy_id = queued.task.copy_id
+                if this_pass.failures >= _FAILURES_IN_A_PASS:
+                    return
+                if (queue, copy_id) not in self._busy and self.is_mine(
+                    int.from_bytes(copy_id[-4:])
+                ):
+                    await self.wait_running()
+                    await slots.acquire()
+                    self._busy.add((queue, copy_id))
+                    nursery.start_soon(self._run_task, queued, slots, this_pass)
+            if start is None:
+                return
+
+    async def _run_task(self, queued: QueuedTask, slots: trio.Semaphore, this_pass: _Pass) -> None:
+        table, task = self.context.table, queued.task
+        try:
+            again_ms = await self._attempt(task, this_pass)
+            with suppress(ClusterError):  # the task stays, and runs again
+                if again_ms:
+                    await table.add_tier_task(task, table.clock.tick().hlc + again_ms)
+                if again_ms != 0:
+                    await remove_task(table, queued.ref)
+        finally:
+            self._busy.discard((task.queue, task.copy_id))
+            slots.release()
+
+    async def _attempt(self, task: TierTask, this_pass: _Pass) -> int | None:
+        """Returns in how many milliseconds the task must run again, where 0 is the next pass, or None if it is done."""
+        try:
+            if task.kind is TaskKind.RESTORE:
+                return await self.restorer.run(task)
+            return None if await clean_up(self.context, task) else 0
+        except ClusterError as error:
+            this_pass.failures += 1
+            queue, copy = task.queue.value, task.copy_id.hex()
+            TIER_OPERATIONS.add(1, (task.tier, queue, "failed"))
+            self.context.runtime.emit(
+                TierTaskFailed(tier=task.tier, queue=queue, copy=copy, reason=str(error))
+            )
+            if isinstance(error, CorruptError) and task.kind is TaskKind.RESTORE:
+                with suppress(ClusterError):
+                    await self.restorer.cancel(task)
+            return int(self.settings.retry_seconds * 1000)
+
+
+async def clean_up(context: StoreContext, task: TierTask) -> bool:
+    """Deletes the copy of an UPLOAD or RELEASE task unless it is needed (I25). Returns False if it is too early to say.
+
+    A copy is referenced at most once. If the step that the task guards has taken effect, the outcome is therefore
+    final. Otherwise that step must be ruled out first. Raises ClusterError.
+    """
+    table, is_upload = context.table, task.kind is TaskKind.UPLOAD
+    is_needed = await find_referrer(table, task) is not None
+    if is_needed != is_upload:
+        if not await settle(table, task):
+            return False
+        is_needed = await find_referrer(table, task) is not None
+    if not is_needed:
+        await context.tiers.storage.delete(task.tier, task.copy_id, may_be_partial=is_upload)
+        TIER_OPERATIONS.add(1, (task.tier, "cleanup", "ok"))
+    return True

@@ -1,0 +1,268 @@
+"""Reads the data of a version from its copy on a tier. No byte is returned before its frame is verified (I13)."""
+
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
+
+import attrs
+import trio
+
+from cluster.base.errors import ClusterError, CorruptError, OverloadedError, UnavailableError
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Reader
+from cluster.objects.settings import SMALL_WORK
+from cluster.objects.tier_format import Frames, unpack_outlines
+from cluster.objects.tier_storage import TIER_BYTES, TIER_OPERATIONS, TierUnavailableError
+from cluster.register.records import PartOutline, Tiered, Version
+
+# Looks a version up again. It raises SupersededError if the version no longer exists.
+FindCurrent = Callable[[], Awaitable[Version]]
+
+_STALL_SECONDS = 15.0  # for each frame; less than the read timeouts of clients
+_CLIENT_SECONDS = 5.0  # a client that accepts no block for this long loses its stream to the tier
+
+
+@attrs.frozen
+class ColdObject:
+    """A version whose data is only on a tier. Implements model.Object."""
+
+    _context: StoreContext
+    version: Version
+    _read_body: Callable[[], Awaitable[bytes]]
+    _find_current: FindCurrent
+
+    async def parts(self) -> tuple[PartOutline, ...]:
+        """See Object."""
+        body = None if self.version.body is None else await self._read_body()
+        return unpack_outlines(self.version, body)
+
+    async def open(self, start: int, stop: int) -> Reader:
+        """See Object."""
+        return await open_copy(self._context, self.version, start, stop, self._find_current)
+
+
+async def open_copy(
+    context: StoreContext, version: Version, start: int, stop: int, find_current: FindCurrent | None
+) -> Reader:
+    """Opens a reader for the bytes [start, stop) of a tiered version, and verifies the first block.
+
+    With `find_current`, the reader follows the version if it moves to another tier.
+
+    Raises:
+        UnavailableError: The tier cannot be reached, or has too many downloads.
+        CorruptError: The copy is missing or corrupt.
+    """
+    reader = _start_reading(context, version, start, stop, find_current)
+    try:
+        reader.give_back(list(await reader.next() or ()))
+    except BaseException:
+        reader.close()
+        raise
+    return reader
+
+
+def _start_reading(
+    context: StoreContext, version: Version, start: int, stop: int, find_current: FindCurrent | None
+) -> "_CopyReader":
+    assert version.tiered is not None
+    download = _Download(context, Frames(version.tiered, version.size), start, stop, find_current)
+    context.nursery.start_soon(download.run)
+    return _CopyReader(download)
+
+
+class _Download:
+    """A task that passes the verified blocks of a range into a channel.
+
+    It is a task of its own so that a cancelled read does not end the stream. If the stream breaks after it has made
+    progress, a new one continues at the next block.
+    """
+
+    def __init__(
+        self,
+        context: StoreContext,
+        frames: Frames,
+        start: int,
+        stop: int,
+        find_current: FindCurrent | None,
+    ) -> None:
+        self._context, self._frames, self._find_current = context, frames, find_current
+        self._at, self._stop = start, stop
+        self._send, self.blocks = trio.open_memory_channel[memoryview](0)
+        self.scope = trio.CancelScope()
+        self.error: Exception | None = None
+
+    async def run(self) -> None:
+        """Runs until the range is complete, or has failed. Errors are saved, because no request owns this task."""
+        with self.scope, self._send:
+            try:
+                while self._at < self._stop:
+                    await self._continue()
+            except Exception as error:  # noqa: BLE001 - the reader must get every error
+                self.error = error
+        result = "ok" if self.error is None else "failed"
+        TIER_OPERATIONS.add(1, (self._frames.tiered.tier, "read", result))
+
+    async def _continue(self) -> None:
+        begun_at = self._at
+        try:
+            last = await self._stream()
+        except CorruptError:
+            moved = None if self._find_current is None else (await self._find_current()).tiered
+            if moved is None or moved.copy_id == self._frames.tiered.copy_id:
+                raise
+            self._frames = Frames(moved, self._frames.size)
+        except UnavailableError:
+            if self._at == begun_at:
+                raise
+        else:
+            await self._pass_on(last)
+
+    async def _stream(self) -> memoryview:
+        """Passes on the blocks of one stream, and returns its last one. It ends early if the reader is slow."""
+        frames, tiers = self._frames, self._context.tiers
+        tiered, numbers = frames.tiered, frames.covering(self._at, self._stop)
+        span = frames.offset(numbers.start), frames.offset(numbers.stop)
+        with trio.move_on_after(_STALL_SECONDS) as waiting:
+            await tiers.streams[tiered.tier].acquire()
+        if waiting.cancelled_caught:
+            raise OverloadedError(f"too many objects are being read from the tier {tiered.tier}")
+        try:
+            with trio.move_on_after(_STALL_SECONDS) as stall:
+                async with tiers.storage.read(tiered.tier, tiered.copy_id, *span) as pieces:
+                    stream = _FrameStream(pieces, tiered)
+                    for number in numbers:
+                        frame = await stream.take(frames.length(number))
+                        if number == numbers[-1]:
+                            await anext(pieces, None)  # its end frees the connection for reuse
+                        stall.deadline = math.inf
+                        block = await self._verify(number, frame)
+                        if number == numbers[-1] or not await self._offer(block):
+                            return block
+                        stall.deadline = trio.current_time() + _STALL_SECONDS
+        finally:
+            tiers.streams[tiered.tier].release()
+        raise TierUnavailableError(tiered.tier, f"no data for {_STALL_SECONDS:.0f} seconds")
+
+    async def _verify(self, number: int, frame: bytearray) -> memoryview:
+        """Returns the requested part of a frame's block. Raises CorruptError."""
+        work = partial(self._frames.verify, number, frame)
+        block = work() if len(frame) <= SMALL_WORK else await self._context.runtime.offload(work)
+        base = self._frames.data_offset(number)
+        return block[self._at - base : self._stop - base]
+
+    async def _offer(self, block: memoryview) -> bool:
+        with trio.move_on_after(_CLIENT_SECONDS):
+            await self._pass_on(block)
+            return True
+        return False
+
+    async def _pass_on(self, block: memoryview) -> None:
+        size = len(block)
+        await self._send.send(block)
+        self._at += size
+
+
+@attrs.define
+class _FrameStream:
+    """Cuts the pieces of a response into frames."""
+
+    _pieces: AsyncIterator[bytes]
+    _tiered: Tiered
+    _rest: memoryview = attrs.field(init=False, factory=lambda: memoryview(b""))
+
+    async def take(self, length: int) -> bytearray:
+        """Returns the next `length` bytes. Raises UnavailableError, or CorruptError if the response ends before."""
+        frame, tier = bytearray(), self._tiered.tier
+        while len(frame) < length:
+            if not self._rest:
+                piece = await anext(self._pieces, None)
+                if piece is None:
+                    name = self._tiered.copy_id.hex()
+                    raise CorruptError(f"the copy {name} in the tier {tier} is too short")
+                self._rest = memoryview(piece)
+            missing = length - len(frame)
+            frame += self._rest[:missing]
+            self._rest = self._rest[missing:]
+        TIER_BYTES.add(length, (tier, "received"))
+        return frame
+
+
+class _CopyReader:
+    """A model.Reader over a download. It holds one block, and the download another."""
+
+    def __init__(self, download: _Download) -> None:
+        self._download = download
+        self._unsent: list[memoryview] = []
+
+    async def next(self) -> Sequence[memoryview] | None:
+        """See Reader."""
+        if self._unsent:
+            given, self._unsent = self._unsent, []
+            return given
+        try:
+            return [await self._download.blocks.receive()]
+        except trio.EndOfChannel:
+            if self._download.error is not None:
+                raise self._download.error from None
+            return None
+
+    def give_back(self, unsent: list[memoryview]) -> None:
+        """See Reader."""
+        self._unsent = unsent
+
+    async def aclose(self) -> None:
+        """See Reader."""
+        self.close()
+
+    def close(self) -> None:
+        """Ends the download."""
+        self._download.scope.cancel()
+        self._unsent = []
+
+
+@attrs.define
+class FallbackReader:
+    """A model.Reader over a version's shards that continues with its copy on a tier if they become unreadable.
+
+    A long download may outlast the grace period for which a transition keeps the shards.
+    """
+
+    _context: StoreContext
+    _reader: Reader
+    _at: int
+    _stop: int
+    _find_current: FindCurrent
+    _has_switched: bool = attrs.field(init=False, default=False)
+    _failure: ClusterError | None = attrs.field(init=False, default=None)
+
+    async def next(self) -> Sequence[memoryview] | None:
+        """See Reader."""
+        if self._failure is not None:
+            await self._switch(self._failure)
+        try:
+            buffers = await self._reader.next()
+        except (UnavailableError, CorruptError) as error:
+            if self._has_switched:
+                raise
+            self._failure = error  # kept in case the switch is cancelled
+            return await self.next()
+        self._at += sum(map(len, buffers or ()))
+        return buffers
+
+    async def _switch(self, failure: ClusterError) -> None:
+        current = await self._find_current()
+        if current.tiered is None:
+            raise failure
+        await self._reader.aclose()
+        span = self._at, self._stop
+        self._reader = _start_reading(self._context, current, *span, self._find_current)
+        self._has_switched, self._failure = True, None
+
+    def give_back(self, unsent: list[memoryview]) -> None:
+        """See Reader."""
+        self._at -= sum(map(len, unsent))
+        self._reader.give_back(unsent)
+
+    async def aclose(self) -> None:
+        """See Reader."""
+        await self._reader.aclose()

@@ -1,0 +1,163 @@
+"""The register's side of the cold tier: the mutation that moves a version's data, and the tasks that guard its copy.
+
+A tier is a server outside the cluster. It holds a *copy* of a version's data under an id that is never reused. No drive
+can see that copy, so it is tracked by tasks, which are registers of the system set. A task is always written before the
+step that may make it necessary (I25):
+
+    before a copy is uploaded                    an UPLOAD task, in case the record never comes to refer to the copy
+    before a record stops referring to a copy    a RELEASE task
+    before a record asks for a restore           a RESTORE task
+
+The step has no effect after the task's `until_ms`. A task proves nothing by itself: its worker reads the key's chosen
+state, and acts on that (cluster.healing.tiering). See ADR 49, and docs/formats/tier.md.
+"""
+
+import enum
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import DataId, RowKey
+from cluster.register.records import BodyRef, KeyState, Part, Tiered, Version
+
+
+class LocalData(msgspec.Struct, frozen=True):
+    """The fields of a version that say what the cluster's own drives hold of it."""
+
+    body: BodyRef | None = None
+    parts: tuple[Part, ...] = ()  # their `intro` is set to the ballot of the commit
+
+
+class SetTiered(msgspec.Struct, frozen=True, kw_only=True):
+    """Changes where the data of a version is, without creating a new version.
+
+    Attributes:
+        version_ballot: Identifies the version.
+        since: The `changed` of the version's Tiered, or None if it has none. Otherwise the mutation has no effect.
+        until_ms: The mutation has no effect after this hybrid time.
+        tiered: The new value, whose `changed` is set to the ballot of the commit.
+        local: Replaces the local data, unless it is None. The parts of a long list must have an `intro` above `since`.
+        attributes: Replace the version's attributes, unless they are None.
+    """
+
+    version_ballot: Ballot
+    since: Ballot | None
+    until_ms: int
+    tiered: Tiered
+    local: LocalData | None = None
+    attributes: bytes | None = None
+
+
+def apply_tiered(mutation: SetTiered, base: KeyState, ballot: Ballot) -> KeyState | None:
+    """Returns the new state, or None if the mutation no longer applies."""
+    old = next((v for v in base.versions if v.version_ballot == mutation.version_ballot), None)
+    if old is None or ballot.hlc > mutation.until_ms:
+        return None
+    if mutation.since != (old.tiered.changed if old.tiered is not None else None):
+        return None
+    new = replace(old, tiered=replace(mutation.tiered, changed=ballot))
+    if mutation.local is not None:
+        parts = tuple(replace(part, intro=ballot) for part in mutation.local.parts)
+        new = replace(new, body=mutation.local.body, parts=parts)
+    if mutation.attributes is not None:
+        new = replace(new, attributes=mutation.attributes)
+    return replace(base, versions=tuple(new if v is old else v for v in base.versions))
+
+
+def final_below(version: Version) -> Ballot:
+    """Returns the ballot up to which a part that the version lacks can never be proposed for it again.
+
+    Copies that a move or a restore has proposed without success may be proposed again, unless the version has been
+    changed to a cold one since they were made.
+    """
+    tiered = version.tiered
+    return tiered.changed if tiered is not None and version.is_cold else version.version_ballot
+
+
+class Release(msgspec.Struct, frozen=True):
+    """The permission to drop the references to these copies until a hybrid time, because they have RELEASE tasks."""
+
+    copies: frozenset[DataId] = frozenset()
+    until_ms: int = 0
+
+
+NO_RELEASE = Release()
+
+
+def find_unreleased(
+    old: KeyState, new: KeyState, release: Release, ballot: Ballot
+) -> tuple[Version, ...]:
+    """Returns the versions of `old` whose copies `new` would drop at `ballot` without permission."""
+    tiered = [(version, version.tiered) for version in old.versions if version.tiered is not None]
+    if not tiered:
+        return ()
+    allowed = {version.tiered.copy_id for version in new.versions if version.tiered is not None}
+    if ballot.hlc <= release.until_ms:
+        allowed |= release.copies
+    return tuple(version for version, copy in tiered if copy.copy_id not in allowed)
+
+
+class TaskKind(enum.IntEnum):
+    """The step before which a task was written."""
+
+    UPLOAD = 1
+    RELEASE = 2
+    RESTORE = 3
+
+
+class TaskQueue(enum.Enum):
+    """The two queues of a tier. A long restore must not delay deletions."""
+
+    CLEANUP = "cleanup"
+    RESTORE = "restore"
+
+
+class TierTask(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A durable reminder to compare a copy with the version that it was made for."""
+
+    kind: TaskKind
+    tier: str
+    copy_id: DataId
+    owner: RowKey  # the key's own register
+    home: int  # its set
+    version_id: bytes | None
+    until_ms: int  # hybrid time after which the step that the task guards has no effect
+
+    @property
+    def queue(self) -> TaskQueue:
+        """The queue in which the task waits."""
+        return TaskQueue.RESTORE if self.kind is TaskKind.RESTORE else TaskQueue.CLEANUP
+
+
+_task_decoder = msgspec.msgpack.Decoder(TierTask)
+
+
+def queue_position(tier: str, queue: TaskQueue, due_ms: int | None = None) -> bytes:
+    """Returns the prefix of the names of a queue's registers, or of those that are due at this hybrid time."""
+    prefix = f"tier/{tier}/{queue.value}/".encode()
+    return prefix if due_ms is None else b"%s%012x" % (prefix, max(due_ms, 0))
+
+
+def task_name(task: TierTask, due_ms: int, unique: bytes) -> bytes:
+    """Returns the name of a new system register for a task. The names of a queue sort by their due times."""
+    return queue_position(task.tier, task.queue, due_ms) + b"-" + unique.hex().encode()
+
+
+def encode_task(task: TierTask) -> Version:
+    """Returns the value of a task's register. It has no body, so that a scan returns all of it."""
+    return Version(
+        version_id=None,
+        delete_marker=False,
+        version_ballot=BALLOT_ZERO,
+        op_hlc=0,
+        size=0,
+        etag="",
+        attributes=msgspec.msgpack.encode(task),
+        mtime_ms=0,
+    )
+
+
+def decode_task(value: Version) -> TierTask:
+    """Decodes the result of encode_task."""
+    return _task_decoder.decode(value.attributes)

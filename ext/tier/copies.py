@@ -1,0 +1,108 @@
+"""Writes, reads and deletes the copies of one tier with S3 requests. Everything here raises RemoteError."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from typing import TypeVar
+
+import attrs
+import trio
+
+from cluster.objects.tier_storage import CopyContent
+from s3.protocol.xml import document, element
+from s3.remote import RemoteError, RemoteRequest, RemoteS3
+
+_T = TypeVar("_T")
+_MAX_PARTS = 10_000
+_PAUSES = (0.2, 1.0)  # seconds before each retry of a request
+
+
+@attrs.frozen
+class RemoteCopy:
+    """One object on a remote. No request names or lists any other key."""
+
+    _client: RemoteS3
+    _bucket: str
+    _key: str
+
+    async def write(self, content: CopyContent, part_bytes: int) -> None:
+        """Stores the object, in parts if it is larger than `part_bytes`. Also raises the errors of `content`."""
+        least = max(part_bytes, -(-content.size // _MAX_PARTS))
+        step = -(-least // content.alignment) * content.alignment
+        if content.size <= step:
+            await self._retrying(partial(self._put, content, 0, content.size, {}))
+            return
+        begin = partial(self._client.document, self._request("POST", {"uploads": ""}))
+        upload = {"uploadId": (await self._retrying(begin)).get("UploadId") or ""}
+        listed = ""
+        for number, start in enumerate(range(0, content.size, step), 1):
+            query = upload | {"partNumber": str(number)}
+            put = partial(self._put, content, start, min(start + step, content.size), query)
+            etag = await self._retrying(put)
+            listed += f"<Part>{element('PartNumber', number)}{element('ETag', etag)}</Part>"
+        body = document("CompleteMultipartUpload", listed)
+        complete = attrs.evolve(self._request("POST", upload), body=body)
+        await self._retrying(partial(self._client.document, complete))
+
+    async def _put(
+        self, content: CopyContent, start: int, stop: int, query: Mapping[str, str]
+    ) -> str:
+        async with content.open(start, stop) as body:
+            headers = {"content-length": str(stop - start)}
+            request = RemoteRequest("PUT", self._bucket, self._key, query, headers, body)
+            answer, _ = await self._client.call(request)
+        return answer.get("etag", "")
+
+    @asynccontextmanager
+    async def read(self, start: int, stop: int) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Provides the bytes [start, stop)."""
+        request = attrs.evolve(self._request("GET"), headers={"range": f"bytes={start}-{stop - 1}"})
+        async with AsyncExitStack() as stack:
+            response = await self._retrying(
+                lambda: stack.enter_async_context(self._client.open(request))
+            )
+            yield response.body
+
+    async def delete(self) -> None:
+        """Deletes the object if it exists, with all its versions if the bucket keeps versions."""
+        answer = await self._delete({})
+        if answer.get("x-amz-delete-marker") != "true":
+            return
+        listing = RemoteRequest("GET", self._bucket, query={"versions": "", "prefix": self._key})
+        found = await self._retrying(partial(self._client.document, listing, "ListVersionsResult"))
+        for version in (*found.all("Version"), *found.all("DeleteMarker")):
+            if version.get("Key") == self._key:
+                await self._delete({"versionId": version.get("VersionId") or "null"})
+
+    async def abort_uploads(self) -> None:
+        """Aborts the unfinished multipart uploads of the object."""
+        listing = RemoteRequest("GET", self._bucket, query={"uploads": "", "prefix": self._key})
+        found = await self._retrying(partial(self._client.document, listing))
+        for upload in found.all("Upload"):
+            if upload.get("Key") == self._key and (upload_id := upload.get("UploadId")):
+                await self._delete({"uploadId": upload_id})
+
+    async def _delete(self, query: Mapping[str, str]) -> Mapping[str, str]:
+        try:
+            answer, _ = await self._retrying(
+                partial(self._client.call, self._request("DELETE", query))
+            )
+        except RemoteError as error:
+            if error.code not in {"NoSuchKey", "NoSuchVersion", "NoSuchUpload"}:
+                raise
+            return {}
+        return answer
+
+    def _request(self, method: str, query: Mapping[str, str] | None = None) -> RemoteRequest:
+        return RemoteRequest(method, self._bucket, self._key, query or {})
+
+    async def _retrying(self, attempt: Callable[[], Awaitable[_T]]) -> _T:
+        for pause in _PAUSES:
+            region = self._client.region
+            try:
+                return await attempt()
+            except RemoteError as error:
+                if not error.is_transient and self._client.region == region:
+                    raise
+            await trio.sleep(pause)
+        return await attempt()

@@ -1,0 +1,90 @@
+"""RestoreObject, which asks for a local copy of a tiered version for some days.
+
+Source: "RestoreObject", Amazon S3 API Reference. Unlike in S3, a version can be read without it.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+from cluster.healing.tiering.restore import ExpiryOf, RestoreOutcome, request_restore
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Bucket, Version
+from s3.buckets.lifecycle import due_at
+from s3.errors import S3Error, invalid_argument
+from s3.operations import OBJECT, S3Operation
+from s3.protocol.documents import parse_document
+from s3.protocol.messages import Response
+from s3.protocol.unsupported import BODY_CHECKSUMS
+from s3.protocol.version_ids import version_headers
+from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
+
+_MAX_BODY_BYTES = 16 * 1024
+_MAX_DAYS = 30_000  # as in S3
+_SPEEDS = frozenset({None, "Standard", "Bulk", "Expedited"})  # all are served alike
+
+
+class RestoreObject(Parsed, frozen=True):
+    """The arguments of RestoreObject."""
+
+    days: int
+
+
+def restore_operation(find_store: Callable[[], StoreContext]) -> S3Operation[RestoreObject]:
+    """Returns the operation. `find_store` returns the object store of the process."""
+    return S3Operation(
+        "RestoreObject",
+        "POST",
+        OBJECT,
+        query="restore",
+        action="s3:RestoreObject",
+        version_action="s3:RestoreObject",
+        parse=_parse,
+        accepts=BODY_CHECKSUMS | {"versionId"},
+        run=partial(_restore_object, find_store),
+    )
+
+
+def restore_expiry(context: Context) -> ExpiryOf:
+    """Returns the function that dates the end of a restore. As in S3, that is rounded up to midnight (UTC)."""
+    return lambda days: int(due_at(context.now(), days, context.day_seconds) * 1000)
+
+
+async def _parse(_context: Context, request: S3Request) -> RestoreObject:
+    body = await request.body().read_all(_MAX_BODY_BYTES)
+    if not body:
+        raise S3Error("MissingRequestBodyError")
+    root = parse_document(body, "RestoreRequest")
+    text, speeds = (
+        root.get("Days"),
+        {root.get("Tier"), root.child("GlacierJobParameters").get("Tier")},
+    )
+    if text is None or not speeds <= _SPEEDS:
+        raise S3Error("MalformedXML")
+    days = parse_count(text, "Days")
+    if not 1 <= days <= _MAX_DAYS:
+        raise invalid_argument("Days", text, f"Days must be between 1 and {_MAX_DAYS}.")
+    return RestoreObject(days, needs=[request.target])
+
+
+async def _restore_object(
+    find_store: Callable[[], StoreContext],
+    context: Context,
+    request: S3Request,
+    parsed: RestoreObject,
+) -> Response:
+    bucket, store = await find_bucket(request), find_store()
+    await request.access.find_version(request.target)  # it hides from some callers what is missing
+
+    async def ask(current: Bucket) -> tuple[RestoreOutcome, Version]:
+        version_id, expiry_of = request.target.version_id, restore_expiry(context)
+        return await request_restore(
+            store, current, request.key, version_id, parsed.days, expiry_of
+        )
+
+    outcome, version = await store.buckets.retry_after_fence(bucket, ask)
+    if outcome is RestoreOutcome.NOT_TIERED:
+        raise S3Error("InvalidObjectState")
+    if outcome is RestoreOutcome.IN_PROGRESS:
+        raise S3Error("RestoreAlreadyInProgress")
+    status = 202 if outcome is RestoreOutcome.STARTED else 200
+    return Response(status=status, headers=version_headers(bucket, version))

@@ -1,0 +1,123 @@
+"""The tiers of one process, as the object store uses them. It finds their remotes, and translates the errors."""
+
+from collections.abc import AsyncIterable, AsyncIterator
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING
+
+import attrs
+import trio
+
+from cluster.admin.api.tiers import TierLocation
+from cluster.base.errors import ConfigError, CorruptError, NotFoundError
+from cluster.base.ids import DataId
+from cluster.node.coordinator import Coordinator
+from cluster.objects.tier_format import copy_name
+from cluster.objects.tier_storage import CopyContent, TierUnavailableError
+from ext.remotes.registry import RemoteClients
+from ext.tier.registry import TIERS
+
+if TYPE_CHECKING:
+    from ext.tier.copies import RemoteCopy
+
+_DELETE_SECONDS = 60.0
+_TEST_SECONDS = 30.0
+_TEST_DATA = b"storectl has written this object to test a tier, and has failed to delete it.\n"
+
+
+class RemoteTiers:
+    """Implements TierStorage. Close it with `aclose`."""
+
+    def __init__(self, core: Coordinator, part_bytes: int) -> None:
+        self._core, self._part_bytes = core, part_bytes
+        self._registry, self._clients = core.registries.of(TIERS), RemoteClients(core)
+
+    async def aclose(self) -> None:
+        """Closes the idle connections."""
+        await self._clients.aclose()
+
+    async def write(self, tier: str, copy_id: DataId, content: CopyContent) -> None:
+        """See TierStorage."""
+        entry = (await self._registry.read()).get(tier)
+        if entry is None or entry.settings.removal:
+            raise TierUnavailableError(tier, "it is removed, or being removed")
+        async with self._open(tier, copy_id, entry.settings.location) as copy:
+            await copy.write(content, self._part_bytes)
+
+    @asynccontextmanager
+    async def read(
+        self, tier: str, copy_id: DataId, start: int, stop: int
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """See TierStorage."""
+        async with self._open(tier, copy_id) as copy, copy.read(start, stop) as pieces:
+            yield pieces
+
+    async def delete(self, tier: str, copy_id: DataId, *, may_be_partial: bool) -> None:
+        """See TierStorage."""
+        with trio.move_on_after(_DELETE_SECONDS):
+            async with self._open(tier, copy_id) as copy:
+                if may_be_partial:
+                    await copy.abort_uploads()
+                await copy.delete()
+            return
+        raise TierUnavailableError(tier, f"no answer within {_DELETE_SECONDS:.0f} seconds")
+
+    async def test(self, tier: str, location: TierLocation) -> None:
+        """Makes each kind of request that a tier needs at a location. Raises ConfigError if one fails."""
+        problem = f"no answer within {_TEST_SECONDS:.0f} seconds"
+        try:
+            with trio.move_on_after(_TEST_SECONDS):
+                async with self._open(
+                    tier, self._core.store.context.draw_data_id(), location
+                ) as copy:
+                    await copy.write(_TestContent(), self._part_bytes)
+                    async with copy.read(1, 9) as pieces:
+                        first = await anext(pieces, b"")
+                    await copy.delete()
+                    await copy.abort_uploads()
+                if first and _TEST_DATA[1:9].startswith(first):
+                    return
+                problem = "the remote does not return the requested range"
+        except TierUnavailableError as error:
+            problem = error.reason
+        except CorruptError:
+            problem = "the remote does not return what was written"
+        raise ConfigError(f"a test object could not be written, read and deleted: {problem}")
+
+    @asynccontextmanager
+    async def _open(
+        self, tier: str, copy_id: DataId, location: TierLocation | None = None
+    ) -> AsyncIterator["RemoteCopy"]:
+        # A node without tiers need not load the HTTP client.
+        from ext.tier.copies import RemoteCopy  # noqa: PLC0415
+        from s3.remote import RemoteError  # noqa: PLC0415
+
+        try:
+            location = location or (await self._registry.find(tier)).settings.location
+            client = await self._clients.find(location.remote)
+        except (NotFoundError, ConfigError) as error:
+            raise TierUnavailableError(tier, str(error)) from error
+        key = location.prefix + copy_name(self._core.layout.cluster, copy_id)
+        try:
+            yield RemoteCopy(client, location.bucket, key)
+        except RemoteError as error:
+            if error.code in {"NoSuchKey", "InvalidRange"}:
+                raise CorruptError(
+                    f"the copy {location.bucket}/{key} in the tier {tier} is missing or too short"
+                ) from error
+            raise TierUnavailableError(tier, str(error)) from error
+
+
+@attrs.frozen
+class _TestContent:
+    """The CopyContent of a test object."""
+
+    size: int = len(_TEST_DATA)
+    alignment: int = 1
+
+    @asynccontextmanager
+    async def open(self, start: int, stop: int) -> AsyncIterator[AsyncIterable[bytes]]:
+        send, receive = trio.open_memory_channel[bytes](1)
+        with send:
+            send.send_nowait(_TEST_DATA[start:stop])
+        with receive:
+            yield receive

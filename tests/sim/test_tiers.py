@@ -1,0 +1,325 @@
+"""The cold tier loses no data and leaves none behind (I25), whenever a node crashes; and each safeguard is needed."""
+
+from contextlib import aclosing, suppress
+from functools import partial
+from itertools import count
+
+import pytest
+import trio
+
+from cluster.base.errors import ClusterError, CorruptError, OutcomeUnknownError, UnavailableError
+from cluster.healing.tiering import tasks, transition, worker
+from cluster.healing.tiering.restore import RestoreOutcome
+from cluster.metadata.table import Table
+from cluster.objects.model import Versioning
+from cluster.register import tiering
+from cluster.register.keys import is_object, is_spill
+from cluster.register.messages import Accept, Failed
+from tests.drives.memory.drive import MemoryDrive
+from tests.sim.content import content, value_of
+from tests.sim.mutants import edited, replaced
+from tests.sim.run import simulate
+from tests.sim.seeds import find_violation, see_all, sweep
+from tests.sim.tier_world import TIERS, id_of, scenario, tier_world
+from tests.sim.world import persist
+
+pytestmark = pytest.mark.sim
+SHARE = 20  # a run takes so many times as long as one of a single node
+
+
+@pytest.mark.slow
+def test_seeds(request):
+    sweep(scenario, range(max(1, request.config.getoption("--seeds") // SHARE)), "tiers")
+
+
+@pytest.mark.long  # a search through random runs
+def test_the_runs_do_what_they_are_for():
+    wanted = {"tier", "STARTED", "EXTENDED", "IN_PROGRESS", "read", "delete", "hide"}
+    see_all(scenario, range(40), wanted, lambda world: world.done, "tiers", at_least=20)
+
+
+async def current(world, bucket, key, version):
+    return (await world.store.get(bucket, key, id_of(version))).version
+
+
+async def until_state(world, bucket, key, version, *, is_cold):
+    with trio.fail_after(20):
+        while (await current(world, bucket, key, version)).is_cold != is_cold:  # noqa: ASYNC110
+            await trio.sleep(0.2)
+
+
+async def whole_life(world, store, bucket, key, version):
+    """To one tier, back for a day, on to the other tier, and away."""
+
+    async def find():
+        return (await store.get(bucket, key, id_of(version))).version
+
+    assert await world.transition(store, bucket, key, version)
+    await world.restore(store, bucket, key, version)
+    for is_cold in (False, True):
+        while (await find()).is_cold != is_cold:  # noqa: ASYNC110
+            await trio.sleep(0.2)
+    assert await world.transition(store, bucket, key, await find(), TIERS[1])
+    await store.delete(bucket, key, version_id=id_of(version))
+    await trio.sleep(1.5)  # for the cleanup
+
+
+async def crash_at_each_step(rng, trace, *, stride, parts):
+    """A step is a change on a tier, or an ACCEPT that reaches a drive. The node that does all the work crashes."""
+    async with tier_world(rng, trace) as (world, bucket):
+        node, left = world.nodes[1], 0
+        world.is_worker = lambda one, _: one == node
+
+        def step():
+            nonlocal left
+            left -= 1
+            if left == 0:
+                world.crash(node)
+
+        def submit(usual, drive, request, reply):
+            usual(drive, request, reply)
+            if isinstance(request, Accept):
+                step()
+
+        world.tiers.on_step = step
+        with replaced(MemoryDrive, "submit", lambda usual: lambda *args: submit(usual, *args)):
+            for steps in count(1 + rng.randrange(stride), stride):
+                key = b"%d" % steps
+                version = await persist(partial(world.write, world.store, bucket, key, parts))
+                life, left, has_ended = world.lives[node], steps, trio.Event()
+
+                async def run(life=life, key=key, version=version, has_ended=has_ended):
+                    with suppress(ClusterError):
+                        await whole_life(world, life.store, bucket, key, version)
+                        has_ended.set()
+
+                world.nursery.start_soon(run)
+                with trio.fail_after(30):
+                    while not (has_ended.is_set() or life.died.is_set()):  # noqa: ASYNC110
+                        await trio.sleep(0.1)
+                if not life.died.is_set():
+                    assert steps > 40
+                    break
+                world.start(node)
+                await world.settle()
+                await trio.sleep(1.1)  # a restarted drive refuses the ballots below its ceiling
+                if stride == 1:
+                    await world.check()  # so that the steps of its leftovers are not counted
+        left = 0
+
+
+@pytest.mark.slow
+def test_a_crash_after_some_of_the_steps():
+    simulate(partial(crash_at_each_step, stride=9, parts=0), seed=1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "parts"), [(1, 0), (2, 17)])
+def test_a_crash_after_any_step(seed, parts):
+    simulate(partial(crash_at_each_step, stride=1, parts=parts), seed=seed, limit=10_000)
+
+
+# -- one situation for each safeguard
+
+
+async def corrupted_upload(rng, trace):
+    async with tier_world(rng, trace) as (world, bucket):
+        version = await world.write(world.store, bucket, b"key")
+        world.tiers.corrupts = True
+        with suppress(CorruptError):
+            await world.transition(world.store, bucket, b"key", version)
+
+
+async def overwritten_and_deleted(rng, trace):
+    """The bucket is gone, too, before the tier can be reached again."""
+    async with tier_world(rng, trace, Versioning.UNVERSIONED) as (world, bucket):
+        for parts in (0, 2):
+            version = await world.write(world.store, bucket, b"key", parts)
+            assert await world.transition(world.store, bucket, b"key", version)
+        world.tiers.is_down = True
+        await world.store.delete(bucket, b"key")
+        await world.store.delete_bucket(bucket)
+        await trio.sleep(3)
+
+
+def accepted_by_one(*, is_lost):
+    """Only one drive of the last node gets the ACCEPTs of keys, or none if they are lost."""
+
+    def submit(usual, drive, request, reply):
+        is_key = isinstance(request, Accept) and (is_object(request.row) or is_spill(request.row))
+        if is_key and (is_lost or drive.drive_id[0] % 32 != 2):
+            reply(Failed("the message is lost"))
+        else:
+            usual(drive, request, reply)
+
+    return replaced(MemoryDrive, "submit", lambda usual: lambda *args: submit(usual, *args))
+
+
+async def accepted_by_a_minority(rng, trace, *, newer=0):
+    """The one drive that has accepted a transition is away until its copy is deleted."""
+    async with tier_world(rng, trace, spills=True) as (world, bucket):
+        version, last = await world.write(world.store, bucket, b"key"), world.nodes[2]
+        for _ in range(newer):
+            await world.write(world.store, bucket, b"key", size=10)
+        await trio.sleep(1)
+        with accepted_by_one(is_lost=False), pytest.raises(OutcomeUnknownError):
+            await world.transition(world.store, bucket, b"key", version)
+        world.crash(last)
+        await trio.sleep(9)
+        assert len(world.tiers.copies) == 1
+        world.start(last)
+        await world.settle()
+        with suppress(ClusterError):
+            await current(world, bucket, b"key", version)
+
+
+async def late_commit(rng, trace):
+    """The node is suspended between reading the copy back and changing the record."""
+
+    async with tier_world(rng, trace) as (world, bucket):
+        version = await world.write(world.store, bucket, b"key")
+        commit = transition._Transition._commit
+
+        async def commit_late(*arguments):
+            await trio.sleep(9)
+            return await commit(*arguments)
+
+        with replaced(transition._Transition, "_commit", lambda _: commit_late):
+            await world.transition(world.store, bucket, b"key", version)
+
+
+async def failed_deletion(rng, trace):
+    """A deletion has written its task, and then fails."""
+    async with tier_world(rng, trace) as (world, bucket):
+        version = await world.write(world.store, bucket, b"key")
+        assert await world.transition(world.store, bucket, b"key", version)
+        with accepted_by_one(is_lost=True), pytest.raises(UnavailableError):
+            await world.store.delete(bucket, b"key", version_id=id_of(version))
+
+
+async def late_deletion(rng, trace):
+    """A deletion is suspended until its task has been found to be needless."""
+
+    async def release_slowly(usual, *arguments):
+        release = await usual(*arguments)
+        await trio.sleep(6)
+        return release
+
+    async with tier_world(rng, trace) as (world, bucket):
+        version = await world.write(world.store, bucket, b"key")
+        assert await world.transition(world.store, bucket, b"key", version)
+        with (
+            replaced(Table, "_release", lambda usual: lambda *args: release_slowly(usual, *args)),
+            suppress(UnavailableError),
+        ):
+            await world.store.delete(bucket, b"key", version_id=id_of(version))
+
+
+def mutant(function, old, new):
+    return partial(edited, function, old, new)
+
+
+LOST, LEFT = "is lost", "left on a tier"
+RUN = transition._Transition.run
+SAFEGUARDS = {
+    "the copy is read back": (
+        corrupted_upload,
+        mutant(RUN, "await _read_back(context, replace(version, tiered=tiered))", "pass"),
+        LOST,
+    ),
+    "an upload has a task": (
+        corrupted_upload,
+        mutant(RUN, "await table.add_tier_task(task, until_ms)", "ref"),
+        LEFT,
+    ),
+    "a dropped copy has a task": (
+        overwritten_and_deleted,
+        mutant(tiering.find_unreleased, "if not tiered:", "if True:"),
+        LEFT,
+    ),
+    "the record is fenced": (
+        accepted_by_a_minority,
+        mutant(tasks.settle, "await table.confirm(ref, rewrite=True)", "pass"),
+        LOST,
+    ),
+    "the spill register is fenced": (
+        partial(accepted_by_a_minority, newer=3),
+        mutant(tasks.settle, "await table.confirm(holder, rewrite=True)", "pass"),
+        LOST,
+    ),
+    "a transition has a time limit": (
+        late_commit,
+        mutant(tiering.apply_tiered, " or ballot.hlc > mutation.until_ms", ""),
+        LOST,
+    ),
+    "a task is no proof": (
+        failed_deletion,
+        mutant(worker.clean_up, "if not is_needed:", "if not (is_needed and is_upload):"),
+        LOST,
+    ),
+    "a release has a time limit": (
+        late_deletion,
+        mutant(tiering.find_unreleased, "ballot.hlc <= release.until_ms", "True"),
+        LEFT,
+    ),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("safeguard", SAFEGUARDS)
+def test_a_safeguard_holds(safeguard):
+    simulate(SAFEGUARDS[safeguard][0], seed=1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("safeguard", SAFEGUARDS)
+def test_a_safeguard_is_needed(safeguard):
+    situation, without, violation = SAFEGUARDS[safeguard]
+    with without():
+        find_violation(situation, range(1, 6), violation)
+
+
+# -- reads and restores
+
+
+def test_a_download_continues_on_the_tier_when_the_shards_are_gone():
+    async def run(rng, trace):
+        async with tier_world(rng, trace) as (world, bucket):
+            version = await world.write(world.store, bucket, b"key", parts=8)
+            found = await world.store.get(bucket, b"key")
+            async with aclosing(await found.open(7, version.size)) as reader:
+                first = b"".join(await reader.next())
+                reader.give_back([memoryview(first)[100:]])
+                assert await world.transition(world.store, bucket, b"key", version)
+                await world.check()
+                data = first[:100]
+                while (buffers := await reader.next()) is not None:
+                    data += b"".join(buffers)
+            assert data == content(value_of(version.etag))[7:]
+
+    simulate(run, seed=1)
+
+
+def test_a_restored_version_is_read_without_its_tier_and_its_shards_go_when_it_expires():
+    async def run(rng, trace):
+        async with tier_world(rng, trace) as (world, bucket):
+            world.is_worker = lambda node, _: node == world.nodes[0]  # or others would leave shards
+            place = bucket, b"key", await world.write(world.store, bucket, b"key", parts=17)
+            assert (await world.restore(world.store, *place))[0] is RestoreOutcome.NOT_TIERED
+            assert await world.transition(world.store, *place)
+            world.tiers.is_down = True
+            with pytest.raises(UnavailableError):
+                await world.read(world.store, *place)
+            assert (await world.restore(world.store, *place))[0] is RestoreOutcome.STARTED
+            await trio.sleep(5)  # longer than its day, which has not begun yet
+            assert (await world.restore(world.store, *place))[0] is RestoreOutcome.IN_PROGRESS
+            world.tiers.is_down = False
+            await until_state(world, *place, is_cold=False)
+            world.tiers.is_down = True
+            await world.read(world.store, *place)
+            assert (await world.restore(world.store, *place))[0] is RestoreOutcome.EXTENDED
+            await until_state(world, *place, is_cold=True)
+            await trio.sleep(5)  # the grace period, and no search for unreferenced shards yet
+            assert not any(drive.disk.index.shards for drive in world.drives())
+
+    simulate(run, seed=1)
