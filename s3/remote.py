@@ -8,7 +8,7 @@ import base64
 import hashlib
 import ssl
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
 from urllib.parse import quote, urlsplit
 
@@ -99,20 +99,20 @@ class RemoteS3:
     async def open(self, request: RemoteRequest) -> AsyncIterator[RemoteResponse]:
         """Sends a request once, and provides the response. This and reading its body raise RemoteError."""
         with _network_errors(self.url):
-            signed = self._signed(request)
-            connection = await self._connection(signed.url.origin)
-            response = await connection.handle_async_request(signed)
+            connection, response = await self._send(self._signed(request))
+        pieces = response.aiter_stream()
         try:
             headers: dict[str, str] = {}
             for raw_name, raw_value in response.headers:
                 name, value = raw_name.decode("latin-1").lower(), raw_value.decode("latin-1")
                 headers[name] = f"{headers[name]},{value}" if name in headers else value
-            body = _Body(self.url, aiter(response.aiter_stream()))
+            body = _Body(self.url, pieces)
             if not 200 <= response.status < 300:
                 raise self._error(response.status, await self._read(body))
             yield RemoteResponse(headers, body)
         finally:
             with trio.CancelScope(shield=True):  # it does not wait for the server
+                await pieces.aclose()
                 await response.aclose()
             if connection.is_idle():
                 self._idle.append(connection)
@@ -141,6 +141,13 @@ class RemoteS3:
         if found is None or root not in {None, found.name}:
             raise RemoteError(self.url, 200, "MalformedXML", "this is not a response of S3")
         return found
+
+    async def _send(self, request: httpcore2.Request) -> tuple[_Connection, httpcore2.Response]:
+        while True:
+            connection = await self._connection(request.url.origin)
+            # The server has closed an idle connection, and nothing was sent on it.
+            with suppress(httpcore2.ConnectionNotAvailable):
+                return connection, await connection.handle_async_request(request)
 
     async def _connection(self, origin: httpcore2.Origin) -> _Connection:
         """Returns an idle connection, or else a new one. It closes itself if a request fails."""
