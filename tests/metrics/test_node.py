@@ -35,6 +35,7 @@ from tests.metrics.scraping import (
     rises,
 )
 from tests.s3.http.test_tls import make_files
+from tests.tier.processes import move_to_a_tier
 from tests.web.processes import serve_a_logged_website, web_configuration
 
 MIB = 1 << 20
@@ -103,6 +104,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             administer,
             authenticate,
             kill_gateways,
+            move_to_a_tier,
         ):
             step(node, metrics)
         metrics.lint()
