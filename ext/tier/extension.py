@@ -12,7 +12,7 @@ from cluster.admin.api import tiers as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ClusterError
 from cluster.base.supervision import Background, Emit, keep_all_running
-from cluster.healing.tiering.restore import Restorer
+from cluster.healing.tiering.restore import Restorer, request_restore
 from cluster.healing.tiering.worker import TaskSettings, TierWorker
 from cluster.node.running import Node
 from cluster.register.age_rule import MAX_PUT_MS
@@ -32,7 +32,11 @@ def setup_tier(settings: TierSettings) -> Extension:
     """Returns the extension."""
     process = _Process(settings)
     return Extension(
-        s3_operations=[restore_operation(lambda: process.site.core.store.context)],
+        s3_operations=[
+            restore_operation(
+                lambda *asked: request_restore(process.site.core.store.context, *asked)
+            )
+        ],
         admin_operations=[
             AdminOperation(api.ListTiers, lambda context, _: list_tiers(context.node.core)),
             AdminOperation(api.AddTier, process.add_tier),

@@ -3,11 +3,10 @@
 Source: "RestoreObject", Amazon S3 API Reference. Unlike in S3, a version can be read without it.
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
-from cluster.healing.tiering.restore import ExpiryOf, RestoreOutcome, request_restore
-from cluster.objects.context import StoreContext
+from cluster.healing.tiering.restore import ExpiryOf, RestoreOutcome
 from cluster.objects.model import Bucket, Version
 from s3.buckets.lifecycle import due_at
 from s3.errors import S3Error, invalid_argument
@@ -17,6 +16,11 @@ from s3.protocol.messages import Response
 from s3.protocol.unsupported import BODY_CHECKSUMS
 from s3.protocol.version_ids import version_headers
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
+
+# `request_restore`, bound to the object store of the process.
+RequestRestore = Callable[
+    [Bucket, bytes, bytes | None, int, ExpiryOf], Awaitable[tuple[RestoreOutcome, Version]]
+]
 
 _MAX_BODY_BYTES = 16 * 1024
 _MAX_DAYS = 30_000  # as in S3
@@ -29,8 +33,8 @@ class RestoreObject(Parsed, frozen=True):
     days: int
 
 
-def restore_operation(find_store: Callable[[], StoreContext]) -> S3Operation[RestoreObject]:
-    """Returns the operation. `find_store` returns the object store of the process."""
+def restore_operation(restore: RequestRestore) -> S3Operation[RestoreObject]:
+    """Returns the operation."""
     return S3Operation(
         "RestoreObject",
         "POST",
@@ -40,7 +44,7 @@ def restore_operation(find_store: Callable[[], StoreContext]) -> S3Operation[Res
         version_action="s3:RestoreObject",
         parse=_parse,
         accepts=BODY_CHECKSUMS | {"versionId"},
-        run=partial(_restore_object, find_store),
+        run=partial(_restore_object, restore),
     )
 
 
@@ -67,21 +71,15 @@ async def _parse(_context: Context, request: S3Request) -> RestoreObject:
 
 
 async def _restore_object(
-    find_store: Callable[[], StoreContext],
+    restore: RequestRestore,
     context: Context,
     request: S3Request,
     parsed: RestoreObject,
 ) -> Response:
-    bucket, store = await find_bucket(request), find_store()
+    bucket = await find_bucket(request)
     await request.access.find_version(request.target)  # it hides from some callers what is missing
-
-    async def ask(current: Bucket) -> tuple[RestoreOutcome, Version]:
-        version_id, expiry_of = request.target.version_id, restore_expiry(context)
-        return await request_restore(
-            store, current, request.key, version_id, parsed.days, expiry_of
-        )
-
-    outcome, version = await store.buckets.retry_after_fence(bucket, ask)
+    version_id, expiry_of = request.target.version_id, restore_expiry(context)
+    outcome, version = await restore(bucket, request.key, version_id, parsed.days, expiry_of)
     if outcome is RestoreOutcome.NOT_TIERED:
         raise S3Error("InvalidObjectState")
     if outcome is RestoreOutcome.IN_PROGRESS:

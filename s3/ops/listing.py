@@ -20,6 +20,7 @@ from s3.encryption.digests import is_encrypted
 from s3.errors import S3Error, invalid_argument
 from s3.objects.etags import ETagCodec, cluster_codec, codec_to_read
 from s3.objects.metadata import STANDARD, decode, size_of
+from s3.objects.restores import read_restore_statuses, restore_status_xml, wants_restore_status
 from s3.protocol.messages import Response
 from s3.protocol.version_ids import parse_version_id, version_text
 from s3.protocol.xml import element, text, timestamp, xml_response
@@ -37,6 +38,7 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
     max_keys: int
     encode: Callable[[bytes], str]
     encoding_type: str | None
+    shows_restores: bool
 
     @classmethod
     def of(cls, request: S3Request, limit_name: str = "max-keys") -> "ListParams":
@@ -54,6 +56,7 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
             max_keys=_MAX_KEYS if not limit else min(parse_count(limit, limit_name), _MAX_KEYS),
             encode=_url if encoding else _plain,
             encoding_type=encoding,
+            shows_restores=wants_restore_status(request.headers),
         )
 
     def element(self, name: str, value: bytes | None) -> str:
@@ -141,7 +144,9 @@ def _after_key(key: bytes, params: ListParams) -> bytes:
     return key + b"\0"
 
 
-def _contents(entry: Entry, params: ListParams, bucket: Bucket, *, with_owner: bool) -> str:
+def _contents(
+    entry: Entry, params: ListParams, bucket: Bucket, restore: str, *, with_owner: bool
+) -> str:
     version = entry.versions[0]
     meta = decode(version.attributes)
     owner, checksum = owner_xml(bucket, meta) if with_owner else "", ""
@@ -150,13 +155,20 @@ def _contents(entry: Entry, params: ListParams, bucket: Bucket, *, with_owner: b
     return (
         f"<Contents><Key>{params.encode(entry.key)}</Key><LastModified>{timestamp(version.mtime_ms)}</LastModified>"
         f'<ETag>"{version.etag}"</ETag>{checksum}<Size>{size_of(version)}</Size>{owner}'
-        f"<StorageClass>{meta.storage_class or STANDARD}</StorageClass></Contents>"
+        f"<StorageClass>{meta.storage_class or STANDARD}</StorageClass>{restore}</Contents>"
     )
 
 
-def _entries(listing: Listing, params: ListParams, bucket: Bucket, *, with_owner: bool) -> str:
+async def _entries(
+    context: Context, listing: Listing, params: ListParams, bucket: Bucket, *, with_owner: bool
+) -> str:
+    restores = (
+        await read_restore_statuses(context, bucket, listing.entries)
+        if params.shows_restores
+        else {}
+    )
     contents = [
-        _contents(entry, params, bucket, with_owner=with_owner)
+        _contents(entry, params, bucket, restores.get(entry.key, ""), with_owner=with_owner)
         for entry in listing.entries
         if not entry.is_prefix
     ]
@@ -182,7 +194,7 @@ async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequ
     xml += element("MaxKeys", params.max_keys)
     xml += params.element("Delimiter", params.delimiter or None)
     xml += element("EncodingType", params.encoding_type) + element("IsTruncated", truncated)
-    xml += _entries(listing, params, bucket, with_owner=True)
+    xml += await _entries(context, listing, params, bucket, with_owner=True)
     return xml_response("ListBucketResult", xml)
 
 
@@ -204,7 +216,8 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
     xml += element("IsTruncated", listing.resume is not None)
     if listing.resume is not None:
         xml += element("NextContinuationToken", encode_continuation(listing.resume))
-    xml += _entries(listing, params, bucket, with_owner=request.query.get("fetch-owner") == "true")
+    with_owner = request.query.get("fetch-owner") == "true"
+    xml += await _entries(context, listing, params, bucket, with_owner=with_owner)
     return xml_response("ListBucketResult", xml)
 
 
@@ -298,7 +311,8 @@ def _row(entry: VersionEntry, params: ListParams, bucket: Bucket, codec: ETagCod
         return f"<DeleteMarker>{xml}{owner}</DeleteMarker>"
     etag = codec.for_client(entry.key, version.etag)
     storage_class = meta.storage_class or STANDARD
+    restore = restore_status_xml(version.tiered) if params.shows_restores else ""
     return (
         f'<Version>{xml}<ETag>"{etag}"</ETag><Size>{size_of(version)}</Size>{owner}'
-        f"<StorageClass>{storage_class}</StorageClass></Version>"
+        f"<StorageClass>{storage_class}</StorageClass>{restore}</Version>"
     )

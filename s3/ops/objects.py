@@ -15,7 +15,6 @@ from cluster.objects.model import (
     PutRequest,
     Reader,
     Seal,
-    Tiered,
     Version,
 )
 from s3.authorization.arguments import deletion_needs
@@ -42,6 +41,7 @@ from s3.objects.metadata import (
     tag_headers,
     with_checksum,
 )
+from s3.objects.restores import restore_headers
 from s3.ops.new_objects import (
     check_importable,
     in_bucket,
@@ -210,7 +210,7 @@ async def _selection(
     wanted = applicable_range(request.headers, version)
     headers += expiry_headers(bucket, request.key, version)
     if version.tiered is not None:
-        headers += _restore_headers(version.tiered)
+        headers += restore_headers(version.tiered)
     wants_checksum = (request.headers.get(b"x-amz-checksum-mode") or "").upper() == "ENABLED"
     cipher = NO_CIPHER
     if wants_checksum and meta.encryption.algorithm:
@@ -348,16 +348,6 @@ def expiry_headers(bucket: Bucket, key: bytes, version: Version) -> list[tuple[b
         return []
     when, rule = http_date(int(due[0])).decode(), quote(due[1])
     return [(b"x-amz-expiration", f'expiry-date="{when}", rule-id="{rule}"'.encode())]
-
-
-def _restore_headers(tiered: Tiered) -> list[tuple[bytes, bytes]]:
-    """Returns the x-amz-restore header if a tiered version is restored, or is being restored."""
-    if tiered.restore_days:
-        return [(b"x-amz-restore", b'ongoing-request="true"')]
-    if not tiered.restored_until_ms:
-        return []
-    until = http_date(tiered.restored_until_ms // 1000)
-    return [(b"x-amz-restore", b'ongoing-request="false", expiry-date="%s"' % until)]
 
 
 def quoted(etag: str) -> bytes:

@@ -8,7 +8,9 @@ from pathlib import Path
 
 import botocore.session
 
+from cluster.healing.tiering.restore import RestoreOutcome
 from ext.access_log.configuration import LOGGING_OPERATIONS
+from ext.tier.restore_object import restore_operation
 from ext.website.configuration import WEBSITE_OPERATIONS
 from s3.operations import S3_OPERATIONS
 from s3.ops.buckets import EMPTY_CONFIGURATIONS, NOT_CONFIGURED
@@ -16,7 +18,15 @@ from s3.protocol.messages import Headers, RequestHead
 from s3.protocol.router import NOT_IMPLEMENTED, S3Router
 
 FILE = Path(__file__).parents[2] / "docs" / "s3-compatibility.md"
+
+
+async def _restore_nothing(*_):
+    """Answers for a store without tiers."""
+    return RestoreOutcome.NOT_TIERED, None
+
+
 EXTENSION_OPERATIONS = [  # of the built-in extensions
+    restore_operation(_restore_nothing),
     *LOGGING_OPERATIONS,
     *WEBSITE_OPERATIONS,
 ]
@@ -61,7 +71,7 @@ model.
 | metadata, tags, a storage class or an encryption algorithm on a part or a completion that differ from those of the upload | 400 InvalidArgument |
 
 Some members are accepted because they cannot change anything here: `x-amz-request-payer`,
-`x-amz-optional-object-attributes`, `x-amz-object-annotation-directive`, and a header whose value is empty or `false`.
+`x-amz-object-annotation-directive`, and a header whose value is empty or `false`.
 A bucket key is stored and reported. As in S3, a copy ignores the metadata
 and the tags of the request unless their directive is `REPLACE`. Unknown headers of GET and HEAD, and unknown query
 parameters, are ignored. So are response headers that a client sends back, and the `x-amz-copy-source-*` headers that

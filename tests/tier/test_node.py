@@ -132,6 +132,10 @@ def test_a_remote_that_is_down_affects_only_the_data_that_it_holds(node, remote)
     ask(node, "POST", "/locked/restored", RESTORE, "restore", status=(202,))
     block_until(lambda: "expiry-date" in head(node, "/locked/restored")["x-amz-restore"])
 
+    for query in ("list-type=2", "versions"):
+        wanted = {"x-amz-optional-object-attributes": "RestoreStatus"}
+        assert ask(node, "GET", "/locked", b"", query, wanted)[1].count(b"<RestoreExpiryDate>") == 1
+
     remote.kill()
     put("warm")
     ask(node, "GET", "/locked/key", status=(503,))

@@ -61,7 +61,20 @@ async def request_restore(
     expiry_of: ExpiryOf,
 ) -> tuple[RestoreOutcome, Version]:
     """Durably asks for a version's data to be restored for some days. Raises the errors of Objects.get."""
-    table, ref = context.table, context.key_ref(bucket, key)
+    return await context.buckets.retry_after_fence(
+        bucket,
+        lambda now: _request(context, context.key_ref(now, key), version_id, days, expiry_of),
+    )
+
+
+async def _request(
+    context: StoreContext,
+    ref: RegisterRef,
+    version_id: bytes | None,
+    days: int,
+    expiry_of: ExpiryOf,
+) -> tuple[RestoreOutcome, Version]:
+    table = context.table
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(table, ref, version_id)
         version = choose_version(state, version_id)

@@ -134,7 +134,7 @@ class StoredObject:
             if current.tiered is None:
                 raise
             return await open_copy(self._context, current, start, stop, self._require_current)
-        if len(pieces) == 1:
+        if len(ranges) == 1 and stop - start <= SMALL_WORK:
             return reader
         return FallbackReader(self._context, reader, start, stop, self._require_current)
 

@@ -30,14 +30,15 @@ WRONG_CHECKSUMS = [
 REFUSED = {
     "ConfirmRemoveSelfBucketAccess", "CreateBucketConfiguration.Bucket", "CreateBucketConfiguration.Location",
     "DefaultEventHold", "EventHold", "EventHoldDuration", "IfMatchInitiatedTime", "MFA", "BucketNamespace",
-    "NoncurrentVersionTransition", "NoncurrentVersionTransitions", "ObjectLockEventHold",
+    "RestoreRequest.Description", "RestoreRequest.Type", "OutputLocation", "SelectParameters", "ObjectLockEventHold",
     "ObjectLockEventHoldDurationDays", "ObjectLockEventHoldDurationYears", "PutObjectLockConfiguration.Token",
-    "Transition", "Transitions", "TargetGrants", "WriteOffsetBytes",
+    "TargetGrants", "WriteOffsetBytes",
 }  # fmt: skip
 # Members whose every value is honoured by doing what is done without them.
 WITHOUT_EFFECT = {
     "RequestPayer": "the requester agrees to pay, and nobody charges",
-    "OptionalObjectAttributes": "RestoreStatus is only listed for archived objects, and there are none",
+    "OptionalObjectAttributes": "RestoreStatus is only listed for tiered objects, and this store has none",
+    "Tier": "all restores are equally fast",
     "AnnotationDirective": "no object has annotations to copy or to leave out",
     "DisplayName": "it is a comment on the ID",
     "Grantee.Type": "it repeats which of ID, URI and EmailAddress follows",
@@ -101,6 +102,19 @@ _FILTERS = [
     {"And": {"Prefix": "p", "Tags": [TAG], **_SIZES}},
 ]  # fmt: skip
 _LIFECYCLES = [{"Rules": [_rule(Prefix="p", **actions)]} for actions in _ACTIONS]
+_TRANSITIONS = [
+    ("Transition", {"Days": 0}),
+    ("Transition", {"Date": FUTURE}),
+    ("NoncurrentVersionTransition", {"NoncurrentDays": 3, "NewerNoncurrentVersions": 4}),
+]
+
+
+def _moving(member):
+    """Returns configurations with transitions, which the two operations spell differently."""
+    rule, tier = {"ID": "r", "Status": "Enabled", "Prefix": "p"}, {"StorageClass": "GLACIER"}
+    return [{"Rules": [rule | member(name, one | tier)]} for name, one in _TRANSITIONS]
+
+
 _OWNER = {"ID": "root", "DisplayName": "root"}
 _ACL = {
     "Owner": _OWNER,
@@ -128,8 +142,8 @@ CONFIGURATIONS = {
         {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}, "BucketKeyEnabled": False}]},
         {"Rules": [{"BlockedEncryptionTypes": {"EncryptionType": ["NONE"]}, "BucketKeyEnabled": False}]},
     ],
-    "PutBucketLifecycle": _LIFECYCLES,
-    "PutBucketLifecycleConfiguration": [*_LIFECYCLES, *({"Rules": [_rule(Filter=one)]} for one in _FILTERS)],
+    "PutBucketLifecycle": [*_LIFECYCLES, *_moving(lambda name, one: {name: one})],
+    "PutBucketLifecycleConfiguration": [*_LIFECYCLES, *_moving(lambda name, one: {f"{name}s": [one]}), *({"Rules": [_rule(Filter=one)]} for one in _FILTERS)],
     "PutBucketOwnershipControls": [{"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}],
     "PutBucketTagging": [{"TagSet": [TAG]}],
     "PutBucketLogging": [
@@ -166,6 +180,7 @@ _OTHER_ACLS = [{"Owner": _OWNER, "Grants": [{"Grantee": _BY_EMAIL, "Permission":
 _PART = {"PartNumber": 1, "ETag": hashlib.md5(b"data").hexdigest()}
 # The other documents. The first document of an operation is that of its simplest request.
 DOCUMENTS = {
+    "RestoreObject": [{"Days": 1}],
     "PutBucketAcl": _OTHER_ACLS,
     "PutObjectAcl": _OTHER_ACLS,
     "PutBucketPolicy": [

@@ -93,6 +93,7 @@ class Store:
             now=lambda: NOW,
             offload=trio.to_thread.run_sync,
             key_encryption_keys=keys,
+            find_registered=_find_registered,
         )
         credential = Credential(
             identity=Identity(access_key=ACCESS, owner="root", grants=EVERYTHING), secret=SECRET
@@ -101,6 +102,10 @@ class Store:
             context, settings=S3ServiceSettings(), credentials=OneKey(credential), health=FixedHealth(),
             rng=random.Random(1), emit=lambda _event: None, operations=EXTENSION_OPERATIONS,
         )  # fmt: skip
+
+
+async def _find_registered(kind, settings):
+    return {"GLACIER": settings()} if kind == "tier" else {}
 
 
 def _signed_head(request) -> RequestHead:

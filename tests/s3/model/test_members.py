@@ -230,7 +230,9 @@ def corrupt(change, index, request) -> None:
     [name for name in SUPPORTED if isinstance(next(iter(documents_of(name)), None), dict)],
 )
 async def test_unknown_and_repeated_elements_are_refused_everywhere(operation):
-    repeatable, seen = set(repeatable_names(shape_of(operation))), set()
+    # A deprecated operation sends the same request as its successor, which allows several transitions.
+    newest = {"PutBucketLifecycle": "PutBucketLifecycleConfiguration"}.get(operation, operation)
+    repeatable, seen = set(repeatable_names(shape_of(newest))), set()
     for document in documents_of(operation):
         request, sent = request_of(operation, {payload_of(operation): document}), []
         await STORE.copy().call(operation, request, edit=sent.append)
