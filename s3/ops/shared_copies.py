@@ -129,7 +129,7 @@ async def _shareable_parts(bucket: Bucket, source: Object, target: ObjectMeta) -
     if decode(source.version.attributes).encryption.algorithm:
         return ()
     parts = await source.parts()
-    shareable = [part for part in parts if can_share(bucket, part)]
+    shareable = [part for part in parts if isinstance(part, Part) and can_share(bucket, part)]
     return shareable if len(shareable) == len(parts) else ()
 
 
