@@ -280,7 +280,14 @@ class Table:
                 locks.release(row)
         release = await self._release(ref, dropped)
         return await self.commit(
-            ref, mutation, expect=expect, bodies=bodies, revise=revise, op_id=op_id, announce=announce, release=release
+            ref,
+            mutation,
+            expect=expect,
+            bodies=bodies,
+            revise=revise,
+            op_id=op_id,
+            announce=announce,
+            release=release,
         )
 
     async def _release(self, ref: RegisterRef, versions: Sequence[Version]) -> Release:

@@ -21,7 +21,15 @@ from cluster.register.mutations import (
     SizeIs,
 )
 from cluster.register.order import MAX_FOREIGN_ORDER
-from cluster.register.records import ChangeKind, Part, PartOutline, Tiered, Upload, Version, VersionOutline
+from cluster.register.records import (
+    ChangeKind,
+    Part,
+    PartOutline,
+    Tiered,
+    Upload,
+    Version,
+    VersionOutline,
+)
 
 _Blob = bytes | bytearray | memoryview
 

@@ -123,6 +123,7 @@ class TierTask(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     home: int  # its set
     version_id: bytes | None
     until_ms: int  # hybrid time after which the step that the task guards has no effect
+    bucket: str = ""  # its name, only in a RESTORE task, whose steps are announced to subscribers
 
     @property
     def queue(self) -> TaskQueue:

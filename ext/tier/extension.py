@@ -23,6 +23,7 @@ from ext.tier.registry import TIERS, TierSettings
 from ext.tier.restore_object import restore_expiry, restore_operation
 from ext.tier.scan import BucketScan, Transitions
 from ext.tier.storage import RemoteTiers
+from s3.objects.causes import CauseName, caused_by
 
 _T = TypeVar("_T")
 _WAIT_SECONDS = 30.0  # for a job, before its request is answered
@@ -108,7 +109,13 @@ class _Process:
         context, settings = node.store.context, self._settings
         worker = TierWorker(
             context=context,
-            restorer=Restorer(context, restore_expiry(self.site.context), MAX_PUT_MS),
+            restorer=Restorer(
+                context,
+                restore_expiry(self.site.context),
+                MAX_PUT_MS,
+                caused_by(CauseName.RESTORED),
+                caused_by(CauseName.RESTORE_EXPIRED),
+            ),
             settings=TaskSettings(
                 poll_seconds=settings.poll_seconds,
                 grace_seconds=settings.grace_seconds,

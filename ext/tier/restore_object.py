@@ -6,10 +6,11 @@ Source: "RestoreObject", Amazon S3 API Reference. Unlike in S3, a version can be
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from cluster.healing.tiering.restore import ExpiryOf, RestoreOutcome
+from cluster.healing.tiering.restore import ExpiryOf, RestoreOutcome, RestoreRequest
 from cluster.objects.model import Bucket, Version
 from s3.buckets.lifecycle import due_at
 from s3.errors import S3Error, invalid_argument
+from s3.objects.causes import CauseName, caused_by
 from s3.operations import OBJECT, S3Operation
 from s3.protocol.documents import parse_document
 from s3.protocol.messages import Response
@@ -18,9 +19,7 @@ from s3.protocol.version_ids import version_headers
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
 
 # `request_restore`, bound to the object store of the process.
-RequestRestore = Callable[
-    [Bucket, bytes, bytes | None, int, ExpiryOf], Awaitable[tuple[RestoreOutcome, Version]]
-]
+RequestRestore = Callable[[Bucket, RestoreRequest], Awaitable[tuple[RestoreOutcome, Version]]]
 
 _MAX_BODY_BYTES = 16 * 1024
 _MAX_DAYS = 30_000  # as in S3
@@ -78,8 +77,11 @@ async def _restore_object(
 ) -> Response:
     bucket = await find_bucket(request)
     await request.access.find_version(request.target)  # it hides from some callers what is missing
-    version_id, expiry_of = request.target.version_id, restore_expiry(context)
-    outcome, version = await restore(bucket, request.key, version_id, parsed.days, expiry_of)
+    cause = caused_by(CauseName.RESTORE_REQUESTED, request)
+    asked = RestoreRequest(
+        request.key, request.target.version_id, parsed.days, restore_expiry(context), cause
+    )
+    outcome, version = await restore(bucket, asked)
     if outcome is RestoreOutcome.NOT_TIERED:
         raise S3Error("InvalidObjectState")
     if outcome is RestoreOutcome.IN_PROGRESS:

@@ -26,6 +26,7 @@ from s3.buckets.key_pages import KeyPages
 from s3.buckets.lifecycle import facts_of
 from s3.buckets.settings import settings_of
 from s3.buckets.transitions import TransitionRules
+from s3.objects.causes import CauseName, caused_by
 from s3.objects.metadata import decode, encode
 
 _DELAY_FACTOR = 3  # seconds of delay for each second of listing, to leave capacity for clients
@@ -172,6 +173,7 @@ class Transitions:
             move.tier,
             move.relabel,
             TransferSettings(seconds=self._settings.transfer_seconds),
+            caused_by(CauseName.TRANSITION),
         )
 
     def _rules_of(self, bucket: Bucket) -> TransitionRules:

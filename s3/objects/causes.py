@@ -24,6 +24,10 @@ class CauseName(enum.StrEnum):
     RETENTION = "retention"
     LEGAL_HOLD = "legal-hold"
     EXPIRY = "expiry"
+    TRANSITION = "transition"
+    RESTORE_REQUESTED = "restore-requested"
+    RESTORED = "restored"
+    RESTORE_EXPIRED = "restore-expired"
 
 
 class ChangeDetails(msgspec.Struct, frozen=True, array_like=True, gc=False):

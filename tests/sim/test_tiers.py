@@ -11,7 +11,7 @@ from cluster.base.errors import ClusterError, CorruptError, OutcomeUnknownError,
 from cluster.healing.tiering import tasks, transition, worker
 from cluster.healing.tiering.restore import RestoreOutcome
 from cluster.metadata.table import Table
-from cluster.objects.model import Versioning
+from cluster.objects.model import Resubscribe, Subscription, Versioning
 from cluster.register import tiering
 from cluster.register.keys import is_object, is_spill
 from cluster.register.messages import Accept, Failed
@@ -280,6 +280,21 @@ def test_a_safeguard_is_needed(safeguard):
 
 
 # -- reads and restores
+
+
+def test_each_step_is_in_the_change_feed():
+    async def run(rng, trace):
+        async with tier_world(rng, trace) as (world, bucket):
+            version = await world.write(world.store, bucket, b"key")
+            subscribe = Resubscribe("sim", (Subscription("sim"),))
+            subscribed = await world.store.change_bucket(bucket, lambda same: same, subscribe)
+            await whole_life(world, world.store, subscribed, b"key", version)
+            await trio.sleep(2)
+            changes = await world.lives[world.nodes[0]].core.feed.peek("sim", 100)
+            causes = [one.cause for one in sorted(set(changes), key=lambda one: one.sequencer)]
+            assert causes == ["moved", "requested", "restored", "expired", "moved", ""]
+
+    simulate(run, seed=1)
 
 
 def test_a_download_continues_on_the_tier_when_the_shards_are_gone():

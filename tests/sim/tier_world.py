@@ -7,11 +7,11 @@ import attrs
 import trio
 
 from cluster.base.errors import CorruptError, NotFoundError
-from cluster.healing.tiering.restore import Restorer, request_restore
+from cluster.healing.tiering.restore import Restorer, RestoreRequest, request_restore
 from cluster.healing.tiering.tasks import read_tasks
 from cluster.healing.tiering.transition import TransferSettings, transition_version
 from cluster.healing.tiering.worker import TaskSettings, TierWorker
-from cluster.objects.model import NULL_VERSION, PartChoice, Seal, Versioning, VersionPosition
+from cluster.objects.model import NULL_VERSION, Cause, PartChoice, Seal, Versioning, VersionPosition
 from cluster.objects.tier_storage import TierUnavailableError
 from cluster.register import spill
 from cluster.register.tiering import TaskQueue
@@ -120,7 +120,13 @@ class TierWorld(AwayWorld):
 
         worker = TierWorker(
             context=context,
-            restorer=Restorer(context, partial(_expiry, context), LIMITS.max_put_ms),
+            restorer=Restorer(
+                context,
+                partial(_expiry, context),
+                LIMITS.max_put_ms,
+                Cause("restored"),
+                Cause("expired"),
+            ),
             settings=TASKS,
             list_tiers=list_tiers,
             is_mine=lambda number: self.is_worker(node, number),
@@ -156,12 +162,20 @@ class TierWorld(AwayWorld):
 
     async def transition(self, store, bucket, key, version, tier=TIERS[0]) -> bool:
         return await transition_version(
-            store.context, bucket, key, version, tier, lambda _: tier.encode(), TRANSFER
+            store.context,
+            bucket,
+            key,
+            version,
+            tier,
+            lambda _: tier.encode(),
+            TRANSFER,
+            Cause("moved"),
         )
 
     async def restore(self, store, bucket, key, version):
         expiry_of = partial(_expiry, store.context)
-        return await request_restore(store.context, bucket, key, id_of(version), 1, expiry_of)
+        asked = RestoreRequest(key, id_of(version), 1, expiry_of, Cause("requested"))
+        return await request_restore(store.context, bucket, asked)
 
     async def read(self, store, bucket, key, version, start=0, stop=None) -> None:
         """Raises ViolationError unless it gets the right bytes, or an error that a retry can overcome."""

@@ -6,6 +6,7 @@ A request only marks the version. The worker of its RESTORE task downloads the d
 import enum
 from collections.abc import Callable, Mapping
 from contextlib import aclosing
+from functools import partial
 
 import attrs
 from msgspec.structs import replace
@@ -18,7 +19,7 @@ from cluster.healing.tiering.tasks import find_referrer, settle
 from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket, Object, PutRequest, Seal
+from cluster.objects.model import Bucket, Cause, Object, PutRequest, Seal
 from cluster.objects.read.get import StoredObject, choose_version
 from cluster.objects.read.source import object_source
 from cluster.objects.spill.registers import change_version, locate_version
@@ -26,6 +27,7 @@ from cluster.objects.tier_format import pack_outlines
 from cluster.objects.tier_storage import TIER_OPERATIONS
 from cluster.objects.write.put import without_replaced
 from cluster.objects.write.sharded_put import store_shards
+from cluster.register.keys import object_key
 from cluster.register.records import (
     PARTS_IN_RECORD,
     BodyId,
@@ -52,42 +54,41 @@ class RestoreOutcome(enum.Enum):
     NOT_TIERED = enum.auto()
 
 
+@attrs.frozen
+class RestoreRequest:
+    """A request to restore a version, or the current version if `version_id` is None, for some days."""
+
+    key: bytes
+    version_id: bytes | None
+    days: int
+    expiry_of: ExpiryOf
+    cause: Cause
+
+
 async def request_restore(
-    context: StoreContext,
-    bucket: Bucket,
-    key: bytes,
-    version_id: bytes | None,
-    days: int,
-    expiry_of: ExpiryOf,
+    context: StoreContext, bucket: Bucket, request: RestoreRequest
 ) -> tuple[RestoreOutcome, Version]:
-    """Durably asks for a version's data to be restored for some days. Raises the errors of Objects.get."""
-    return await context.buckets.retry_after_fence(
-        bucket,
-        lambda now: _request(context, context.key_ref(now, key), version_id, days, expiry_of),
-    )
+    """Durably marks a version to be restored. Raises the errors of Objects.get."""
+    return await context.buckets.retry_after_fence(bucket, partial(_mark, context, request))
 
 
-async def _request(
-    context: StoreContext,
-    ref: RegisterRef,
-    version_id: bytes | None,
-    days: int,
-    expiry_of: ExpiryOf,
+async def _mark(
+    context: StoreContext, request: RestoreRequest, bucket: Bucket
 ) -> tuple[RestoreOutcome, Version]:
-    table = context.table
+    table, ref = context.table, context.key_ref(bucket, request.key)
     for _ in range(_MAX_TRIES):
-        _, state = await locate_version(table, ref, version_id)
-        version = choose_version(state, version_id)
+        _, state = await locate_version(table, ref, request.version_id)
+        version = choose_version(state, request.version_id)
         tiered = version.tiered
         if tiered is None:
             return RestoreOutcome.NOT_TIERED, version
         if tiered.restore_days:
             return RestoreOutcome.IN_PROGRESS, version
         if version.is_cold:
-            outcome, wanted = RestoreOutcome.STARTED, replace(tiered, restore_days=days)
+            outcome, wanted = RestoreOutcome.STARTED, replace(tiered, restore_days=request.days)
         else:
             outcome = RestoreOutcome.EXTENDED
-            wanted = replace(tiered, restored_until_ms=expiry_of(days))
+            wanted = replace(tiered, restored_until_ms=request.expiry_of(request.days))
         now_ms = context.clock.tick().hlc
         task = TierTask(
             TaskKind.RESTORE,
@@ -97,21 +98,29 @@ async def _request(
             ref.set_id,
             version.version_id,
             now_ms + table.op_ttl_ms,
+            bucket.name,
         )
         await table.add_tier_task(task, now_ms)
         mutation = _change(version, wanted, task.until_ms)
-        if (await change_version(table, ref, version.version_id, mutation, ())).wrote:
+        announce = context.announce(bucket, request.key, request.cause)
+        if (await change_version(table, ref, version.version_id, mutation, (), announce)).wrote:
             return outcome, version
     raise UnavailableError("the object changes faster than a restore can be requested")
 
 
 @attrs.frozen
 class Restorer:
-    """Does what RESTORE tasks call for. `max_put_ms` is that of the age rule (I8), and limits a restore's duration."""
+    """Does what RESTORE tasks call for.
+
+    `max_put_ms` is that of the age rule (I8), and limits a restore's duration. `restored` and `expired` are the causes
+    of its two changes in the change feed.
+    """
 
     _context: StoreContext
     _expiry_of: ExpiryOf
     _max_put_ms: int
+    _restored: Cause
+    _expired: Cause
 
     async def run(self, task: TierTask) -> int | None:
         """Returns in how many milliseconds the task must run again, or None if it is done. Raises ClusterError."""
@@ -138,7 +147,7 @@ class Restorer:
         """Withdraws the request for a restore that cannot succeed. Raises ClusterError."""
         found = await find_referrer(self._context.table, task)
         if found is not None and (tiered := found[1].tiered) is not None and tiered.restore_days:
-            await self._commit(task, _change(found[1], replace(tiered, restore_days=0)), {})
+            await self._commit(task, _change(found[1], replace(tiered, restore_days=0)))
 
     async def _download(self, task: TierTask, cold: Object, tiered: Tiered) -> None:
         context, begun = self._context, self._context.layout()
@@ -158,7 +167,8 @@ class Restorer:
             data_id_hlc(listed[0].data_id) + self._max_put_ms,
             LocalData(body, listed if body is None else ()),
         )
-        is_done = await self._commit(task, mutation, bodies, _ShardsInPlace(context, begun, listed))
+        check = _ShardsInPlace(context, begun, listed)
+        is_done = await self._commit(task, mutation, self._restored, bodies, check)
         TIER_OPERATIONS.add(is_done, (task.tier, "restore", "ok"))
 
     async def _store_part(
@@ -177,21 +187,39 @@ class Restorer:
         outlines, body, bodies = pack_outlines(stored.version, await stored.parts(), body_id)
         cold = replace(tiered, parts=outlines, restored_until_ms=0)
         return await self._commit(
-            task, _change(stored.version, cold, local=LocalData(body)), bodies
+            task, _change(stored.version, cold, local=LocalData(body)), self._expired, bodies
         )
 
     async def _commit(
         self,
         task: TierTask,
         mutation: SetTiered,
-        bodies: Mapping[BodyId, bytes],
+        cause: Cause | None = None,
+        bodies: Mapping[BodyId, bytes] | None = None,
         check: Callable[[], None] | None = None,
     ) -> bool:
-        table, ref = self._context.table, healing_ref(task.owner, task.home)
-        done = await change_version(
-            table, ref, task.version_id, mutation, (), bodies=bodies, revise=check
+        context, key = self._context, object_key(task.owner)
+
+        async def commit(bucket: Bucket) -> bool:
+            ref = context.key_ref(bucket, key)
+            announce = None if cause is None else context.announce(bucket, key, cause)
+            if ref.row != task.owner:
+                return False  # another bucket has taken the name
+            done = await change_version(
+                context.table,
+                ref,
+                task.version_id,
+                mutation,
+                (),
+                announce,
+                bodies=bodies,
+                revise=check,
+            )
+            return done.wrote
+
+        return await context.buckets.retry_after_fence(
+            await context.buckets.get(task.bucket), commit
         )
-        return done.wrote
 
 
 @attrs.frozen

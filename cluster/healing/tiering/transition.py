@@ -18,7 +18,7 @@ from cluster.base.errors import (
 )
 from cluster.healing.tiering.tasks import remove_task
 from cluster.objects.context import StoreContext
-from cluster.objects.model import NULL_VERSION, Bucket, Object, Source
+from cluster.objects.model import NULL_VERSION, Bucket, Cause, Object, Source
 from cluster.objects.read.get import find_object
 from cluster.objects.read.source import object_source
 from cluster.objects.read.tiered import open_copy
@@ -66,6 +66,7 @@ async def transition_version(
     tier: str,
     relabel: Relabel,
     settings: TransferSettings,
+    cause: Cause,
 ) -> bool:
     """Moves the data of a listed version to a tier. Returns False if the version has changed, and stays.
 
@@ -73,7 +74,9 @@ async def transition_version(
     tier is deleted when its time limit has passed. Raises ClusterError.
     """
     try:
-        is_moved = await _Transition(context, bucket, key, version, relabel).run(tier, settings)
+        is_moved = await _Transition(context, bucket, key, version, relabel, cause).run(
+            tier, settings
+        )
     except (NotFoundError, SupersededError):
         return False
     except ClusterError:
@@ -90,6 +93,7 @@ class _Transition:
     _key: bytes
     _listed: Version
     _relabel: Relabel
+    _cause: Cause
 
     async def run(self, tier: str, settings: TransferSettings) -> bool:
         context, version = self._context, self._listed
@@ -149,8 +153,9 @@ class _Transition:
                 version_ballot=version.version_ballot, attributes=version.attributes
             )
             ref = context.key_ref(bucket, self._key)
+            announce = context.announce(bucket, self._key, self._cause)
             done = await change_version(
-                context.table, ref, version.version_id, mutation, (same,), bodies=bodies
+                context.table, ref, version.version_id, mutation, (same,), announce, bodies=bodies
             )
             return done.wrote
 

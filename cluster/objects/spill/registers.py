@@ -106,7 +106,9 @@ async def change_version(
     AttributesAre conditions in `expect` are checked against the version, and all others against the key's own register.
     If the result reports no write, the version does not exist. Raises the errors of Table.commit.
     """
-    commit = partial(table.commit, mutation=mutation, bodies=bodies, revise=revise, announce=announce)
+    commit = partial(
+        table.commit, mutation=mutation, bodies=bodies, revise=revise, announce=announce
+    )
     with suppress(MovedError):
         return await commit(ref, expect=expect)
     of_version = tuple(condition for condition in expect if isinstance(condition, AttributesAre))

@@ -219,7 +219,7 @@ def test_every_message_has_a_number_and_its_bytes_are_pinned():
     assert {type(m) for m in REPLIES} == set(messages.Reply.__args__)
     stream = b"".join(request_codec.encode(pack_request(m)) for m in REQUESTS)
     stream += b"".join(reply_codec.encode(pack_reply(m)) for m in REPLIES)
-    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "9f97d22d5c3d487f"
+    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "6ac5d8fe7808f06f"
 
 
 def damaged_ballots():
