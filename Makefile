@@ -79,20 +79,31 @@ fmt: $(STAMP)
 	@$(BIN)/ruff format --quiet .
 	@$(BIN)/ruff check --quiet --fix .
 
+# Ruff has most rules of flake8-async, and applies them to all files. The others concern nurseries, generators and
+# cleanup after a cancellation. flake8-async is slow, so it reads only the files that have one of these.
+WITH_CLEANUP := git grep --files-with-matches --all-match --extended-regexp -e 'async def' \
+  -e 'finally:|BaseException|Cancelled|__aexit__|open_nursery|yield' -- 'cluster/*.py' 's3/*.py' 'cli/*.py' 'ext/*.py'
 lint: $(STAMP)
 	@mkdir -p .cache
 	@$(BIN)/ruff format --quiet --check .
 	@$(BIN)/ruff check --quiet .
-	@git grep --files-with-matches 'async \|trio' -- 'cluster/*.py' 's3/*.py' 'cli/*.py' 'ext/*.py' | xargs -P $(WORKERS) -n 20 $(BIN)/flake8-async --enable ASYNC1,ASYNC2,ASYNC3 --disable ASYNC114,ASYNC119,ASYNC120,ASYNC124
+	@$(WITH_CLEANUP) | xargs -P $(WORKERS) -n 20 $(BIN)/flake8-async --enable ASYNC1,ASYNC2,ASYNC3 --disable ASYNC114,ASYNC119,ASYNC120,ASYNC124
 	@$(BIN)/lint-imports >.cache/lint-imports.txt 2>&1 || (cat .cache/lint-imports.txt; exit 1)
 
 types: $(STAMP)
 	@$(BIN)/mypy --no-error-summary
 
-# Regenerates the pages that are derived from the code. A test fails if they are stale.
-docs: $(STAMP)
+.cache/zensical/.installed: tests/docs/requirements.txt | .venv/bin/python
+	@echo "installing the site generator"
+	@$(PYTHON) -m venv --clear --without-pip $(@D)
+	@$(BIN)/python $(PIP) --python $(@D)/bin/python install --require-hashes -r $<
+	@touch $@
+
+# Regenerates the pages that are derived from the code, and builds the site. A test fails if those pages are stale.
+docs: $(STAMP) .cache/zensical/.installed
 	@$(BIN)/python -m tests.docs.generate
 	@$(BIN)/python -m tests.s3.compatibility
+	@.cache/zensical/bin/python -m tests.docs.site
 
 SEEDS ?= 2000
 sim: $(STAMP)
@@ -142,6 +153,7 @@ UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-vers
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --group dev --all-extras -o requirements-dev.txt
+	@$(UV_COMPILE) --group docs -o tests/docs/requirements.txt
 	@$(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
 
 clean:

@@ -66,7 +66,7 @@ class ReadOnlyIndex:
         self._db.close(force=True)
 
     def value(self, name: str) -> bytes | None:
-        """Returns a control value (docs/formats/index.md), or None if it is absent or unreadable."""
+        """Returns a control value (docs/formats/drive-index.md), or None if it is absent or unreadable."""
         found = self._one("SELECT value FROM ctl WHERE name=?", (name,))
         return found[0] if found is not None and isinstance(found[0], bytes) else None
 

@@ -2,7 +2,7 @@
 
 Head rows are small and hold the state of a register. Bodies (inline objects, long part lists, and shards of up to 16
 KiB) are appended to a separate rowid table, so that updating a head row never rewrites them. The tables are described
-in docs/formats/index.md. All calls block and must run in the drive's threads.
+in docs/formats/drive-index.md. All calls block and must run in the drive's threads.
 """
 
 import ctypes
