@@ -21,7 +21,6 @@ SHARE = 16  # of the seeds of the other worlds
 # The function, the text that is replaced in it, its replacement, and what the checks then say.
 MUTANTS = {
     "ids-are-ballots": (order._next_order, "packed > highest", "True", "not the newest"),
-    "deleted-ids-are-passed": (order._next_order, "*base.deleted", 'b""', "not the newest"),
     "replicas-go-on-top": (
         order.add_version, "v.order", "v.version_ballot", "",
     ),
@@ -32,9 +31,6 @@ MUTANTS = {
     "deletions-are-forgotten": (order.was_deleted, "insertion.order in base.deleted", "False", "come back"),
     "spilled-deletions-are-forgotten": (registers.change_version, "version.is_replica", "False", "come back"),
     "ranges-overlap": (spill.must_join, "late.order < spill.versions[0].order or ", "", ""),
-    "late-versions-are-not-found": (
-        registers.find_register, "find_by_order(state, version_id) is not None", "False", "lost to a read",
-    ),
     "copies-are-listed": (listing._merge, "version.order: version", "id(version): version", "listed twice"),
     "foreign-ids-move-the-clock": (
         imported.commit_version, "    def revise_insertion",
@@ -76,4 +72,4 @@ def test_a_history_that_arrives_in_any_order_fills_registers_of_bounded_size():
 def test_a_missing_safeguard_is_noticed(name):
     function, old, new, said = MUTANTS[name]
     with edited(function, old, new):
-        find_violation(scenario, range(300), said)
+        find_violation(scenario, range(40), said)

@@ -32,7 +32,6 @@ from cluster.register.spill import (
     CloseSpill,
     FillSpill,
     MoveVersions,
-    find_by_order,
     is_spilled,
     leaving_versions,
 )
@@ -53,8 +52,6 @@ async def find_register(
     for _ in range(_MAX_TRIES):
         if version_id is None or state.spilled is None or not is_spilled(version_id, state):
             return ref, state
-        if find_by_order(state, version_id) is not None:  # it is late, and still on its way out
-            return ref, state
         found = await find_spill(table, ref, version_id)
         # A move into a spill register that is newer than `state` may be unfinished. Until it finishes, that register
         # holds only a copy, and readers would not see a change to it.
@@ -66,7 +63,7 @@ async def find_register(
             return found
         again = (await table.read(ref)).state
         if again.spilled == state.spilled:
-            return ref, again  # nothing moved during the search, so no register has it
+            return ref, again  # nothing moved during the search, so no spill register has it
         state = again
     raise UnavailableError("the versions of the key move faster than they can be found")
 
