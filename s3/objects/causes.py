@@ -6,6 +6,7 @@ from functools import partial
 import msgspec
 
 from cluster.objects.model import Cause, Version
+from s3.objects.imports import Origin
 from s3.objects.metadata import size_of
 from s3.request import S3Request
 
@@ -28,6 +29,7 @@ class CauseName(enum.StrEnum):
     RESTORE_REQUESTED = "restore-requested"
     RESTORED = "restored"
     RESTORE_EXPIRED = "restore-expired"
+    REPLICA = "replica"
 
 
 class ChangeDetails(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -47,6 +49,12 @@ _decoder = msgspec.msgpack.Decoder(ChangeDetails)
 def caused_by(name: CauseName, request: S3Request | None = None) -> Cause:
     """Returns the cause of a write that a request makes, or that the store makes by itself."""
     return Cause(name, partial(_describe, request))
+
+
+def caused_by_write(name: CauseName, request: S3Request, origin: Origin | None) -> Cause:
+    """Like `caused_by`, for a new version. A replica has the cause REPLICA, so that it is not sent on."""
+    is_replica = origin is not None and origin.imported.is_replica
+    return caused_by(CauseName.REPLICA if is_replica else name, request)
 
 
 def _describe(request: S3Request | None, version: Version) -> bytes:

@@ -16,7 +16,7 @@ from s3.buckets.ownership import bucket_owner_id, check_acl
 from s3.buckets.settings import settings_of
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error, invalid_argument
-from s3.objects.causes import CauseName, caused_by
+from s3.objects.causes import CauseName, caused_by_write
 from s3.objects.encrypted import (
     codec_to_write,
     digest_cipher,
@@ -168,7 +168,7 @@ async def complete_multipart_upload(
             choices,
             seal,
             expect,
-            cause=caused_by(CauseName.MULTIPART, request),
+            cause=caused_by_write(CauseName.MULTIPART, request, origin),
         )
     except NotFoundError as error:
         if error.kind != "part":

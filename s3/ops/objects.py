@@ -22,7 +22,7 @@ from s3.buckets.lifecycle import expiry, facts_of
 from s3.buckets.settings import settings_of
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error, invalid_argument
-from s3.objects.causes import CauseName, caused_by
+from s3.objects.causes import CauseName, caused_by_write
 from s3.objects.encrypted import decrypted, digest_cipher, store_object, with_key
 from s3.objects.etags import stored_conditions
 from s3.objects.imports import MAY_IMPORT_MARKER, Origin, origin_of_headers
@@ -132,8 +132,8 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         seal=seal,
         expect=expect,
         is_repeatable=is_replayable(request.raw_body),
-        cause=caused_by(
-            CauseName.POST if request.head.method == "POST" else CauseName.PUT, request
+        cause=caused_by_write(
+            CauseName.POST if request.head.method == "POST" else CauseName.PUT, request, origin
         ),
     )
     version = await store_object(context, bucket, request.key, put, key, meta.encryption, etag)
@@ -386,7 +386,7 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
             bucket,
             request.key,
             imported=parsed.origin.imported,
-            cause=caused_by(CauseName.DELETE, request),
+            cause=caused_by_write(CauseName.DELETE, request, parsed.origin),
         )
     else:
         raise S3Error(

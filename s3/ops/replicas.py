@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from s3.authorization.arguments import hold_arguments, retention_arguments, tag_arguments
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
+from s3.objects.causes import CauseName, caused_by
 from s3.objects.imports import (
     CHANGED,
     IMPORTED_VERSION,
@@ -61,7 +62,9 @@ async def put_replica_attributes(
             request.access.check_version(need, attributes)
         return attributes if merged == own else encode(merged)
 
-    version = await context.objects.merge_attributes(bucket, request.key, parsed.order, merge)
+    version = await context.objects.merge_attributes(
+        bucket, request.key, parsed.order, merge, cause=caused_by(CauseName.REPLICA, request)
+    )
     return Response(status=200, headers=version_headers(bucket, version))
 
 

@@ -6,11 +6,13 @@ from functools import reduce
 import pytest
 from hypothesis import given, strategies as st
 
+from cluster.register.changes import Resubscribe, Subscription
 from s3.objects.imports import ChangeTimes, replica_headers
 from s3.objects.lock import COMPLIANCE, GOVERNANCE, Lock
 from s3.objects.merging import merge_changes
 from s3.objects.metadata import ObjectMeta
 from s3.policies.language import Grants, parse_policy
+from tests.objects.local_store import open_store
 from tests.s3.client import Client
 from tests.s3.test_imports import (
     THEN,
@@ -18,6 +20,7 @@ from tests.s3.test_imports import (
     open_upload,
     put,
     set_default_retention,
+    upload,
 )
 
 VERSION, REPLICA, CHANGED = (f"x-amz-storectl-{name}" for name in ("version", "replica", "changed"))
@@ -100,6 +103,23 @@ async def test_only_a_resync_brings_a_deleted_replica_back(client):
     assert (await merge(client.refused, "0,0,0", {})).code == "NoSuchVersion"
     await put(client, replica(OLD, "resync"))
     assert await listed(client) == [OLD]
+
+
+async def test_the_feed_reports_each_replica_once_and_as_a_replica(tmp_path):
+    async with open_store(tmp_path) as local:
+        client, store = Client(local.store), local.store
+        await client("PUT", "/bkt", headers={"x-amz-bucket-object-lock-enabled": "true"})
+        everything = Resubscribe("all", (Subscription("all"),))
+        bucket = await store.change_bucket(await store.get_bucket("bkt"), bytes, everything)
+        for _ in range(2):
+            await put(client, replica(OLD))
+            await upload(client, replica(NEW))
+            await client("DELETE", "/bkt/k", headers=replica(FUTURE))
+            await merge(client, "1,0,0", {"x-amz-tagging": "a=1"})
+        await put(client, THEN)
+        record = await store.context.table.read(store.context.key_ref(bucket, b"k"))
+        assert [change.cause for change in record.state.changes] == ["replica"] * 4 + ["put"]
+        assert not (await client("GET", "/bkt", "uploads")).texts("Upload/Key")
 
 
 async def test_the_later_change_wins_and_a_client_has_the_last_word(client):
