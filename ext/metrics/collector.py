@@ -21,7 +21,7 @@ from ext.metrics.processes import NodeTotals, Readings, ReadMeters
 from ext.metrics.status import Sample, sample_status
 from ext.metrics.usage import count_buckets, sample_savings, sample_usage
 
-_USAGE_SECONDS = 5.0  # half of Prometheus' default timeout for a scrape
+_SOURCE_SECONDS = 5.0  # half of Prometheus' default timeout for a scrape
 _START_TIME = GaugeMeter(
     "node_start_timestamp_seconds",
     "When the node started. Its counters begin at this time.",
@@ -37,13 +37,32 @@ class MetricsCollector:
         self.history = TrafficHistory(trio.current_time())
         self.started = node.core.runtime.wall_ms() / 1000
         _START_TIME.set(self.started)
-        self._status = _CachedSamples(self._read_status, longest_seconds=5.0)
-        self._usage = _CachedSamples(self._read_usage, longest_seconds=60.0)
+        self._sources = {"status": _CachedSamples(self._read_status, longest_seconds=5.0)}
+        self.add_source("usage", self._read_usage, longest_seconds=60.0)
 
     @property
     def node_name(self) -> str:
         """The name of the node, as operators know it."""
         return name_of(self._node.layout, self._node.core.me)
+
+    def add_source(
+        self,
+        name: str,
+        read: Callable[[], Awaitable[Sequence[Sample]]],
+        *,
+        longest_seconds: float = 10.0,
+    ) -> None:
+        """Adds or replaces a function that reads gauges, and that runs only when the metrics are scraped.
+
+        Its samples are left out if it raises ClusterError or takes five seconds. See _CachedSamples for the interval.
+        """
+
+        async def read_in_time() -> Sequence[Sample]:
+            with trio.move_on_after(_SOURCE_SECONDS), suppress(ClusterError):
+                return await read()
+            return ()
+
+        self._sources[name] = _CachedSamples(read_in_time, longest_seconds=longest_seconds)
 
     async def run(self) -> None:
         """Reads the meters of the processes regularly, so that little is lost if a gateway dies. Never returns."""
@@ -60,13 +79,14 @@ class MetricsCollector:
 
     async def collect(self) -> Readings:
         """Returns all metrics. Those that cannot be known now, such as usage without a quorum, are left out."""
-        await run_together(self._status.refresh, self._usage.refresh)
+        sources = list(self._sources.values())
+        await run_together(*(source.refresh for source in sources))
         totals = await self.read_processes()
         readings = {
             name: {labels: numbers.copy() for labels, numbers in series.items()}
             for name, series in totals.items()
         }
-        for meter, labels, value in (*self._status.samples, *self._usage.samples):
+        for meter, labels, value in (one for source in sources for one in source.samples):
             readings.setdefault(meter.name, {})[labels] = [value]
         # Prometheus sees no increase in the first sample of a series, so counters must exist before they count.
         for name, meter in METERS.items():
@@ -96,10 +116,8 @@ class MetricsCollector:
         return list(sample_status(self._node, status))
 
     async def _read_usage(self) -> Sequence[Sample]:
-        with trio.move_on_after(_USAGE_SECONDS), suppress(ClusterError):
-            usage = await count_buckets(self._node)
-            return [*sample_usage(usage), *await sample_savings(self._node, usage)]
-        return ()
+        usage = await count_buckets(self._node)
+        return [*sample_usage(usage), *await sample_savings(self._node, usage)]
 
 
 @lru_cache(maxsize=1)
