@@ -7,7 +7,7 @@ BIN := .venv/bin
 STAMP := .venv/.installed
 CLIENTS := boto3 awscli s3cmd minio s3fs
 CLIENT_STAMPS := $(CLIENTS:%=.cache/clients/%/.installed)
-DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus
+DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus nats-server redis-server
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 

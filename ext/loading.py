@@ -16,6 +16,7 @@ BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "access_log": "ext.access_log.extension:setup_access_log",
     "console": "ext.console.extension:setup_console",
     "metrics": "ext.metrics.extension:setup_metrics",
+    "notifications": "ext.notifications.extension:setup_notifications",
     "oidc": "ext.identity.oidc.extension:setup",
     "remotes": "ext.remotes.operations:setup_remotes",
     "website": "ext.website.extension:setup_website",

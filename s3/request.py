@@ -229,6 +229,10 @@ class Access(Protocol):
         """Returns whether the error would reveal to a caller who may not list the bucket that a key does not exist."""
         ...
 
+    async def renew(self, identity: Identity) -> None:
+        """Checks all permissions required so far again, for the caller as it is now. Raises S3Error (AccessDenied)."""
+        ...
+
 
 class Parsed(msgspec.Struct, frozen=True, kw_only=True):
     """The base of the typed requests that parsers return. The handler runs only if all of `needs` are granted."""

@@ -7,7 +7,7 @@ import attrs
 import msgspec
 
 from cluster.base.ids import BucketId
-from cluster.register.records import ChangeKind
+from cluster.register.records import ChangeKind, PendingChange
 
 
 class ObjectChange(
@@ -44,6 +44,27 @@ class ObjectChange(
     size: int = 0
     etag: str = ""
     details: bytes = b""
+
+
+def address_change(
+    change: PendingChange, bucket_id: BucketId, key: bytes, label: str
+) -> ObjectChange:
+    """Returns a change in a record as its consumers get it."""
+    return ObjectChange(
+        bucket=change.bucket,
+        bucket_id=bucket_id,
+        key=key,
+        sequencer=change.sequencer.pack(),
+        time_ms=change.time_ms,
+        kind=change.kind,
+        cause=change.cause,
+        label=label,
+        version_id=change.version_id,
+        delete_marker=change.delete_marker,
+        size=change.size,
+        etag=change.etag,
+        details=change.details,
+    )
 
 
 class SubscriberUnavailableError(Exception):

@@ -17,7 +17,7 @@ from cluster.base.errors import QuorumError, StaleBucketError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import run_for_each
-from cluster.feed.model import ObjectChange
+from cluster.feed.model import ObjectChange, address_change
 from cluster.feed.queues import ChangeQueue
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.anti_entropy import RowAt
@@ -51,7 +51,7 @@ async def queue_changes(table: Table, set_id: int, rows: Mapping[RowKey, ChosenC
         bucket_id, key = bucket_of(row), object_key(owner_row(row))
         for change in chosen.changes:
             for subscriber, label in change.recipients:
-                queues[subscriber].append(_address(change, bucket_id, key, label))
+                queues[subscriber].append(address_change(change, bucket_id, key, label))
 
     async def append(subscriber: str) -> None:
         await ChangeQueue(table, set_id, subscriber).append(queues[subscriber])
@@ -63,24 +63,6 @@ async def queue_changes(table: Table, set_id: int, rows: Mapping[RowKey, ChosenC
         drop = DropChanges(rows=named[at : at + _DROPS_AT_ONCE])
         for drive in table.members_of(set_id).drives:
             drive.submit(drop, ignore_reply)
-
-
-def _address(change: PendingChange, bucket_id: BucketId, key: bytes, label: str) -> ObjectChange:
-    return ObjectChange(
-        bucket=change.bucket,
-        bucket_id=bucket_id,
-        key=key,
-        sequencer=change.sequencer.pack(),
-        time_ms=change.time_ms,
-        kind=change.kind,
-        cause=change.cause,
-        label=label,
-        version_id=change.version_id,
-        delete_marker=change.delete_marker,
-        size=change.size,
-        etag=change.etag,
-        details=change.details,
-    )
 
 
 async def read_changes(

@@ -29,7 +29,7 @@ from cluster.metadata.members import DrivesOf, Members, MembersOf, members_under
 from cluster.metadata.queries import BodySearch, QuorumQuery
 from cluster.metadata.rounds import RoundTimer
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
-from cluster.register.changes import Announcement
+from cluster.register.changes import Announcement, tell_observer
 from cluster.register.eras import any_revision
 from cluster.register.keys import owner_row, system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Request
@@ -270,7 +270,12 @@ class Table:
                 operation = replace(operation, announce=announce, wall_ms=self.wall_ms())
             if release is not NO_RELEASE:
                 operation = replace(operation, release=release)
-            return await self._run_operation(ref, operation, early, revise)
+            done = await self._run_operation(ref, operation, early, revise)
+            if announce is not None and done.version_ballot is not None:
+                tell_observer(
+                    announce, done.base, done.state, done.version_ballot, operation.wall_ms
+                )
+            return done
         except UnreleasedError as refusal:
             if release is not NO_RELEASE:
                 raise

@@ -9,6 +9,7 @@ from cluster.base.ids import DataId, NodeId, new_data_id
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background
 from cluster.drives.drive import Drive
+from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
 from cluster.layout.placement import home_set
 from cluster.metadata.table import RegisterRef, Table
@@ -48,6 +49,8 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     quotas: Quotas
     stop_notices: StopNotices
     tiers: Tiers = msgspec.field(default_factory=Tiers)
+    # By the name of a bucket, a function that gets each change that this process commits to it. It must not raise.
+    observers: dict[str, Callable[[ObjectChange], None]] = {}
 
     def key_ref(self, bucket: Bucket, key: bytes) -> RegisterRef:
         """Returns a reference to the register of an object key, in its home set."""
@@ -55,10 +58,18 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
         return RegisterRef(object_row(bucket.bucket_id, key), home, bucket.epoch)
 
     def announce(self, bucket: Bucket, key: bytes, cause: Cause) -> Announcement | None:
-        """Returns the argument `announce` for the commit of a write, which is None if nobody has subscribed to it."""
-        if not bucket.subscriptions:
+        """Returns the argument `announce` for the commit of a write, which is None if nobody follows it."""
+        observer = self.observers.get(bucket.name)
+        if not bucket.subscriptions and observer is None:
             return None
         matching = [one for one in bucket.subscriptions if one.may_match(key, cause.name)]
+        if observer is not None:
+            return Announcement(
+                bucket.name,
+                cause,
+                matching,
+                lambda change: observer(address_change(change, bucket.bucket_id, key, "")),
+            )
         return Announcement(bucket.name, cause, matching) if matching else None
 
     def draw_data_id(self) -> DataId:

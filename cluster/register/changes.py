@@ -76,11 +76,15 @@ NO_CAUSE = Cause("")
 
 
 class Announcement(msgspec.Struct, frozen=True):
-    """Asks a commit to record its change. `subscriptions` are those of the bucket that match the key and the cause."""
+    """Asks a commit to record its change. `subscriptions` are those of the bucket that match the key and the cause.
+
+    `observer` is called with the change after the commit, whether or not it has a subscriber.
+    """
 
     bucket: str
     cause: Cause
     subscriptions: Sequence[Subscription]
+    observer: Callable[[PendingChange], None] | None = None
 
 
 class DropChanges(msgspec.Struct, frozen=True, kw_only=True):
@@ -107,7 +111,29 @@ def add_change(
     }
     if not recipients:
         return base.changes
-    change = PendingChange(
+    change = _describe_change(announcement, kind, version, ballot, time_ms, tuple(recipients))
+    return (*base.changes, change)
+
+
+def tell_observer(
+    announcement: Announcement, base: KeyState, new: KeyState, ballot: Ballot, time_ms: int
+) -> None:
+    """Passes the change that was committed at `ballot` to the observer, unless `new` already has a later one."""
+    if announcement.observer is None or not new.ring or new.ring[-1].ballot != ballot:
+        return
+    if (found := _find_difference(base, new)) is not None:
+        announcement.observer(_describe_change(announcement, *found, ballot, time_ms, ()))
+
+
+def _describe_change(
+    announcement: Announcement,
+    kind: ChangeKind,
+    version: Version,
+    ballot: Ballot,
+    time_ms: int,
+    recipients: tuple[tuple[str, str], ...],
+) -> PendingChange:
+    return PendingChange(
         sequencer=ballot,
         time_ms=time_ms,
         kind=kind,
@@ -118,9 +144,8 @@ def add_change(
         size=version.size,
         etag=version.etag,
         details=announcement.cause.describe(version),
-        recipients=tuple(recipients),
+        recipients=recipients,
     )
-    return (*base.changes, change)
 
 
 def _find_difference(base: KeyState, new: KeyState) -> tuple[ChangeKind, Version] | None:

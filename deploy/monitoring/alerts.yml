@@ -209,6 +209,30 @@ groups:
             Its log gives the reason. Repair the target.
           runbook_url: docs/how-to/alerts.md#storectlauditrecordslost
 
+      - alert: StorectlNotificationsDelayed
+        expr: max without (instance, node) (storectl_notification_oldest_pending_seconds) > 600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Events have waited for the target {{ $labels.target }} for {{ $value | humanizeDuration }}.
+          description: >-
+            They are not lost. `storectl target list` shows why deliveries fail.
+          runbook_url: docs/how-to/alerts.md#storectlnotificationsdelayed
+
+      - alert: StorectlNotificationsRefused
+        expr: max without (instance, node) (storectl_notification_dead_letters) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The target {{ $labels.target }} has refused {{ $value }} events.
+          description: >-
+            List them with `storectl target dead-letters`, and replay or discard them.
+          runbook_url: docs/how-to/alerts.md#storectlnotificationsrefused
+
       - alert: StorectlClockWrong
         expr: storectl_node_clock_trusted == 0
         for: 10m

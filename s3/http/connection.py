@@ -17,7 +17,7 @@ from s3.http.body import ConnectionBody
 from s3.http.client_socket import ClientSocket
 from s3.http.guard import MAX_HEAD_BYTES, HeadError, parse_head
 from s3.http.lingering import linger
-from s3.http.responses import EarlyResponse, response_head
+from s3.http.responses import LAST_CHUNK, EarlyResponse, as_chunk, response_head, stream_head
 from s3.protocol.messages import BodyError, EarlyStart, Handler, RequestHead, Response
 
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -251,7 +251,9 @@ class Connection:
             self._sent = 0 if head.method == "HEAD" else len(body)
             return
         try:
-            assert response.length is not None
+            if response.length is None:
+                await self._stream(head, response, body)
+                return
             start = response_head(head.http_version, response, response.length, keep=keep)
             if head.method == "HEAD":
                 await self._send(start)
@@ -268,6 +270,22 @@ class Connection:
         finally:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
                 await body.aclose()
+
+    async def _stream(self, head: RequestHead, response: Response, body: Reader) -> None:
+        """Sends a body of unknown length as its pieces appear, until it ends or the server stops."""
+        is_chunked = head.http_version == "1.1"
+        await self._send(stream_head(response, is_chunked=is_chunked))
+        while not self.closing:
+            self.progress.stop_waiting()
+            buffers = await body.next()
+            self.progress.wait()
+            if buffers is None:
+                break
+            data = b"".join(buffers)
+            await self._send(as_chunk(data) if is_chunked else data)
+            self._sent += len(data)
+        if is_chunked:
+            await self._send(LAST_CHUNK)
 
     async def _refuse(self, error: HeadError) -> None:
         response = self._handler.refuse(self._remote, error.status, error.code, str(error))

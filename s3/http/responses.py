@@ -6,6 +6,7 @@ from http import HTTPStatus
 from s3.protocol.messages import BodyError, EarlyStart, Response
 
 _STATUS_LINES = {s.value: b"HTTP/1.1 %d %s" % (s.value, s.phrase.encode()) for s in HTTPStatus}
+LAST_CHUNK = b"0\r\n\r\n"
 
 
 def response_head(version: str, response: Response, length: int, *, keep: bool) -> bytes:
@@ -25,6 +26,18 @@ def response_head(version: str, response: Response, length: int, *, keep: bool) 
     elif version == "1.0":
         lines.append(b"Connection: keep-alive")
     return _section(lines)
+
+
+def stream_head(response: Response, *, is_chunked: bool) -> bytes:
+    """Returns the head of a response of unknown length, which is the last of its connection."""
+    framing = [b"Transfer-Encoding: chunked"] if is_chunked else []
+    headers = map(b": ".join, response.headers)
+    return _section([_STATUS_LINES[response.status], *headers, *framing, b"Connection: close"])
+
+
+def as_chunk(data: bytes) -> bytes:
+    """Frames data as one chunk (RFC 9112, 7.1). No data gives no chunk, because an empty one would end the body."""
+    return b"%x\r\n%b\r\n" % (len(data), data) if data else b""
 
 
 class EarlyResponse:
@@ -68,7 +81,7 @@ class EarlyResponse:
         return rest + _section([b"0", *map(b": ".join, late)])
 
     def _frame(self, data: bytes) -> bytes:
-        return b"%x\r\n%b\r\n" % (len(data), data) if self.is_chunked and data else data
+        return as_chunk(data) if self.is_chunked else data
 
 
 def _section(lines: Sequence[bytes]) -> bytes:

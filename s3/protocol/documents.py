@@ -72,6 +72,13 @@ SCHEMAS: Mapping[str, ElementSchema] = {
             NoncurrentVersionTransition=_many("NoncurrentDays", "NewerNoncurrentVersions", "StorageClass"),
         )
     ),
+    "NotificationConfiguration": _one(
+        QueueConfiguration=_many(
+            "Id", "Queue", Event=_many(), Filter=_one(S3Key=_one(FilterRule=_many("Name", "Value")))
+        ),
+        TopicConfiguration=_UNSUPPORTED, CloudFunctionConfiguration=_UNSUPPORTED,
+        EventBridgeConfiguration=_UNSUPPORTED,
+    ),
     "ObjectLockConfiguration": _one(
         "ObjectLockEnabled",
         Rule=_one(DefaultRetention=_one("Mode", "Days", "Years", DefaultEventHold=_UNSUPPORTED)),

@@ -176,6 +176,9 @@ class BodyError(Exception):
 class Response:
     """A response. `length` is the Content-Length of a streamed `body`, or of a HEAD.
 
+    A streamed body without a `length` is sent as its pieces appear, and needs `close`. Its `next` must return every few
+    seconds, if need be with no buffers, so that the server can stop.
+
     The caller of a Handler must close the body of its response and call `end`, whatever happens to the client.
     """
 

@@ -10,9 +10,12 @@ from playwright.sync_api import expect
 from cli.client import send_request
 from cluster.admin.api import iam
 from ext.console.files import STATIC_DIRECTORY
+from ext.notifications.api import AddTarget, ListDeadLetters, TargetSettings
 from tests.console.driver import ADMIN_LISTENER, PHONE
 from tests.e2e.client import Client, connect_to
 from tests.e2e.node import running_node
+from tests.notifications.receivers import Receiver
+from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 
@@ -102,6 +105,42 @@ def test_the_logs_follow_requests_and_show_hostile_names_as_text(console, node):
     while not console.problems:  # a violation of the policy is also what fails other tests
         page.wait_for_timeout(20)
     assert "TrustedHTML" in console.problems.pop()
+
+
+def test_a_rule_sends_events_and_dead_letters_are_sent_again(console, node):
+    page = console.page
+    client = Client(node.endpoint, node.access_key, node.secret_key)
+    with Receiver(lambda _: 400) as receiver, contextlib.closing(client):
+        client.ask("PUT", "/notifying")
+        settings = TargetSettings(kind="webhook", url=receiver.url)
+        send_request(node.state, AddTarget("hook", settings))
+        console.sign_in(node)
+        console.visit("/buckets/notifying/events")
+        console.press("Add a rule")
+        page.get_by_label("Prefix of the keys").fill("<img")
+        console.check("event-rule")
+        console.press("Save")
+        expect(page.get_by_role("row", name="hook:webhook")).to_contain_text("Created")
+        client.ask("PUT", f"/notifying/{HOSTILE}")
+        block_until(lambda: send_request(node.state, ListDeadLetters("hook")))
+
+        console.visit("/targets")
+        letters = page.get_by_role("link", name="1 dead letters of hook")
+        expect(letters).to_be_visible()
+        console.check("targets")
+        letters.click()
+        expect(page.get_by_role("row", name="status 400")).to_contain_text(HOSTILE)
+        console.check("dead-letters")
+        receiver.answer = lambda _: 200
+        console.press("Send all again")
+        expect(page.get_by_text("There are no dead letters")).to_be_visible()
+        block_until(lambda: receiver.keys() == [HOSTILE])
+
+        console.visit("/buckets/notifying/events")
+        console.press("Actions for rule 1")
+        page.get_by_role("menuitem", name="Delete").click()
+        console.press("Delete")
+        expect(page.get_by_text("There are no rules")).to_be_visible()
 
 
 def test_the_settings_in_force_can_be_searched(console, node):

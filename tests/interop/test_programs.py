@@ -73,7 +73,6 @@ def test_mc_works_and_is_refused_the_extensions_of_minio(node, tmp_path):
     mc("stat s3/bkt/copy/large")
     assert mc("cat s3/bkt/copy/small") == "small"
     assert refused("rm --force --purge s3/bkt/cp")
-    assert refused("watch s3/bkt")
     assert len(mc("ls --recursive s3/bkt").splitlines()) == 6
     mc("rm --recursive --force s3/bkt/cp")
     mc("rb --force s3/bkt")

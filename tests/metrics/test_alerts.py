@@ -44,6 +44,10 @@ CASES = {
     "AuditRecordsLost": {
         'audit_records_total{target="file", result="lost"}': ("5x420", "_x400 5x20")
     },
+    "NotificationsDelayed": {
+        'notification_oldest_pending_seconds{target="hook"}': ("30x420", "0+60x420")
+    },
+    "NotificationsRefused": {'notification_dead_letters{target="hook"}': ("0x420", "1x420")},
     "ClockWrong": {"node_clock_trusted{}": ("1x420", "0x420")},
     "CertificateExpiring": {
         "tls_certificate_expiry_timestamp_seconds{}": (f"{20 * DAY}x420", f"{10 * DAY}x420")

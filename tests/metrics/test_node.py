@@ -19,6 +19,7 @@ from cluster.base.meters import METERS
 from cluster.base.supervision import TaskFailed
 from ext.api import connect_consumers
 from ext.metrics.extension import setup_metrics
+from ext.notifications.api import AddTarget, TargetSettings
 from s3.service import Failure
 from tests.admin.callers import signed_in
 from tests.e2e.client import Client
@@ -34,6 +35,7 @@ from tests.metrics.scraping import (
     fetch,
     rises,
 )
+from tests.notifications.receivers import Receiver, rules_xml
 from tests.s3.http.test_tls import make_files
 from tests.tier.processes import move_to_a_tier
 from tests.web.processes import serve_a_logged_website, web_configuration
@@ -101,6 +103,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             deduplicate,
             misbehave,
             damage_shards,
+            notify,
             administer,
             authenticate,
             kill_gateways,
@@ -244,6 +247,28 @@ def damage_shards(node, metrics):
         damage(7, 7, 7)
         with pytest.raises(http.client.IncompleteRead):
             ask(node, "GET", "/photos/large")
+
+
+def notify(node, metrics):
+    hook = {"target": "hook"}
+    ask(node, "PUT", "/watched")
+    with Receiver(lambda _: 503) as receiver:
+        call_node(node.state, AddTarget("hook", TargetSettings(kind="webhook", url=receiver.url)))
+        ask(node, "PUT", "/watched", rules_xml("hook:webhook"), "notification")
+        with metrics.expecting(
+            rises("notification_messages_total", result="failed", **hook),
+            becomes("notification_pending_events", 2, **hook),
+            rises("notification_oldest_pending_seconds", **hook),
+        ):
+            for key in "good", "bad":
+                ask(node, "PUT", f"/watched/{key}")
+        with metrics.expecting(
+            rises("notification_messages_total", 1, result="delivered", **hook),
+            rises("notification_delay_seconds", 1),
+            becomes("notification_dead_letters", 1, **hook),
+            becomes("notification_pending_events", 0, **hook),
+        ):
+            receiver.answer = lambda key: 200 if key == "good" else 400
 
 
 def administer(node, metrics):

@@ -10,6 +10,7 @@ import botocore.session
 
 from cluster.healing.tiering.restore import RestoreOutcome
 from ext.access_log.configuration import LOGGING_OPERATIONS
+from ext.notifications.s3_operations import NOTIFICATION_OPERATIONS
 from ext.tier.restore_object import restore_operation
 from ext.website.configuration import WEBSITE_OPERATIONS
 from s3.operations import S3_OPERATIONS
@@ -28,6 +29,7 @@ async def _restore_nothing(*_):
 EXTENSION_OPERATIONS = [  # of the built-in extensions
     restore_operation(_restore_nothing),
     *LOGGING_OPERATIONS,
+    *NOTIFICATION_OPERATIONS,
     *WEBSITE_OPERATIONS,
 ]
 ROUTER = S3Router([*S3_OPERATIONS, *EXTENSION_OPERATIONS])
@@ -38,6 +40,7 @@ NOTES = {
     "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster; SSE-C can be blocked",
     "PutBucketLifecycleConfiguration": "the storage class of a transition must be [a tier](how-to/cold-tier.md)",
     "PutBucketLogging": "see [the guide](how-to/access-logs.md); no target grants",
+    "PutBucketNotificationConfiguration": "[targets](reference/notifications.md) take the place of queues; no topics, functions or EventBridge",
     "PutBucketPolicy": "condition keys for access points, VPCs, organizations and bucket tags are refused",
     "PutBucketVersioning": "no MFA delete",
     "PutBucketWebsite": "see [the guide](how-to/websites.md)",

@@ -27,5 +27,17 @@ def poll_node(state: Path | None, request: AdminRequest[_R]) -> _R:
             problem = str(error)
         if not is_reported:
             is_reported = True
-            print(f"storectl: {escaped(problem)}; still trying", file=sys.stderr, flush=True)
+            print_note(f"{problem}; still trying")
         time.sleep(_RETRY_SECONDS)  # noqa: TID251 - a command has no event loop
+
+
+def note_silent_nodes(before: list[str], now: list[str]) -> list[str]:
+    """Says which nodes do not answer, if that has changed. Returns `now`."""
+    if now != before:
+        print_note(f"no answer from {', '.join(now)}" if now else "all nodes answer")
+    return now
+
+
+def print_note(text: str) -> None:
+    """Prints a line about the command itself on standard error."""
+    print(f"storectl: {escaped(text)}", file=sys.stderr, flush=True)

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cli.client import call_node
-from cli.commands.observe.polling import poll_node
+from cli.commands.observe.polling import note_silent_nodes, poll_node, print_note
 from cli.commands.options import STATE
 from cli.output.text import escaped, format_size
 from cluster.admin.api.feed import (
@@ -73,18 +73,12 @@ def trace(
     """Show the requests of all nodes as they end, until Ctrl-C. Times are in UTC."""
     request, left, unreachable = GetFeed(limit=_PAGE, **filters), count or math.inf, list[str]()
     page = call_node(state, replace(request, limit=_RECENT if recent else 0))
-    _note("tracing; press Ctrl-C to stop")
+    print_note("tracing; press Ctrl-C to stop")
     with suppress(KeyboardInterrupt):
         while True:
-            if page.unreachable != unreachable:
-                unreachable = page.unreachable
-                _note(
-                    f"no answer from {', '.join(unreachable)}"
-                    if unreachable
-                    else "all nodes answer"
-                )
+            unreachable = note_silent_nodes(unreachable, page.unreachable)
             if page.skipped:
-                _note(
+                print_note(
                     f"at least {page.skipped} records were skipped: use filters, or the audit log"
                 )
             for record in page.records:
@@ -125,7 +119,3 @@ def format_record(record: FeedRecord) -> str:
             ]
     moment = record.time.time().isoformat("milliseconds")
     return escaped("  ".join([moment, record.node_name, *filter(None, words)]))
-
-
-def _note(text: str) -> None:
-    print(f"storectl: {escaped(text)}", file=sys.stderr, flush=True)

@@ -28,6 +28,8 @@ WRONG_CHECKSUMS = [
 
 # Members that are refused, by the end of their path. Whatever such a member contains is refused with it.
 REFUSED = {
+    "CloudFunctionConfiguration", "EventBridgeConfiguration", "LambdaFunctionConfigurations", "TopicConfiguration",
+    "TopicConfigurations",
     "ConfirmRemoveSelfBucketAccess", "CreateBucketConfiguration.Bucket", "CreateBucketConfiguration.Location",
     "DefaultEventHold", "EventHold", "EventHoldDuration", "IfMatchInitiatedTime", "MFA", "BucketNamespace",
     "RestoreRequest.Description", "RestoreRequest.Type", "OutputLocation", "SelectParameters", "ObjectLockEventHold",
@@ -43,6 +45,7 @@ WITHOUT_EFFECT = {
     "DisplayName": "it is a comment on the ID",
     "Grantee.Type": "it repeats which of ID, URI and EmailAddress follows",
     "Configurations.ContinuationToken": "these lists are always empty",
+    "SkipDestinationValidation": "no test message is sent to a target",
     "ContentLength": "it belongs to HTTP",
 }
 
@@ -146,6 +149,10 @@ CONFIGURATIONS = {
     "PutBucketLifecycleConfiguration": [*_LIFECYCLES, *_moving(lambda name, one: {f"{name}s": [one]}), *({"Rules": [_rule(Filter=one)]} for one in _FILTERS)],
     "PutBucketOwnershipControls": [{"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}],
     "PutBucketTagging": [{"TagSet": [TAG]}],
+    "PutBucketNotificationConfiguration": [{"QueueConfigurations": [{
+        "Id": "one", "QueueArn": "arn:storectl:sqs::hook:webhook", "Events": ["s3:ObjectCreated:*"],
+        "Filter": {"Key": {"FilterRules": [{"Name": "suffix", "Value": ".jpg"}]}},
+    }]}],
     "PutBucketLogging": [
         {"LoggingEnabled": {"TargetBucket": "bkt", "TargetPrefix": "logs/", **more}}
         for more in (
@@ -185,6 +192,10 @@ DOCUMENTS = {
     "PutObjectAcl": _OTHER_ACLS,
     "PutBucketPolicy": [
         '{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bkt/*"}]}'
+    ],
+    "PutBucketNotification": [
+        {"QueueConfiguration": {"Id": "one", "Queue": "arn:storectl:sqs::hook:webhook", **events}}
+        for events in ({"Event": "s3:ObjectCreated:*"}, {"Events": ["s3:ObjectRemoved:*"]})
     ],
     "PutObject": [b"data"],
     "UploadPart": [b"data"],

@@ -133,3 +133,7 @@ def _signed_head(request) -> RequestHead:
         payload=UNSIGNED_PAYLOAD,
     )
     return head()
+
+
+async def _find_registered(kind, settings):
+    return {"hook": settings(kind="webhook", url="http://hook")} if kind == "target" else {}

@@ -103,6 +103,8 @@ def with_any_value(value, shape, path):
     """Returns a copy of a request with an arbitrary value for a member."""
     if shape.type_name == "list":
         return [with_any_value(item, shape.member, path) for item in value or [None]]
+    if shape.type_name == "structure" and not shape.members:
+        return {}
     if shape.type_name == "structure":
         name, *rest = path or [next(iter(shape.members))]
         value = value or {}
@@ -230,8 +232,9 @@ def corrupt(change, index, request) -> None:
     [name for name in SUPPORTED if isinstance(next(iter(documents_of(name)), None), dict)],
 )
 async def test_unknown_and_repeated_elements_are_refused_everywhere(operation):
-    # A deprecated operation sends the same request as its successor, which allows several transitions.
-    newest = {"PutBucketLifecycle": "PutBucketLifecycleConfiguration"}.get(operation, operation)
+    # A deprecated operation sends the same request as its successor, which allows several transitions or rules.
+    is_deprecated = operation in {"PutBucketLifecycle", "PutBucketNotification"}
+    newest = f"{operation}Configuration" if is_deprecated else operation
     repeatable, seen = set(repeatable_names(shape_of(newest))), set()
     for document in documents_of(operation):
         request, sent = request_of(operation, {payload_of(operation): document}), []

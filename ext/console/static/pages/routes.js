@@ -43,6 +43,20 @@ export const ROUTES = [
     load: () => import("./access/page.js"),
   },
   {
+    path: "/targets",
+    title: "Event targets",
+    icon: "link",
+    action: "admin:ListTargets",
+    load: () => import("./targets/page.js"),
+  },
+  {
+    path: "/targets/:target",
+    title: "Dead letters",
+    under: "/targets",
+    action: "admin:ListDeadLetters",
+    load: () => import("./targets/page.js"),
+  },
+  {
     path: "/logs",
     title: "Logs",
     icon: "logs",

@@ -1,6 +1,7 @@
 // The tabs of a bucket other than its objects.
 
 import { ApiError } from "../../lib/api.js";
+import { eventsTab } from "./events.js";
 import { bucketHeader } from "./header.js";
 import { lifecycleTab } from "./lifecycle.js";
 import { permissionsTab } from "./permissions.js";
@@ -11,6 +12,7 @@ const TABS = {
   usage: usageTab,
   permissions: permissionsTab,
   lifecycle: lifecycleTab,
+  events: eventsTab,
   settings: settingsTab,
 };
 

@@ -21,6 +21,7 @@ export async function bucketHeader(bucket, current, signal) {
       may("admin:ListBucketUsage") && tab("usage", "Usage"),
       tab("permissions", "Permissions"),
       tab("lifecycle", "Lifecycle"),
+      tab("events", "Events"),
       tab("settings", "Settings"),
     ]),
     (await isPublic(bucket, signal)) &&

@@ -12,14 +12,15 @@ import { readSetting, settingCard, writeSetting } from "./configuration.js";
  *
  * Rules are the elements of the response, so those that are not edited are written back unchanged.
  * `columns` describe them. `form(rule)` returns the inputs for one, which is undefined if it is new,
- * and `build(values, rule)` returns its new XML.
+ * and `build(values, rule)` returns its new XML. `none` is the document without rules, for a
+ * setting that cannot be deleted.
  */
 export function rulesCard(bucket, signal, kind) {
   const { title, description, setting, root, element, columns, empty, form, build } = kind;
   return settingCard(title, description, async () => {
     const rules = children((await readSetting(bucket, setting, signal))?.xml, element);
     const save = (changed) =>
-      writeSetting(bucket, setting, changed.length ? xml(root, changed) : null);
+      writeSetting(bucket, setting, changed.length ? xml(root, changed) : kind.none);
     const edit = (rule) =>
       editDialog({
         title: rule ? "Edit the rule" : "Add a rule",

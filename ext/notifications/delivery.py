@@ -1,0 +1,266 @@
+"""Takes the changes in the queue of each target from the change feed, and sends their messages (ADR 46).
+
+The feed decides which node does this for which erasure set, and when a batch is offered again.
+"""
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+import attrs
+import msgspec
+import trio
+
+from cluster.access.registries import RegistryEntry
+from cluster.base.errors import ClusterError, NotFoundError
+from cluster.base.meters import CounterMeter, HistogramMeter
+from cluster.base.supervision import Background, run_together
+from cluster.feed.model import ObjectChange, SubscriberUnavailableError
+from cluster.node.core import Core
+from ext.notifications.api import TargetSettings
+from ext.notifications.attempts import DeliveryAttempts
+from ext.notifications.dead_letters import DeadLetters
+from ext.notifications.events import events_of, notification_of
+from ext.notifications.rules import PENDING
+from ext.notifications.senders.base import (
+    PARALLEL_SENDS,
+    DeliveryError,
+    MessageFailedError,
+    MessageRefusedError,
+    Notification,
+    Sender,
+    TargetDownError,
+    send_in_time,
+)
+from ext.notifications.targets import TARGETS, close_sender, make_sender
+
+_IDLE_SECONDS = 60.0  # after which the connections to a target are closed
+_PROBLEM_SECONDS = 120.0  # a failure without another attempt in this time is no longer reported
+_MESSAGES = CounterMeter(
+    "notification_messages_total",
+    "Attempts to send an event notification, by result: delivered, failed (and retried later), or dead_letter.",
+    "target",
+    "result",
+)
+_DELAY = HistogramMeter(
+    "notification_delay_seconds", "The time from a write until a target has confirmed its event."
+)
+
+
+class TargetFails(msgspec.Struct, frozen=True):
+    """Event: a delivery has failed after the previous one had succeeded. The events wait, and are sent again."""
+
+    target: str
+    reason: str
+
+
+class TargetWorks(msgspec.Struct, frozen=True):
+    """Event: a target that had failed accepts messages again."""
+
+    target: str
+
+
+class DeadLettersAdded(msgspec.Struct, frozen=True):
+    """Event: a target has refused messages, which are kept for an administrator. `reason` is that of the first."""
+
+    target: str
+    count: int
+    reason: str
+
+
+class EventsDropped(msgspec.Struct, frozen=True):
+    """Event: there were pending events for a target that has been removed."""
+
+    target: str
+    count: int
+
+
+@attrs.define
+class _Target:
+    """This node's state for one version of a target's settings. The queues of all erasure sets share it."""
+
+    entry: RegistryEntry[TargetSettings]
+    attempts: DeliveryAttempts = attrs.field(factory=DeliveryAttempts)
+    slots: trio.CapacityLimiter = attrs.field(factory=lambda: trio.CapacityLimiter(PARALLEL_SENDS))
+    opening: trio.Lock = attrs.field(factory=trio.Lock)
+    sender: Sender | None = None
+    users: int = 0  # batches that are being sent
+    used: float = 0.0  # when the last one ended
+    problem: str = ""
+
+
+@attrs.define
+class _Batch:
+    """What has become of the changes of a batch so far."""
+
+    finished: set[ObjectChange] = attrs.field(factory=set)
+    refused: list[tuple[ObjectChange, str]] = attrs.field(factory=list)
+    failure: str = ""  # the last error that is to be retried
+    is_down: bool = False
+
+
+class TargetStates:
+    """What one node knows about the targets to which it has delivered."""
+
+    def __init__(self) -> None:
+        self._targets: dict[str, _Target] = {}
+
+    def of(self, entry: RegistryEntry[TargetSettings]) -> _Target:
+        """Returns the state of a target, which begins anew when its settings change."""
+        if entry.name not in self._targets or self._targets[entry.name].entry != entry:
+            self._targets[entry.name] = _Target(entry)
+        return self._targets[entry.name]
+
+    def problem_of(self, entry: RegistryEntry[TargetSettings]) -> str | None:
+        """Returns why this node's deliveries to a target fail, or None if they do not."""
+        target = self.of(entry)
+        is_recent = target.users or trio.current_time() < target.used + _PROBLEM_SECONDS
+        return target.problem if target.problem and is_recent else None
+
+
+class Deliveries:
+    """The deliveries of one node. `region` is what the messages name."""
+
+    def __init__(self, core: Core, region: str, states: TargetStates) -> None:
+        self._core, self._region, self._emit = core, region, core.runtime.emit
+        self._states = states
+
+    async def run(self) -> None:
+        """Delivers until it is cancelled."""
+        async with trio.open_nursery() as nursery:
+            background = Background(nursery, self._emit)
+            await self._core.feed.serve(PENDING, partial(self._deliver, background))
+
+    async def _deliver(
+        self, background: Background, queue: str, changes: Sequence[ObjectChange]
+    ) -> Collection[ObjectChange]:
+        """See cluster.feed.model.Deliver."""
+        name, registry = queue.removeprefix(PENDING), self._core.registries.of(TARGETS)
+        # The cache may not know a new target yet, and only a quorum can say that its events are not needed.
+        entry = (await registry.all()).get(name) or (await registry.read()).get(name)
+        if entry is None:
+            self._emit(EventsDropped(name, len(changes)))
+            return ()
+        target, batch = self._states.of(entry), _Batch()
+        try:
+            async with self._use_sender(background, target) as sender:
+                await self._send_all(target, sender, await self._prepare(changes), batch)
+            if not batch.is_down:  # or they would be set aside again with each attempt
+                await self._set_aside(name, batch.refused)
+        except (ClusterError, TargetDownError) as error:
+            batch.failure, batch.is_down = str(error), True
+        self._report(target, batch.failure)
+        if batch.is_down:
+            raise SubscriberUnavailableError(batch.failure)  # which keeps the events in order
+        if target.attempts.suggest_outage:
+            await trio.sleep(target.attempts.take_pause())
+        return [change for change in changes if change not in batch.finished]
+
+    async def _prepare(
+        self, changes: Sequence[ObjectChange]
+    ) -> list[tuple[ObjectChange, Notification]]:
+        one_of_each_bucket = {change.bucket_id: change for change in changes}
+        owners = {key: await self._find_owner(one) for key, one in one_of_each_bucket.items()}
+        events = await events_of(changes, self._core.key_encryption_keys)
+        return [
+            (one, notification_of(one, event, region=self._region, owner=owners[one.bucket_id]))
+            for one, event in zip(changes, events, strict=True)
+        ]
+
+    async def _find_owner(self, change: ObjectChange) -> str:
+        """Returns the account of a change's bucket, or "" if that was deleted. It never changes."""
+        bucket = self._core.store.known_bucket(change.bucket)
+        if bucket is None or bucket.bucket_id != change.bucket_id:
+            with suppress(NotFoundError):
+                bucket = await self._core.store.get_bucket(change.bucket)
+        return bucket.owner if bucket and bucket.bucket_id == change.bucket_id else ""
+
+    async def _send_all(
+        self,
+        target: _Target,
+        sender: Sender,
+        messages: Sequence[tuple[ObjectChange, Notification]],
+        batch: _Batch,
+    ) -> None:
+        """Sends the messages of each object in order, and those of different objects concurrently."""
+        by_object = defaultdict[str, list[tuple[ObjectChange, Notification]]](list)
+        for change, message in messages:
+            by_object[message.subject].append((change, message))
+
+        async def work(objects: Iterator[list[tuple[ObjectChange, Notification]]]) -> None:
+            for of_one_object in objects:
+                for change, message in of_one_object:
+                    if batch.is_down or (batch.failure and target.attempts.suggest_outage):
+                        return
+                    if not await self._send(target, sender, change, message, batch):
+                        break
+                    batch.finished.add(change)
+
+        ranked = sorted(by_object.values(), key=lambda one: target.attempts.rank(one[0][1].id))
+        worker = partial(work, iter(ranked))
+        await run_together(*[worker] * min(len(by_object), PARALLEL_SENDS))
+
+    async def _send(
+        self,
+        target: _Target,
+        sender: Sender,
+        change: ObjectChange,
+        message: Notification,
+        batch: _Batch,
+    ) -> bool:
+        """Makes one attempt, and returns whether the message was delivered or is to become a dead letter."""
+        name, attempts, wall_ms = target.entry.name, target.attempts, self._core.runtime.wall_ms
+        if attempts.is_finished(message.id):
+            return True
+        try:
+            async with target.slots:
+                await send_in_time(sender, message, wall_ms() / 1000)
+        except DeliveryError as error:
+            if isinstance(error, MessageRefusedError) or (
+                isinstance(error, MessageFailedError) and attempts.note_failed(message.id)
+            ):
+                batch.refused.append((change, str(error)))
+                return True
+            _MESSAGES.add(1, (name, "failed"))
+            batch.failure = str(error)
+            batch.is_down |= isinstance(error, TargetDownError)
+            return False
+        attempts.note_accepted(message.id)
+        _MESSAGES.add(1, (name, "delivered"))
+        _DELAY.observe(max(0, wall_ms() - change.time_ms) / 1000)
+        return True
+
+    async def _set_aside(self, name: str, refused: Sequence[tuple[ObjectChange, str]]) -> None:
+        if refused:
+            await DeadLetters(self._core, name).add(refused)
+            _MESSAGES.add(len(refused), (name, "dead_letter"))
+            self._emit(DeadLettersAdded(name, len(refused), refused[0][1]))
+
+    def _report(self, target: _Target, problem: str) -> None:
+        name = target.entry.name
+        if bool(problem) != bool(target.problem):
+            self._emit(TargetFails(name, problem) if problem else TargetWorks(name))
+        target.problem = problem
+
+    @asynccontextmanager
+    async def _use_sender(self, background: Background, target: _Target) -> AsyncIterator[Sender]:
+        target.users += 1
+        try:
+            async with target.opening:
+                if target.sender is None:
+                    target.sender = await make_sender(self._core, target.entry)
+                    background.start_soon(_close_when_idle, target, target.sender)
+                sender = target.sender
+            yield sender
+        finally:
+            target.users, target.used = target.users - 1, trio.current_time()
+
+
+async def _close_when_idle(target: _Target, sender: Sender) -> None:
+    try:
+        while target.users or trio.current_time() < target.used + _IDLE_SECONDS:  # noqa: ASYNC110
+            await trio.sleep(_IDLE_SECONDS)
+    finally:
+        target.sender = None
+        await close_sender(sender)

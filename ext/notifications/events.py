@@ -1,0 +1,137 @@
+"""Translates the changes of the change feed to S3's events, and those to JSON messages.
+
+Source: "Event notification types and destinations" and "Event message structure" in the Amazon S3 User Guide.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+from urllib.parse import quote_plus
+
+import msgspec
+import xxhash
+
+from cluster.feed.model import ObjectChange
+from cluster.register.records import ChangeKind
+from ext.notifications.api import ObjectEvent
+from ext.notifications.senders.base import Notification
+from s3.encryption.digests import NO_CIPHER, DigestCipher, is_encrypted
+from s3.objects.causes import CauseName, decode_details
+from s3.objects.etags import ETagCodec
+from s3.request import KeySource
+
+_CREATED, _MARKER = ChangeKind.CREATED, ChangeKind.MARKER
+_REMOVED, _UPDATED = ChangeKind.REMOVED, ChangeKind.UPDATED
+# Other changes are not events. Subscriptions are stored, so a new line affects only rules that are written afterwards.
+EVENT_OF_CHANGE: Mapping[tuple[ChangeKind, str], str] = {
+    (_CREATED, CauseName.PUT): "s3:ObjectCreated:Put",
+    (_CREATED, CauseName.POST): "s3:ObjectCreated:Post",
+    (_CREATED, CauseName.COPY): "s3:ObjectCreated:Copy",
+    (_CREATED, CauseName.MULTIPART): "s3:ObjectCreated:CompleteMultipartUpload",
+    (_CREATED, CauseName.REPLICA): "s3:ObjectCreated:Put",
+    (_REMOVED, CauseName.DELETE): "s3:ObjectRemoved:Delete",
+    (_MARKER, CauseName.DELETE): "s3:ObjectRemoved:DeleteMarkerCreated",
+    (_MARKER, CauseName.REPLICA): "s3:ObjectRemoved:DeleteMarkerCreated",
+    (_UPDATED, CauseName.PUT_TAGS): "s3:ObjectTagging:Put",
+    (_UPDATED, CauseName.DELETE_TAGS): "s3:ObjectTagging:Delete",
+    (_UPDATED, CauseName.ACL): "s3:ObjectAcl:Put",
+    (_REMOVED, CauseName.EXPIRY): "s3:LifecycleExpiration:Delete",
+    (_MARKER, CauseName.EXPIRY): "s3:LifecycleExpiration:DeleteMarkerCreated",
+    (_UPDATED, CauseName.TRANSITION): "s3:LifecycleTransition",
+    (_UPDATED, CauseName.RESTORE_REQUESTED): "s3:ObjectRestore:Post",
+    (_UPDATED, CauseName.RESTORED): "s3:ObjectRestore:Completed",
+    (_UPDATED, CauseName.RESTORE_EXPIRED): "s3:ObjectRestore:Delete",
+    (_UPDATED, "replicated"): "s3:Replication:OperationCompletedReplication",  # MinIO's name
+    (_UPDATED, "replication-failed"): "s3:Replication:OperationFailedReplication",
+}
+
+
+def _patterns_for(event: str) -> set[str]:
+    group = event.rpartition(":")[0]
+    return {event} if group == "s3" else {event, f"{group}:*"}
+
+
+# What a filter may name: an event, or all events of a group, as in s3:ObjectCreated:*.
+EVENT_PATTERNS = frozenset[str]().union(*map(_patterns_for, EVENT_OF_CHANGE.values()))
+
+
+def is_named_by(event: str, patterns: Collection[str]) -> bool:
+    """Returns whether one of the patterns names an event."""
+    return not _patterns_for(event).isdisjoint(patterns)
+
+
+async def events_of(changes: Sequence[ObjectChange], keys: KeySource) -> list[ObjectEvent]:
+    """Returns the event of each change. Raises UnavailableError if the key of an encrypted ETag cannot be read."""
+    needs_key = any(is_encrypted(change.etag) for change in changes)
+    cipher = DigestCipher(await keys.default_secrets()) if needs_key else NO_CIPHER
+    return [_event_of(change, cipher) for change in changes]
+
+
+def message_id_of(change: ObjectChange) -> str:
+    """Returns the id of the message for a change and the rule that it has matched."""
+    return f"{change.sequencer.hex()}-{xxhash.xxh3_64_hexdigest(change.label.encode())}"
+
+
+def notification_of(
+    change: ObjectChange, event: ObjectEvent, *, region: str, owner: str
+) -> Notification:
+    """Returns the message for a target. `owner` is the account of the bucket."""
+    record = event_record(event, rule=change.label, region=region, owner=owner)
+    body = msgspec.json.encode({"Records": [record]})
+    return Notification(message_id_of(change), f"{event.bucket}/{event.key}", body)
+
+
+def event_record(event: ObjectEvent, *, rule: str, region: str, owner: str) -> dict[str, Any]:
+    """Returns an item of `Records`."""
+    about = {
+        "key": quote_plus(event.key, safe="/"),
+        "size": event.size,
+        "eTag": event.etag,
+        "versionId": event.version_id,
+        "sequencer": event.sequencer,
+    }
+    return {
+        "eventVersion": "2.1",
+        "eventSource": "aws:s3",
+        "awsRegion": region,
+        "eventTime": format_event_time(event.time_ms),
+        "eventName": event.name.removeprefix("s3:"),
+        "userIdentity": {"principalId": event.principal},
+        "requestParameters": {"sourceIPAddress": event.remote},
+        "responseElements": {"x-amz-request-id": event.request_id, "x-amz-id-2": event.request_id},
+        "s3": {
+            "s3SchemaVersion": "1.0",
+            "configurationId": rule,
+            "bucket": {
+                "name": event.bucket,
+                "ownerIdentity": {"principalId": owner},
+                "arn": f"arn:aws:s3:::{event.bucket}",
+            },
+            "object": {name: value for name, value in about.items() if value is not None},
+        },
+    }
+
+
+def format_event_time(time_ms: int) -> str:
+    """Formats milliseconds since 1970 as in 2026-12-26T23:40:00.123Z."""
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"
+
+
+def _event_of(change: ObjectChange, cipher: DigestCipher) -> ObjectEvent:
+    details = decode_details(change.details)
+    has_data = not change.delete_marker and change.kind is not _REMOVED
+    etag = ETagCodec(change.bucket, cipher).for_client(change.key, change.etag)
+    caller = "/".join(filter(None, (details.account, details.user)))
+    return ObjectEvent(
+        name=EVENT_OF_CHANGE[change.kind, change.cause],
+        bucket=change.bucket,
+        key=change.key.decode(),
+        time_ms=change.time_ms,
+        sequencer=change.sequencer.hex().upper(),
+        version_id=change.version_id.hex() if change.version_id else None,
+        size=details.size if has_data else None,
+        etag=etag if has_data else None,
+        principal=caller or ("anonymous" if details.request_id else "storectl"),
+        remote=details.remote,
+        request_id=details.request_id,
+    )

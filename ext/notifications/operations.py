@@ -1,0 +1,257 @@
+"""Handles the admin operations on targets and their dead letters, and reads the gauges of their queues."""
+
+import base64
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.access.registries import RegistryEntry
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import (
+    ConfigError,
+    NotEmptyError,
+    NotFoundError,
+    SealedError,
+    UnavailableError,
+)
+from cluster.base.meters import GaugeMeter
+from cluster.node.core import Core
+from cluster.objects.model import Bucket
+from ext.metrics.status import Sample
+from ext.notifications import api
+from ext.notifications.dead_letters import DEAD, DeadLetters, drain_queue
+from ext.notifications.delivery import TargetStates
+from ext.notifications.events import format_event_time
+from ext.notifications.rules import PENDING, rules_of
+from ext.notifications.s3_operations import write_notification_rules
+from ext.notifications.senders.base import DeliveryError, Notification, send_in_time
+from ext.notifications.targets import (
+    SIGNING_PREFIX,
+    TARGETS,
+    TargetSecrets,
+    check_target,
+    close_sender,
+    make_sender,
+    may_use,
+    secrets_of,
+)
+
+_gauge = partial(GaugeMeter, is_summed=False)
+_PENDING = _gauge(
+    "notification_pending_events", "Events of the whole cluster that wait for delivery.", "target"
+)
+_OLDEST = _gauge(
+    "notification_oldest_pending_seconds", "The age of the oldest of them, or 0.", "target"
+)
+_DEAD = _gauge(
+    "notification_dead_letters", "Events of the whole cluster that a target has refused.", "target"
+)
+
+
+def target_operations(states: TargetStates) -> list[AdminOperation[Any]]:
+    """Returns the operations."""
+    return [
+        AdminOperation(api.AddTarget, _add),
+        AdminOperation(api.ListTargets, partial(_list, states)),
+        AdminOperation(api.RemoveTarget, _remove),
+        AdminOperation(api.ProbeTarget, _probe),
+        AdminOperation(api.ListDeadLetters, _list_dead_letters),
+        AdminOperation(api.ReplayDeadLetters, _take_dead_letters),
+        AdminOperation(api.DiscardDeadLetters, _take_dead_letters),
+    ]
+
+
+async def sample_targets(core: Core) -> Sequence[Sample]:
+    """Returns the gauges of all targets. Raises UnavailableError."""
+    entries = await core.registries.of(TARGETS).all()
+    return [
+        (meter, (one.name,), value)
+        for one in await _describe_queues(core, list(entries.values()))
+        for meter, value in (
+            (_PENDING, one.pending),
+            (_OLDEST, one.oldest_seconds),
+            (_DEAD, one.dead_letters),
+        )
+    ]
+
+
+async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget:
+    core, name, settings = context.node.core, request.target, request.settings
+    secrets = TargetSecrets(request.token, request.signing_secret)
+    await core.runtime.offload(partial(check_target, settings, secrets))
+    for account in settings.accounts:
+        if await core.directory.find_id(account, "") is None:
+            raise NotFoundError("account", account)
+    old = (await core.registries.of(TARGETS).read()).get(name) if request.replace else None
+    if old is not None:
+        await _check_replacement(core, old, settings)
+        with suppress(SealedError):  # the master key has been replaced
+            kept = secrets_of(core, old).signing_secret
+            secrets = replace(secrets, signing_secret=secrets.signing_secret or kept)
+    generated = None
+    if settings.kind == "webhook" and not secrets.signing_secret:
+        generated = SIGNING_PREFIX + base64.b64encode(core.runtime.rng.randbytes(32)).decode()
+    url, _, query = settings.url.partition("?")
+    secrets = replace(secrets, query=query, signing_secret=generated or secrets.signing_secret)
+    await core.registries.of(TARGETS).put(
+        name,
+        replace(settings, url=url),
+        msgspec.json.encode(secrets).decode(),
+        may_replace=request.replace,
+    )
+    return api.AddedTarget(api.target_arn(name, settings.kind), generated)
+
+
+async def _check_replacement(
+    core: Core, old: RegistryEntry[api.TargetSettings], new: api.TargetSettings
+) -> None:
+    if new.kind != old.settings.kind:
+        raise ConfigError(
+            f"target {old.name} is of the kind {old.settings.kind}, which is part of its ARN: add another target"
+        )
+    for bucket in _users_of(old.name, await core.store.list_buckets()):
+        if not may_use(new, bucket.owner):
+            raise ConfigError(
+                f"bucket {bucket.name} uses target {old.name}: allow its account {bucket.owner}, or remove its rule"
+            )
+
+
+async def _list(
+    states: TargetStates, context: AdminContext, request: api.ListTargets
+) -> list[api.TargetInfo]:
+    core = context.node.core
+    entries = list((await core.registries.of(TARGETS).all()).values())
+
+    async def report_problems() -> list[api.TargetInfo]:
+        return [replace(_describe(one), problem=states.problem_of(one)) for one in entries]
+
+    if context.caller.via or not entries:
+        return await report_problems()
+    answers, _ = await context.ask_nodes(request, report_problems)
+    problems = {
+        one.name: f"{one.problem} (on node {node})" if len(core.layout.nodes) > 1 else one.problem
+        for node, targets in answers.items()
+        for one in targets
+        if one.problem
+    }
+    buckets = await core.store.list_buckets()
+    return [
+        replace(
+            one,
+            buckets=[bucket.name for bucket in _users_of(one.name, buckets)],
+            problem=problems.get(one.name) if one.pending else None,
+        )
+        for one in await _describe_queues(core, entries)
+    ]
+
+
+def _describe(entry: RegistryEntry[api.TargetSettings]) -> api.TargetInfo:
+    arn = api.target_arn(entry.name, entry.settings.kind)
+    return api.TargetInfo(
+        name=entry.name,
+        arn=arn,
+        settings=entry.settings,
+        buckets=[],
+        pending=0,
+        oldest_seconds=0,
+        dead_letters=0,
+        problem=None,
+    )
+
+
+async def _describe_queues(
+    core: Core, entries: Sequence[RegistryEntry[api.TargetSettings]]
+) -> list[api.TargetInfo]:
+    if not entries:
+        return []
+    pending, dead = await core.feed.backlog(PENDING), await core.feed.backlog(DEAD)
+    return [
+        replace(
+            _describe(one),
+            pending=pending.of(PENDING + one.name).changes,
+            oldest_seconds=(pending.as_of_ms - pending.high_water_ms(PENDING + one.name)) / 1000,
+            dead_letters=dead.of(DEAD + one.name).changes,
+        )
+        for one in entries
+    ]
+
+
+async def _remove(context: AdminContext, request: api.RemoveTarget) -> None:
+    core, name = context.node.core, request.target
+    entry = await core.registries.of(TARGETS).find(name)
+    users = _users_of(name, await core.store.list_buckets())
+    if request.force:
+        for bucket in users:
+            await _remove_rules(core, bucket, name)
+        # A later target with the same name must not get these events.
+        for queue in PENDING + name, DEAD + name:
+            if not (await drain_queue(core, queue, lambda _: True))[1]:
+                raise UnavailableError("there are more events to remove: repeat the command")
+    elif users:
+        names = ", ".join(bucket.name for bucket in users)
+        raise NotEmptyError(f"target {name} is used by {names}: remove their rules, or use --force")
+    else:
+        (queues,) = await _describe_queues(core, [entry])
+        if queues.pending or queues.dead_letters:
+            raise NotEmptyError(
+                f"target {name} has undelivered events ({queues.pending} pending, {queues.dead_letters} dead "
+                "letters): deliver them, or use --force"
+            )
+    await core.registries.of(TARGETS).remove(name)
+
+
+async def _remove_rules(core: Core, bucket: Bucket, target: str) -> None:
+    before = rules_of(bucket)
+    others = tuple(rule for rule in before if rule.target != target)
+    with suppress(NotFoundError):
+        await write_notification_rules(core.store, bucket, others, instead_of=before)
+
+
+def _users_of(target: str, buckets: Sequence[Bucket]) -> list[Bucket]:
+    return [one for one in buckets if any(rule.target == target for rule in rules_of(one))]
+
+
+async def _probe(context: AdminContext, request: api.ProbeTarget) -> None:
+    """Sends the message of "Event message structure" in the Amazon S3 User Guide, which names no bucket here."""
+    core = context.node.core
+    entry, now_ms = await core.registries.of(TARGETS).find(request.target), core.runtime.wall_ms()
+    message_id = core.runtime.rng.randbytes(16).hex()
+    document = {
+        "Service": "Amazon S3",
+        "Event": "s3:TestEvent",
+        "Time": format_event_time(now_ms),
+        "Bucket": "",
+        "RequestId": message_id,
+        "HostId": message_id,
+    }
+    message = Notification(message_id, "", msgspec.json.encode(document))
+    try:
+        sender = await make_sender(core, entry)
+        try:
+            await send_in_time(sender, message, now_ms / 1000)
+        finally:
+            await close_sender(sender)
+    except DeliveryError as error:
+        raise UnavailableError(f"target {entry.name}: {error}") from error
+
+
+async def _list_dead_letters(
+    context: AdminContext, request: api.ListDeadLetters
+) -> list[api.DeadLetter]:
+    core = context.node.core
+    await core.registries.of(TARGETS).find(request.target)
+    return await DeadLetters(core, request.target).peek(request.limit)
+
+
+async def _take_dead_letters(
+    context: AdminContext, request: api.ReplayDeadLetters | api.DiscardDeadLetters
+) -> api.DeadLettersTaken:
+    core, replay = context.node.core, isinstance(request, api.ReplayDeadLetters)
+    await core.registries.of(TARGETS).find(request.target)
+    return await DeadLetters(core, request.target).take(
+        request.ids, request.before_ms, replay=replay
+    )
