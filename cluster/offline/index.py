@@ -18,7 +18,8 @@ import apsw
 from cluster.base.clock import BALLOT_BYTES, Ballot
 from cluster.base.ids import DataId, RowKey
 from cluster.drives.index.rows import HeadRow, body_crc
-from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, SCHEMA_VERSION, load_checksums
+from cluster.drives.index.schema import SCHEMA_VERSION
+from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, load_checksums
 from cluster.drives.index.wal_link import find_log
 
 _BISECTED_BYTES = 128  # key bytes to bisect, beyond the length of the last key that was read

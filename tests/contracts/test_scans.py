@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import BucketId, RowKey
-from cluster.drives.index import sqlite
+from cluster.drives.index import queries
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.changes import NO_CAUSE, Announcement, DropChanges, Subscription, add_change
 from cluster.register.keys import object_key, object_row, successor
@@ -182,7 +182,7 @@ async def test_the_outbox_lists_rows_until_their_changes_are_dropped(bench):
 
 
 async def test_a_long_run_of_dead_rows_costs_a_few_pages(bench, monkeypatch):
-    for module in (sqlite, index):
+    for module in (queries, index):
         monkeypatch.setattr(module, "ROWS_PASSED", 20)
     async with bench.open() as drive:
         await fill(bench, drive, dead=[b"%03d" % number for number in range(100)], lives=[b"z"])

@@ -1,20 +1,24 @@
 """Integrity checks of a drive's index, which find corrupt rows and shards that are referenced but missing."""
 
+from abc import abstractmethod
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
-from typing import Any
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Any, TypeVar
 
 import apsw
 import attrs
 import msgspec
 
 from cluster.base.ids import DataId, RowKey
+from cluster.drives.index.queries import SqlIndex
 from cluster.drives.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
+from cluster.drives.index.schema import SqlConnection
 from cluster.drives.index.sqlite import Index
 from cluster.register.keys import owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state, named_parts
 
+_Db = TypeVar("_Db", bound=SqlConnection)
 _ROW_BYTES = 200  # approximate size of a head row without its state
 
 
@@ -29,19 +33,19 @@ class CheckedHeads:
     lacking: dict[DataId, RowKey] = attrs.field(factory=dict)  # missing shards, with owner rows
 
 
-class IndexCheck(Index):
-    """A separate connection for the scrubber, so that its long reads do not delay clients.
+class SqlChecks(SqlIndex[_Db]):
+    """The reads of the scrubber. It has a separate connection, so that they do not delay clients.
 
     All methods block and must run in a worker thread.
     """
 
-    def check_pages(self) -> None:
-        """Verifies the checksum and structure of every database page in use. Raises apsw.Error on corruption."""
-        finding = self._one("PRAGMA quick_check(1)")[0]
-        if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
-            raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
-        if finding != "ok":
-            raise apsw.CorruptError(finding.splitlines()[-1])
+    @abstractmethod
+    def file_bytes(self) -> int:
+        """Returns the size of the index in bytes."""
+
+    @abstractmethod
+    def _snapshot(self) -> AbstractContextManager[None]:
+        """Runs the block in one read transaction."""
 
     def check_heads(self, start: RowKey, limit: int, set_id: int, old_ms: int) -> CheckedHeads:
         """Verifies up to `limit` registers and their body rows, and finds referenced shards that the drive lacks.
@@ -105,18 +109,30 @@ class IndexCheck(Index):
     def shard_bytes(self, after: DataId, before: DataId | None) -> int:
         """Returns the total size of the shards strictly between two data ids. This scans all their rows."""
         stop, values = ("", (after,)) if before is None else (" AND data_id < ?", (after, before))
-        return int(self._one(f"SELECT total(bytes) FROM shard WHERE data_id > ?{stop}", values)[0])
+        sql = f"SELECT sum(bytes) FROM shard WHERE data_id > ?{stop}"
+        return int(self._one(sql, values)[0] or 0)
+
+    def ends(self) -> tuple[DataId, DataId] | None:
+        """Returns the oldest and newest data ids that have a shard here, or None if there are no shards."""
+        end = "(SELECT data_id FROM shard ORDER BY data_id {} LIMIT 1)"
+        found = self._one(f"SELECT {end.format('ASC')}, {end.format('DESC')}")
+        return None if found[0] is None else (DataId(found[0]), DataId(found[1]))
+
+
+class IndexCheck(Index, SqlChecks[apsw.Connection]):
+    """The checks of an index in SQLite."""
+
+    def check_pages(self) -> None:
+        """Verifies the checksum and structure of every database page in use. Raises apsw.Error on corruption."""
+        finding = self._one("PRAGMA quick_check(1)")[0]
+        if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
+            raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
+        if finding != "ok":
+            raise apsw.CorruptError(finding.splitlines()[-1])
 
     def file_bytes(self) -> int:
         """Returns the size of the database in bytes, without the write-ahead log."""
         return int(self._one("PRAGMA page_count")[0]) * int(self._one("PRAGMA page_size")[0])
-
-    def ends(self) -> tuple[DataId, DataId] | None:
-        """Returns the oldest and newest data ids that have a shard here, or None if there are no shards."""
-        found = self._one(
-            "SELECT (SELECT min(data_id) FROM shard), (SELECT max(data_id) FROM shard)"
-        )
-        return None if found[0] is None else (DataId(found[0]), DataId(found[1]))
 
     @contextmanager
     def _snapshot(self) -> Iterator[None]:

@@ -12,13 +12,11 @@ import apsw
 import crc32c
 import msgspec
 
-from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
-from cluster.drives.index.rows import HeadRow
-from cluster.register.messages import ScanRow
+from cluster.drives.index.schema import SqlConnection
 
 MAX_JOINED_BYTES = 2 << 20  # the result is held three times and copied under the GIL
-_ALL = "head WHERE"
+_QUERY = "SELECT row, ballot, flags, state, bodies, crc FROM"
 _JOIN = """
 SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
        json_group_array(json_array(
@@ -27,35 +25,20 @@ SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
 _Shape: TypeAlias = tuple[int, int, int, int, int, int]
 _shapes_decoder = msgspec.json.Decoder(list[_Shape])
 # The columns of a row without its checksum. A row that fails the checksum has no ballot.
-_Checked: TypeAlias = tuple[RowKey, bytes | None, int, bytes, bytes]
+CheckedRow: TypeAlias = tuple[RowKey, bytes | None, int, bytes, bytes]
 
 
-def read_page(
-    db: apsw.Connection, condition: str, arguments: Sequence[Any], limit: int, source: str = _ALL
-) -> list[ScanRow]:
-    """Returns the first `limit` rows that match the SQL condition. A row that fails its checksum has no ballot."""
-    rows = _read_checked(db, f"{condition} ORDER BY row LIMIT ?", (*arguments, limit), source)
-    return [ScanRow(row, ballot, flags, state) for row, ballot, flags, state, _ in rows]
+def read_joined(
+    db: apsw.Connection, source: str, arguments: Sequence[Any]
+) -> list[CheckedRow] | None:
+    """Returns the rows of `source`, which is the SQL after FROM, or None if the caller must use `read_each`."""
+    joined = _join(db, f"{_QUERY} {source}", arguments)
+    return None if joined is None else _split(*joined)
 
 
-def read_heads(
-    db: apsw.Connection, condition: str, arguments: Sequence[Any]
-) -> dict[RowKey, HeadRow | None]:
-    """Returns the complete rows that match the SQL condition. A row that fails its checksum maps to None."""
-    return {
-        row: None if ballot is None else HeadRow(row, Ballot.unpack(ballot), flags, state, bodies)
-        for row, ballot, flags, state, bodies in _read_checked(db, condition, arguments)
-    }
-
-
-def _read_checked(
-    db: apsw.Connection, condition: str, arguments: Sequence[Any], source: str = _ALL
-) -> list[_Checked]:
-    query = f"SELECT row, ballot, flags, state, bodies, crc FROM {source} {condition}"
-    joined = _join(db, query, arguments)
-    if joined is not None:
-        return _split(*joined)
-    rows: list[Any] = db.execute(query, arguments).fetchall()
+def read_each(db: SqlConnection, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
+    """Like `read_joined`, but the database returns the rows one by one."""
+    rows = db.execute(f"{_QUERY} {source}", arguments).fetchall()
     return [
         (row, ballot if crc32c.crc32c(row + ballot + state + bodies) == crc else None, flags, state, bodies)
         for row, ballot, flags, state, bodies, crc in rows
@@ -77,7 +60,7 @@ def _join(
         db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)
 
 
-def _split(joined: Any, shapes: list[_Shape]) -> list[_Checked]:
+def _split(joined: Any, shapes: list[_Shape]) -> list[CheckedRow]:
     rows, end = [], 0
     for of_row, of_ballot, of_state, of_bodies, flags, crc in shapes:
         start = end

@@ -1,15 +1,15 @@
-"""The writer thread and the reader thread of a SQLite index."""
+"""The writer thread and the reader thread of an index."""
 
 import queue
 import threading
 from collections.abc import Callable
-from typing import TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from cluster.base.threads import loop_calls
 from cluster.drives.index.group_commit import OnCommitted
 from cluster.drives.index.group_read import Deliver, Read, Result
+from cluster.drives.index.queries import SqlIndex
 from cluster.drives.index.rows import Batch
-from cluster.drives.index.sqlite import Index
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
 from cluster.drives.running import RunningCalls
 
@@ -72,7 +72,7 @@ class ReaderThread:
     """The thread that runs reads, on its own connection."""
 
     def __init__(
-        self, open_index: Callable[[], Index], running: RunningCalls, on_error: OnError
+        self, open_index: Callable[[], SqlIndex[Any]], running: RunningCalls, on_error: OnError
     ) -> None:
         self._open_index, self._running, self._on_error = open_index, running, on_error
         self._loop = loop_calls()
@@ -87,7 +87,7 @@ class ReaderThread:
         self._queue.put((reads, deliver))
 
     def _work(self) -> None:
-        index: Index | None = None
+        index: SqlIndex[Any] | None = None
 
         def drop_cache() -> None:
             if index is not None:

@@ -25,17 +25,21 @@ _OF_A_ROW = (
     "({0}.bytes + {0}.surplus)",
     "{0}.tiered",
 )
-_ADD = f"""
-CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers BEGIN
+# The bodies of the two triggers, which PostgreSQL runs, too.
+ADD_TO_TOTALS = f"""
 INSERT INTO usage VALUES ({", ".join((_BUCKET, *_OF_A_ROW)).format("new")})
-ON CONFLICT(bucket) DO UPDATE SET {", ".join(f"{one} = {one} + excluded.{one}" for one in _TOTALS)};
-END"""
+ON CONFLICT(bucket) DO UPDATE SET {", ".join(f"{one} = usage.{one} + excluded.{one}" for one in _TOTALS)};
+"""
 _DECREMENTS = ", ".join(map("{0} = {0} - {1}".format, _TOTALS, _OF_A_ROW))
-_SUBTRACT = f"""
-CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers BEGIN
+SUBTRACT_FROM_TOTALS = f"""
 UPDATE usage SET {_DECREMENTS} WHERE bucket = {_BUCKET};
 DELETE FROM usage WHERE bucket = {_BUCKET} AND versions + delete_markers + uploads = 0;
-END""".format("old")
+""".format("old")
+_ADD = f"CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers BEGIN {ADD_TO_TOTALS} END"
+_SUBTRACT = (
+    "CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers "
+    f"BEGIN {SUBTRACT_FROM_TOTALS} END"
+)
 # One step returns all totals, because a thread has to compete for the GIL after each step.
 _READ = f"""
 SELECT json_group_array(json_array({", ".join(f"ifnull({one}, 0)" for one in _TOTALS)}) ORDER BY key)

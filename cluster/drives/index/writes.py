@@ -24,7 +24,8 @@ from cluster.register.messages import CHOSEN
 ) = range(24)  # fmt: skip
 _LAST_FREQUENT = _DROP_BODY  # small PUTs and DELETEs use only the kinds up to this one
 _EACH = "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j, new.k, new.l, new.m)"  # one change names up to 13 rows
-_TRIGGERS = {
+# The statements of each kind of change. ext/postgres translates them, so they should keep to the forms used here.
+CHANGE_STATEMENTS = {
     _PUT_HEAD: (  # also inserts a body row, since most heads come with one
         "INSERT OR REPLACE INTO head VALUES (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j); "
         "INSERT INTO body SELECT new.k, new.l, new.m WHERE new.k IS NOT NULL"
@@ -63,7 +64,7 @@ _TRIGGERS = {
     _PUT_CHECK: (
         "INSERT INTO note VALUES (new.a, new.b, new.c, new.d, new.e) "
         "ON CONFLICT(kind, data_id) DO UPDATE SET due_ms=excluded.due_ms, rank=excluded.rank, "
-        "packed=excluded.packed WHERE excluded.rank >= rank"
+        "packed=excluded.packed WHERE excluded.rank >= note.rank"
     ),
     _PUT_FENCE: "INSERT OR REPLACE INTO fence VALUES (new.a, new.b, new.c)",
     _DROP_FENCE: "DELETE FROM fence WHERE bucket=new.a",
@@ -92,7 +93,7 @@ def create_triggers(db: apsw.Connection) -> None:
         "CREATE TEMP VIEW change(kind, a, b, c, d, e, f, g, h, i, j, k, l, m) AS SELECT 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0"
     )
     run("CREATE TEMP VIEW rare_change(kind, a, b, c, d, e, f) AS SELECT 0, 0, 0, 0, 0, 0, 0")
-    for kind, sql in _TRIGGERS.items():
+    for kind, sql in CHANGE_STATEMENTS.items():
         view = "change" if kind <= _LAST_FREQUENT else "rare_change"
         run(
             f"CREATE TEMP TRIGGER change_{kind} INSTEAD OF INSERT ON {view} WHEN new.kind={kind} BEGIN {sql}; END"
@@ -105,7 +106,7 @@ def create_triggers(db: apsw.Connection) -> None:
 
 def write_batch(db: apsw.Connection, batch: Batch) -> None:
     """Writes and commits a batch atomically. Raises apsw.Error."""
-    changes = list(_list_changes(batch))
+    changes = list(list_changes(batch))
     if len(changes) <= _SIZES[-1]:
         _write(db, changes)
         return
@@ -141,7 +142,7 @@ def _write(db: apsw.Connection, changes: Sequence[_Change]) -> None:
     db.execute(_STATEMENTS[size], values)
 
 
-def _list_changes(batch: Batch) -> Iterator[_Change]:
+def list_changes(batch: Batch) -> Iterator[_Change]:
     """Yields the changes in the order in which they must be applied."""
     bodies = iter(batch.bodies.items())
     for row, h in batch.heads.items():

@@ -22,12 +22,12 @@ from cluster.drives.index.rows import (
     unpack_bodies,
 )
 from cluster.drives.index.scans import MAX_JOINED_BYTES
+from cluster.drives.index.schema import IndexVersionError
 from cluster.drives.index.sqlite import (
     CHECKSUM_VFS,
     INDEX_FILE,
     PAGE_BYTES,
     Index,
-    IndexVersionError,
 )
 from cluster.drives.rows.common_prefixes import roll_up
 from cluster.register.counts import NO_COUNTS, Counts

@@ -13,7 +13,8 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import BucketId, DriveId
 from cluster.drives.drive import DriveState
-from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, SCHEMA_VERSION, Index
+from cluster.drives.index.schema import SCHEMA_VERSION
+from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, Index
 from cluster.drives.local.directory_lock import DriveLock
 from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
