@@ -20,6 +20,7 @@ from cli.output.text import escaped
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
 from cluster.base.errors import ConfigError, SealedError
 from cluster.state.directory import StateDirectory
+from cluster.state.locations import parse_location
 from cluster.state.secrets import describe_exposure, write_private
 
 if TYPE_CHECKING:
@@ -85,9 +86,9 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
 
 
 @click.command("new-authority")
-@click.argument("drive", type=click.Path(path_type=Path))
+@click.argument("drive", type=click.Path())
 @STATE
-def new_authority(drive: Path, state: Path | None) -> None:
+def new_authority(drive: str, state: Path | None) -> None:
     """Make a new certificate authority for a cluster that has lost all its state directories and has no backup.
 
     It also replaces an authority that may have leaked: stop all nodes, and remove its file from each state directory.
@@ -101,9 +102,12 @@ def new_authority(drive: Path, state: Path | None) -> None:
     from cluster.state.backup import create_authority  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
-    (found,) = inspect_directories([drive])
+    with _exit_on_error():
+        (found,) = inspect_directories([parse_location(drive)])
     if found.format is None:
-        fail(f"{drive} {found.detail or 'is empty'}: name a drive of the cluster", exits.CONFIG)
+        fail(
+            f"{found.path} {found.detail or 'is empty'}: name a drive of the cluster", exits.CONFIG
+        )
     with _exit_on_error():
         path = create_authority(directory, found.format.cluster, system_ms())
     print(f"{path} is the new certificate authority of cluster {found.format.cluster.hex()[:8]}.")

@@ -24,6 +24,7 @@ from cluster.admin.api.status import ClusterStatus, GetClusterStatus, InspectObj
 from cluster.base.errors import ConfigError
 from cluster.erasure.profile import parse_profile
 from cluster.state.config import describe_settings, expand_drives, load_config
+from cluster.state.locations import is_url, parse_location
 
 _WATCH_SECONDS = 2.0
 
@@ -92,8 +93,10 @@ def config_show(*, config_file: Path | None, as_json: bool) -> None:
     refuse_remote("it reads the settings on this machine; `config in-force` asks the nodes")
     try:
         config = load_config(config_file, os.environ, {})
+        drives = tuple(str(parse_location(one)) if is_url(one) else one for one in config.drives)
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
+    config = attrs.evolve(config, drives=drives)  # without the passwords of URLs
     rows = [
         {"name": name, "value": value, "default": default, "meaning": text}
         for (name, default, text), value in zip(

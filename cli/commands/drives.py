@@ -18,6 +18,7 @@ from cli.output.topology import print_growth_plan
 from cluster.admin.api import drives as api
 from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.layout import PlanLayout
+from cluster.state.locations import is_url
 
 _STALLED_POLLS = 10  # with the same number of missing shards; then the command looks for the cause
 
@@ -136,6 +137,8 @@ def drive_add(
     The node remembers them across restarts. As soon as there are enough free drives, they form a new erasure set. Until
     then they are spares for `drive replace`.
     """
+    if any(map(is_url, directories)):
+        fail("a URL can become a drive only at a node's first start, with --drives", exits.USAGE)
     paths = [str(Path(one).absolute()) if state else one for one in directories]
     planned = [call_node(state, api.PlanDriveAddition(path, node, force)) for path in paths]
     for one in () if as_json else planned:

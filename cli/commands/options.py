@@ -12,6 +12,8 @@ from cli import exits
 from cli.exits import fail
 from cli.output.text import parse_size
 from cli.target import choose_state, is_remote, remote_options
+from cluster.base.errors import ConfigError
+from cluster.state.locations import is_url, parse_location
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -76,7 +78,15 @@ def read_secret(file: IO[str] | None) -> str:
 
 
 def absolute_drive(name: str) -> str:
-    """Makes the path of a drive absolute. Leaves the id of a drive, and a path on a remote node, unchanged."""
+    """Makes the path of a drive absolute. Leaves the id of a drive, and a path on a remote node, unchanged.
+
+    A URL loses its credentials, which must not reach the audit log. Ends the command if it is malformed.
+    """
+    if is_url(name):
+        try:
+            return str(parse_location(name))
+        except ConfigError as error:
+            fail(str(error), exits.USAGE)
     if is_remote():
         return name
     return str(Path(name).absolute()) if "/" in name or (name and Path(name).is_dir()) else name

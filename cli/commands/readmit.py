@@ -17,6 +17,7 @@ from cli.output.drives import name_drive
 from cluster.admin.api.drives import ReadmitDrives, ReadmittedDrive
 from cluster.base.errors import ConfigError
 from cluster.state.directory import NODE_FILE, StateDirectory
+from cluster.state.locations import is_url, parse_location
 
 _SHORTEST_ID = 4  # hexadecimal digits by which a drive may be named
 _NOT_ANSWERING = (
@@ -83,12 +84,12 @@ def _select(state: Path, names: Sequence[str]) -> list[str]:
         found = [
             drive
             for drive, path in known.items()
-            if path == Path(text).absolute()
+            if path == parse_location(text)
             or (len(text) >= _SHORTEST_ID and drive.startswith(text.lower()))
         ]
         if len({known[drive] for drive in found}) != 1:
             fail(
-                f"{text} matches {len(found)} drives of this node. The node is stopped, so it cannot reach others",
+                f"{parse_location(text) if is_url(text) else text} matches {len(found)} drives of this node. The node is stopped, so it cannot reach others",
                 exits.NOT_FOUND,
             )
         selected += found

@@ -16,7 +16,7 @@ from cli.target import refuse_remote
     "--drives",
     multiple=True,
     metavar="'DIR{1...6}'",
-    help="The directories that are the node's drives. May be repeated.",
+    help="The directories or postgresql:// URLs that are the node's drives. May be repeated.",
 )
 @click.option(
     "--name",

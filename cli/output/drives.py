@@ -52,7 +52,7 @@ def print_drive(drive: api.DriveInfo) -> None:
 
 def name_drive(drive: api.DriveInfo | api.ReadmittedDrive) -> str:
     """Returns the name of a drive in a sentence, with its path if that is known."""
-    path = f" ({drive.path})" if drive.path.startswith("/") else ""
+    path = f" ({drive.path})" if "/" in drive.path else ""
     return f"drive {drive.drive[:8]}{path}"
 
 

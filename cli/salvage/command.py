@@ -21,6 +21,7 @@ from cli.target import refuse_remote
 from cluster.base.errors import ConfigError
 from cluster.state.config import expand_drives
 from cluster.state.directory import StateDirectory
+from cluster.state.locations import DriveUrl, only_directories
 
 if TYPE_CHECKING:
     from cli.salvage.run import Summary
@@ -86,7 +87,7 @@ def salvage_command(
     raise_open_file_limit()
     try:
         summary = salvage(
-            expand_drives(drives),
+            _find_directories(drives),
             target,
             Selection(buckets=frozenset(buckets), prefix=os.fsencode(prefix)),
             read_backup(backup, passphrase_file) if backup is not None else None,
@@ -133,3 +134,14 @@ def _print_text(summary: "Summary", target: Path) -> None:
     )
     paragraph(f"Objects not salvaged: {summary.failed:,}.")
     paragraph(f"Keys, paths and metadata are in {target / MANIFEST_FILE}.")
+
+
+def _find_directories(patterns: tuple[str, ...]) -> list[Path]:
+    """Expands the patterns of --drives. Raises ConfigError for a URL."""
+    locations = expand_drives(patterns)
+    for url in (location for location in locations if isinstance(location, DriveUrl)):
+        raise ConfigError(
+            f"salvage reads only directories, and {url} is not one. Repair or restore it with its own tools, and start "
+            "a node on it; `storectl cluster recover` accepts a drive that was restored from a backup"
+        )
+    return only_directories(locations)

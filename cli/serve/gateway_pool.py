@@ -219,7 +219,7 @@ class GatewayPool:
             drive_paths={
                 slot.member.drive: os.fsencode(slot.path)
                 for slot in node.plan.slots
-                if slot.member.drive in open_drives
+                if slot.member.drive in open_drives and isinstance(slot.path, Path)
             },
             clock_error_ms=self._machine.clock_error_ms,
             is_cut_off=transport is not None and transport.is_cut_off,

@@ -4,6 +4,7 @@ import gc
 import os
 import socket
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -29,15 +30,17 @@ from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.supervisor import describe_exit, supervise
 from cluster.base.errors import ConfigError
+from cluster.drives.local.format import DirectoryContent
 from cluster.drives.slots.start_plan import NO_ANSWER, inspect_directories
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.rejoining import prepare_rejoin
 from cluster.node.preparation import open_state_directory, refuse_worker_store
-from cluster.node.running import NodeWaits, find_state_directory
+from cluster.node.running import RETRY_SECONDS, NodeWaits, find_state_directory
 from cluster.state.config import Config, expand_drives, expand_range, load_config
 from cluster.state.directory import StateDirectory
+from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import read_private, root_key_files
 from ext.api import Extension
 from ext.loading import load_extensions
@@ -68,8 +71,8 @@ def start_node(
         drives = expand_drives(config.drives)
         state = find_state_directory(config, drives)
         _wait_for_disks(config, drives)
-        check_user(state, drives, allow_root=config.allow_root)
-        refuse_worker_store(state, drives)
+        check_user(state, only_directories(drives), allow_root=config.allow_root)
+        refuse_worker_store(state, only_directories(drives))
         open_state_directory(state).lock()
         check_audit_settings(config)
         _warn_of_exposed_secrets(config, state, token_file, secret_file)
@@ -130,18 +133,26 @@ def _rejoin_if_wanted(config: Config, state: Path, join: JoinOptions) -> None:
         log(rejoins)
 
 
-def _wait_for_disks(config: Config, paths: Sequence[Path]) -> None:
-    """Waits while some disks hang and no other holds a drive, since nothing is known about the store until then."""
+def _wait_for_disks(config: Config, paths: Sequence[DriveLocation]) -> None:
+    """Waits while some disks or servers do not answer and no other holds a drive.
+
+    Nothing is known about the store until then.
+    """
     is_reported = False
     while True:
         inspected = inspect_directories(paths)  # takes some seconds if a disk hangs
         hung = [str(found.path) for found in inspected if found.detail == NO_ANSWER]
-        if not hung or any(found.format for found in inspected):
+        causes = [f"the disks of {', '.join(hung)} do not answer"] if hung else []
+        away = [found for found in inspected if found.content is DirectoryContent.UNREACHABLE]
+        causes += [f"{found.path} {found.detail}" for found in away]
+        if not causes or any(found.format for found in inspected):
             return
         if not is_reported:
             is_reported = True
             with open_log(as_json=config.log_format == "json", requests="none") as log:
-                log(NodeWaits("its drives", f"the disks of {', '.join(hung)} do not answer"))
+                log(NodeWaits("its drives", "; ".join(causes)))
+        if away:
+            time.sleep(RETRY_SECONDS)  # noqa: TID251 - no event loop runs yet
 
 
 def _options(

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Literal, TypeAlias
 
 import msgspec
@@ -17,6 +16,7 @@ from cluster.layout.document import DriveRef, Layout
 from cluster.layout.names import node_names, with_node_names
 from cluster.node.core import ask_status
 from cluster.node.running import Node
+from cluster.state.locations import is_url, parse_location
 from cluster.topology.changes.positions import PositionRef, position_at
 
 # A drive without a position is a spare ("free"), is about to get a position, or is handing its position over.
@@ -36,7 +36,7 @@ class KnownDrive(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def name(self) -> str:
         """The drive's name in messages."""
-        path = f" ({self.status.path})" if self.status.path.startswith("/") else ""
+        path = f" ({self.status.path})" if "/" in self.status.path else ""
         return f"drive {self.ref.drive.hex()[:8]}{path}"
 
 
@@ -130,12 +130,12 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
 
 
 def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> KnownDrive:
-    """Finds a drive by the beginning of its id, or by its absolute path, for which the drives of node `me` come first.
+    """Finds a drive by the beginning of its id, or by its path or URL, for which the drives of node `me` come first.
 
     Raises NotFoundError if no drive matches, and ConfigError if several do.
     """
-    if name.startswith("/"):
-        path = str(Path(name))
+    if name.startswith("/") or is_url(name):
+        path = name = str(parse_location(name))
         matches = [one for one in drives if one.status.path == path]
         matches = [one for one in matches if one.ref.node == me] or matches
         # An empty disk that is mounted instead of a failed one has the same path.
@@ -150,9 +150,7 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
     if not matches:
         hint = "`storectl drive list` shows the drives"
         silent = {
-            one.node_name
-            for one in drives
-            if not one.status.path.startswith("/") and one.ref.node != me
+            one.node_name for one in drives if "/" not in one.status.path and one.ref.node != me
         }
         if silent:
             hint += f"; the paths and spare drives of nodes that do not answer are unknown: {', '.join(sorted(silent))}"

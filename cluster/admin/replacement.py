@@ -134,7 +134,7 @@ async def _choose_new(
         await _check_unused(node, spare)
         return None, spare
     why = f"its node {failed.node_name} " + ("has no path for it" if failed.ref.node == me else "is down")  # fmt: skip
-    if new or (failed.ref.node == me and failed.status.path != "-"):
+    if new or (failed.ref.node == me and failed.status.path.startswith("/")):
         directory = Path(new or failed.status.path)
         for one in spares:
             if one.ref.node == me and one.status.path == str(directory):

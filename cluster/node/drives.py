@@ -16,6 +16,7 @@ from cluster.drives.slots.drive_list import check_new_directory
 from cluster.drives.slots.slots import DriveSlots
 from cluster.node.preparation import write_node_record
 from cluster.state.directory import StateDirectory
+from cluster.state.locations import only_directories
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import placed_drives
 from cluster.topology.changes.unused_sets import freed_drives
@@ -48,7 +49,7 @@ class NodeDrives:
 
     async def check_mount(self, path: Path) -> None:
         """Raises ConfigError if all other drives are mount points but this one is not, as its disk may be missing."""
-        others = [slot.path for slot in self._slots.plan.slots if slot.path != path]
+        others = only_directories(s.path for s in self._slots.plan.slots if s.path != path)
 
         def looks_unmounted() -> bool:
             mounts = call_for_directories(Path.is_mount, [path, *others])

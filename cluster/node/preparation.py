@@ -30,10 +30,12 @@ from cluster.drives.slots.start_plan import (
     format_drives,
     inspect_directories,
     plan_drives,
+    refuse_unusable_urls,
     refuse_used_directories,
 )
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import NodeRecord, StateDirectory
+from cluster.state.locations import DriveLocation
 from cluster.topology.formation import assign_positions
 
 
@@ -68,7 +70,7 @@ def refuse_worker_store(state: Path, drives: Sequence[Path]) -> None:
         )
 
 
-def are_drives_unused(paths: Sequence[Path]) -> bool:
+def are_drives_unused(paths: Sequence[DriveLocation]) -> bool:
     """Returns whether all these directories are empty or absent. Blocking."""
     unused = {DirectoryContent.EMPTY, DirectoryContent.ABSENT}
     return all(found.content in unused for found in inspect_directories(paths))
@@ -92,7 +94,7 @@ def find_clusters(config: Config, state: StateDirectory, bootstrap: int) -> froz
 
 def prepare_drives(
     config: Config,
-    paths: Sequence[Path],
+    paths: Sequence[DriveLocation],
     state: StateDirectory,
     bootstrap: int,
     runtime: Runtime,
@@ -171,6 +173,7 @@ def _check_may_form(
     A node with a peer port may be a member of a cluster that is still running. An empty store at its address would tell
     clients that their buckets do not exist, so --bootstrap does not replace the store of such a node.
     """
+    refuse_unusable_urls(inspected)
     record = state.read_record()
     if record is None and (state.is_joining or not state.has_key):
         return

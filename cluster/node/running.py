@@ -54,6 +54,7 @@ from cluster.register.mutations import HeadIs
 from cluster.state.config import BUFFERS_MIB, Config, expand_drives
 from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory
 from cluster.state.key_shares import KeyShares
+from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import KeyPair, read_root_key_pair
 from cluster.topology import agreement
 from cluster.topology.formation import form_sets
@@ -158,7 +159,7 @@ class Node:
             drives = self.slots.by_id
             await self.keyring.renew_shares()
             if self.member is not None:
-                roots = self.slots.find_open_roots()
+                roots = self.slots.find_open_directories()
                 await copy_node_key(self.member.identity, roots, self.core.runtime)
             if self.slots.by_id is drives:
                 await self.slots.wait_changed()
@@ -216,9 +217,16 @@ class Node:
         return not lost, lost or "ready"
 
 
-def find_state_directory(config: Config, paths: Sequence[Path]) -> Path:
+def find_state_directory(config: Config, paths: Sequence[DriveLocation]) -> Path:
     """Returns the directory for the node's identity, keys and sockets. Raises ConfigError if it is on a drive."""
-    state = Path(config.state).absolute() if config.state else paths[0].parent / "storectl-state"
+    if config.state:
+        state = Path(config.state).absolute()
+    elif isinstance(paths[0], Path):
+        state = paths[0].parent / "storectl-state"
+    else:
+        raise ConfigError(
+            f"the node's master key is not stored in {paths[0]}: name a directory for it with --state DIR"
+        )
     if set(paths) & {state, *state.parents}:
         raise ConfigError(
             f"node.state: {state} is on a drive, so its keys would be lost or stolen with it: choose another directory"
@@ -270,7 +278,9 @@ async def open_node(
         layout = _find_layout(plan, slots, admission, config.node_name)
         addresses = AddressBook(plan.node, lambda: layout, options.seeds)
         port = await stack.enter_async_context(
-            open_peer_port(config, state, plan.node, addresses, runtime, slots.find_open_roots())
+            open_peer_port(
+                config, state, plan.node, addresses, runtime, slots.find_open_directories()
+            )
         )
         nursery = await stack.enter_async_context(trio.open_nursery())
         stack.callback(nursery.cancel_scope.cancel)
@@ -282,7 +292,7 @@ async def open_node(
         )  # fmt: skip
         await _open_core(core, state)
         nursery.start_soon(core.run)
-        shares = KeyShares(slots.find_open_roots, profile.k, runtime.rng)
+        shares = KeyShares(slots.find_open_directories, profile.k, runtime.rng)
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
             state.members_secret,
@@ -395,7 +405,7 @@ def _drive_settings(
         read_grace_ms=int(config.read_grace_seconds * 1000),
         min_free_bytes=config.min_free_mib << 20,
         min_free_ratio=config.min_free_ratio,
-        ballast_bytes=ballast_bytes(slot.path for slot in plan.slots),
+        ballast_bytes=ballast_bytes(only_directories(slot.path for slot in plan.slots)),
         hung_seconds=config.drive_timeout_seconds,
         scrubber=partial(Scrubber, period_seconds=config.scrub_days * 86400),
         background=background,

@@ -50,7 +50,8 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
     Raises:
         ConfigError: There is no drive, a running node has one open, or they belong to different clusters.
     """
-    inspected = inspect_directories(list(dict.fromkeys(paths)))
+    paths = list(dict.fromkeys(paths))
+    inspected = inspect_directories(paths)
     clusters = {found.format.cluster: found.path for found in inspected if found.format is not None}
     problems = [
         f"{found.path} is not a readable drive: {found.detail or 'it is empty'}"
@@ -69,19 +70,19 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
     }
     with ExitStack() as stack:
         drives = []
-        for found in inspected:
+        for path, found in zip(paths, inspected, strict=True):
             if found.format is None and found.content is not DirectoryContent.DAMAGED:
                 continue
-            _lock(found.path, stack)
+            _lock(path, stack)
             index = None
             try:
-                index = ReadOnlyIndex(found.path)
+                index = ReadOnlyIndex(path)
                 stack.callback(index.close)
             except UnreadableIndexError as error:
                 problems.append(f"the index of {found.path} cannot be read: {error}")
             drive = found.format.drive if found.format is not None else None
             drives.append(
-                OfflineDrive(path=found.path, drive=drive, index=index, is_marked=drive in marked)
+                OfflineDrive(path=path, drive=drive, index=index, is_marked=drive in marked)
             )
         yield OfflineDrives(cluster=next(iter(clusters)), drives=drives, problems=problems)
 

@@ -17,6 +17,7 @@ import attrs
 import msgspec
 
 from cluster.base.errors import ConfigError
+from cluster.state.locations import DriveLocation, is_url, parse_location
 
 ENVIRONMENT_PREFIX = "STORECTL_"
 _EXTENSION_TABLES = "ext"
@@ -44,7 +45,7 @@ class Config:
     drives: tuple[str, ...] = _setting(
         "node.drives",
         (),
-        "The directories that are the node's drives. `DIR{1...6}` expands to DIR1 through DIR6.",
+        "The directories or postgresql:// URLs that are the node's drives. `DIR{1...6}` expands to DIR1 through DIR6.",
     )
     name: str = _setting(
         "node.name",
@@ -85,7 +86,7 @@ class Config:
     state: str = _setting(
         "node.state",
         "",
-        "The state directory. If empty, it is storectl-state next to the first drive.",
+        "The state directory. If empty, it is storectl-state next to the first drive, which must be a directory.",
     )
     allow_root: bool = _setting(
         "node.allow_root", False, "Whether root may start a store that another user has written."
@@ -441,7 +442,8 @@ def _convert(field: "attrs.Attribute[Any]", value: Any, *, strict: bool = True) 
         return msgspec.convert(value, kind, strict=strict)
     except msgspec.ValidationError:
         name = field.metadata["name"]
-        raise ConfigError(f"{name} must be {accepted_values(field)}, not {value!r}") from None
+        given = "" if "://" in repr(value) else f", not {value!r}"  # a URL may hold a password
+        raise ConfigError(f"{name} must be {accepted_values(field)}{given}") from None
 
 
 def accepted_values(field: "attrs.Attribute[Any]") -> str:
@@ -471,11 +473,14 @@ def describe_settings() -> list[tuple[str, str, str]]:
     ]
 
 
-def expand_drives(patterns: tuple[str, ...]) -> list[Path]:
-    """Expands patterns to absolute paths, for example DIR{1...6} to DIR1 through DIR6. Raises ConfigError."""
-    paths: list[Path] = []
+def expand_drives(patterns: tuple[str, ...]) -> list[DriveLocation]:
+    """Expands patterns to absolute paths, for example DIR{1...6} to DIR1 through DIR6. Raises ConfigError.
+
+    A URL is not expanded, because its password may hold braces.
+    """
+    paths: list[DriveLocation] = []
     for pattern in patterns:
-        paths += [Path(text).absolute() for text in expand_range(pattern)]
+        paths += map(parse_location, [pattern] if is_url(pattern) else expand_range(pattern))
     if not paths:
         raise ConfigError("specify the drives: --drives 'DIR{1...6}'")
     doubles = sorted({str(path) for path in paths if paths.count(path) > 1})

@@ -16,6 +16,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.state.locations import DriveLocation, parse_location
 from cluster.state.secrets import KeyPair, read_private, write_private
 
 NODE_FILE = "node.json"
@@ -45,7 +46,7 @@ class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     cluster: ClusterId
     node: NodeId
-    drives: Mapping[DriveId, Path]  # the path of each drive at the last start
+    drives: Mapping[DriveId, DriveLocation]  # the path of each drive at the last start
     bootstrapped: bool  # whether --bootstrap formed the cluster
     added: tuple[Path, ...] = ()  # drives that commands have added to those of --drives
 
@@ -82,7 +83,10 @@ class StateDirectory(msgspec.Struct, frozen=True):
             return NodeRecord(
                 cluster=ClusterId(bytes.fromhex(fields["cluster"])),
                 node=NodeId(fields["node"]),
-                drives={DriveId(bytes.fromhex(d)): Path(p) for d, p in fields["drives"].items()},
+                drives={
+                    DriveId(bytes.fromhex(d)): parse_location(p)
+                    for d, p in fields["drives"].items()
+                },
                 bootstrapped=fields["bootstrapped"],
                 added=tuple(Path(path) for path in fields["added"]),
             )

@@ -26,7 +26,7 @@ class DriveInfo(AdminResponse, frozen=True):
     node: int
     node_name: str
     machine: str
-    path: str  # if its node does not answer, a placeholder that does not begin with "/"
+    path: str  # if its node does not answer, a placeholder without a "/"
     set: int | None  # null if the drive has no position in an erasure set
     position: int | None
     state: str  # a value of DriveState

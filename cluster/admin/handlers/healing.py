@@ -13,7 +13,7 @@ from cluster.admin.known_drives import describe_drives, find_known_drive, known_
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.drives.drive import ANSWERING
-from cluster.drives.local.drive import LocalDrive
+from cluster.drives.local.kinds.indexed_drive import IndexedDrive
 from cluster.drives.throttle import BackgroundSettings
 from cluster.healing.repair.lost_data import LostData, find_lost_data
 from cluster.healing.row_repair import Copier
@@ -112,7 +112,7 @@ async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.Ba
     if found.ref.node != node.core.me:
         return await context.forward(found.ref.node, api.StartScrub(found.ref.drive.hex()))
     drive = node.slots.by_id.get(found.ref.drive)
-    if not isinstance(drive, LocalDrive) or drive.state not in ANSWERING:
+    if not isinstance(drive, IndexedDrive) or drive.state not in ANSWERING:
         raise ConfigError(
             f"{found.name} is out of service, so it cannot be scrubbed: {found.status.reason}"
         )

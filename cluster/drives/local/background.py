@@ -1,16 +1,12 @@
-"""The periodic tasks of a LocalDrive. An error in a task may take the drive out of service but never stops the node."""
+"""The periodic jobs that only a drive in a directory has."""
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
-from typing import TypeAlias
 
-import apsw
 import trio
 
-from cluster.base.runtime import Runtime
-from cluster.base.supervision import run_isolated
-from cluster.drives.drive import ANSWERING, FULL, UNLIMITED, DriveError, DriveState
+from cluster.drives.drive import FULL, UNLIMITED, DriveError, DriveState
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.local.directory import DriveDirectory
 from cluster.drives.local.file_ops import FileOps
@@ -18,15 +14,14 @@ from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.free_space import FreeSpace
 from cluster.drives.local.health import DriveHealth
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error, is_shortage
+from cluster.drives.os_errors import is_shortage
 from cluster.drives.rows.shards import ShardRows
 
-Job: TypeAlias = Callable[[], Awaitable[None]]
 _LOG_SHARE = 128  # a log file is truncated when it exceeds 1/128 of the file system
 
 
 class DriveTasks:
-    """The runner of one drive's periodic tasks. Keep `run` going for as long as the drive is open."""
+    """Watches the directory and the free space of one drive, checkpoints its log, and removes aborted files."""
 
     def __init__(
         self,
@@ -38,69 +33,18 @@ class DriveTasks:
         threads: FileThreads,
         files: FileOps,
         space: FreeSpace,
-        runtime: Runtime,
         settings: DriveSettings,
         writing: Collection[object],
-        jobs: Sequence[tuple[float, Job]],
     ) -> None:
-        """`writing` holds the shards being written. `jobs` lists additional tasks with their periods in seconds.
-
-        A task with nothing to do should block until it has work, so that an idle node uses no CPU time.
-        """
+        """`writing` holds the shards being written."""
         self._directory, self._health, self._commits, self._rows = directory, health, commits, rows
         self._threads, self._files, self._space = threads, files, space
-        self._runtime, self._settings, self._jobs = runtime, settings, jobs
+        self._settings = settings
         self._writing = writing
-        self._seen = 0  # the last batch seen by _follow_commits
+        self._seen = 0  # the last batch seen by follow_commits
         self._checkpointed = 0  # the last batch before the latest checkpoint
         self._discards: list[Callable[[], None]] = []
         self._discarded = trio.lowlevel.ParkingLot()
-
-    async def run(self) -> None:
-        """Runs the tasks until the drive leaves service or the call is cancelled."""
-        settings = self._settings
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._repeat, settings.free_seconds, self._follow_commits)
-            nursery.start_soon(self._repeat, settings.free_seconds, self._follow_discards)
-            # This is separate from the directory guard, which may itself hang.
-            watch_seconds = min(settings.guard_seconds, settings.hung_seconds / 6)
-            nursery.start_soon(self._repeat, watch_seconds, self._find_hung_calls)
-            nursery.start_soon(self._repeat, settings.guard_seconds, self.guard_directory)
-            for seconds, job in self._jobs:
-                nursery.start_soon(self._repeat, seconds, job)
-
-    async def _repeat(self, seconds: float, job: Job) -> None:
-        while self._health.state in ANSWERING:
-            # The jitter keeps the drives of a node from checkpointing at the same moment.
-            await trio.sleep(seconds * (0.75 + self._runtime.rng.random() / 2))
-            await self._run_job(job)
-
-    async def _run_job(self, job: Job) -> None:
-        """Runs one task once. A disk error takes the drive out of service, whereas a bug is only reported."""
-
-        async def work() -> None:
-            try:
-                await job()
-            except DriveError:
-                return  # the index was busy, or the drive is out of service
-            except (OSError, apsw.Error) as error:
-                if classify_error(error) is ErrorClass.BROKEN:
-                    is_file = isinstance(error, OSError)
-                    self._health.fail(
-                        f"the drive's files: {error}"
-                        if is_file
-                        else describe_index_error(error, "checked")
-                    )
-
-        name = f"{job.__qualname__} of {self._directory.root}"
-        await run_isolated(work, task=name, emit=self._runtime.emit)
-
-    async def _find_hung_calls(self) -> None:
-        """Takes the drive out of service if a system call has hung, since such a call never reports an error."""
-        seconds, what = self._threads.running.oldest(trio.current_time())
-        if seconds > self._settings.hung_seconds:
-            reason = f"{what} hung for more than {self._settings.hung_seconds:g} seconds"
-            self._health.take_out(DriveState.HUNG, reason)
 
     async def guard_directory(self) -> None:
         """Takes the drive out of service if its directory has disappeared or been replaced."""
@@ -108,7 +52,7 @@ class DriveTasks:
         if found is not None:
             self._health.take_out(*found)
 
-    async def _follow_commits(self) -> None:
+    async def follow_commits(self) -> None:
         """Measures free space and checkpoints the log after commits, during shard writes, and while the drive is full.
 
         An idle drive is still measured periodically, because other programs may fill the disk.
@@ -164,7 +108,8 @@ class DriveTasks:
         self._discards.append(discard)
         self._discarded.unpark_all()
 
-    async def _follow_discards(self) -> None:
+    async def follow_discards(self) -> None:
+        """Waits for aborted stages, and removes their files."""
         while not self._discards:
             await self._discarded.park()
         await self.remove_discarded()

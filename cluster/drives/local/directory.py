@@ -11,19 +11,17 @@ import apsw
 
 from cluster.base.ids import DriveId
 from cluster.drives.index.check import IndexCheck
-from cluster.drives.index.group_commit import COMMIT_SEQ, ROLLBACK, describe_rollback
 from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import INDEX_FILE, Index
 from cluster.drives.local.ballast import Ballast
 from cluster.drives.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.drives.local.file_ops import FileOps, make_private
 from cluster.drives.local.format import SYSTEM_ENTRIES
+from cluster.drives.local.kinds.storage import SCRUB, resume_commits
 from cluster.drives.local.shards.files import make_directories, skip_empty_directories
 from cluster.drives.os_errors import ErrorClass, classify_error
-from cluster.drives.rows.layout_copy import restart_commits_at
 
 RECONCILED = "reconciled"  # control value: the next shard directory to reconcile
-SCRUB = "scrub"  # control value: the scrubber's progress
 # Holds the id of the drive from its first commit on. Without it, a drive whose index has been deleted would look like a
 # new one, and would vote as if it had promised nothing.
 _OPENED_FILE = "opened"
@@ -31,13 +29,10 @@ _READ_BYTES = 1 << 20
 # The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
 # of the log, so the reserve of a full drive is enough for both.
 _MAX_LOG_SHARE = 1 / 64
-NO_SPACE_FOR_DELETES = (
-    "there is no space left even for deletions: free some space on its file system"
-)
 
 
 class DriveDirectory:
-    """An open drive directory. Opening it recovers the index, which may read the whole write-ahead log.
+    """The DriveStorage in a directory. Opening it recovers the index, which may read the whole write-ahead log.
 
     The log is always read from the disk rather than from the page cache. After a failed fsync, the cache holds a commit
     that the disk lacks, and a power failure would lose every commit appended after that gap.
@@ -87,19 +82,12 @@ class DriveDirectory:
             self.was_clean = self.writer.value("clean") == b"1"
             self.last_body = self.writer.last_body()
             self.has_changes = self.writer.has_changes()
-            self.durable = int(self.writer.value(COMMIT_SEQ) or 0)
-            if (restart := restart_commits_at(self.control.layout, drive)) > self.durable:
-                self.apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b""}))
-                self.durable = restart
             was_opened = _was_opened(root, drive)
             if was_opened and not acknowledged and self.writer.value("clean") is None:
                 raise apsw.CorruptError("it is missing or empty")
-            # The description of a rollback that an earlier start detected, or "" if there was none.
-            self.rollback = (self.writer.value(ROLLBACK) or b"").decode()
-            lost = describe_rollback(acknowledged=acknowledged, found=self.durable)
-            if lost and not self.rollback:
-                self.rollback = lost
-                self.apply(Batch(ctl={ROLLBACK: lost.encode()}))
+            self.durable, self.rollback = resume_commits(
+                self.writer, self.apply, drive, acknowledged
+            )
             self.scrub = self.writer.value(SCRUB)
             make_directories(root, files)  # fsck may have removed some
             # After a crash, any shard directory may contain files that have no row.
@@ -118,6 +106,10 @@ class DriveDirectory:
             check.check_pages()
         finally:
             check.close()
+
+    def drop_cache(self) -> None:
+        """Frees the page cache of the writer's connection."""
+        self.writer.drop_cache()
 
     def open_reader(self) -> Index:
         """Opens another connection to the index, for the reader thread."""

@@ -9,27 +9,29 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, wait
-from pathlib import Path
 from typing import TypeVar
 
+from cluster.state.locations import DriveLocation
+
 _T = TypeVar("_T")
+_L = TypeVar("_L", bound=DriveLocation)
 DIRECTORY_TIMEOUT_SECONDS = 5.0  # enough to read or write a few small files
 
 _locks: dict[
-    Path, threading.Lock
+    DriveLocation, threading.Lock
 ] = {}  # one call per directory, so that threads do not pile up on a hung disk
 
 os.register_at_fork(after_in_child=_locks.clear)  # their holders do not exist in the child
 
 
-def call_for_directories(work: Callable[[Path], _T], directories: Iterable[Path]) -> dict[Path, _T]:
+def call_for_directories(work: Callable[[_L], _T], directories: Iterable[_L]) -> dict[_L, _T]:
     """Calls `work` on all directories in parallel, and returns the results that arrive within DIRECTORY_TIMEOUT_SECONDS.
 
     Errors from `work` propagate. Calls on the same directory are serialized, so `work` may safely read and then replace
     a file there.
     """
     deadline = time.monotonic() + DIRECTORY_TIMEOUT_SECONDS  # noqa: TID251 - Trio has no clock for this thread
-    results: dict[Path, Future[_T]] = {}
+    results: dict[_L, Future[_T]] = {}
     left = list(directories)
     for may_wait in (False, True):  # start with the directories that are not locked
         for directory in left.copy():
@@ -45,7 +47,7 @@ def _seconds_until(deadline: float) -> float:
     return max(0.0, deadline - time.monotonic())  # noqa: TID251 - as above
 
 
-def _start_thread(work: Callable[[Path], _T], directory: Path, lock: threading.Lock) -> Future[_T]:
+def _start_thread(work: Callable[[_L], _T], directory: _L, lock: threading.Lock) -> Future[_T]:
     """Runs `work` in a new thread, which releases `lock` when it ends."""
     result: Future[_T] = Future()
 

@@ -5,16 +5,19 @@ import errno
 import json
 import stat
 from collections.abc import Sequence
-from pathlib import Path
+from functools import partial
 
 import crc32c
 import msgspec
 from msgspec.structs import replace
 
+from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.kinds.lookup import find_drive_kind
 from cluster.drives.os_errors import is_shortage
+from cluster.state.locations import DriveLocation, DriveUrl
 
 _VERSION = 1
 COPIES = ("format.json", "format.json.1", "format.json.2")
@@ -78,12 +81,14 @@ class DirectoryContent(enum.Enum):
     DAMAGED = "damaged"
     FORMATTED = "formatted"
     UNNAMED = "unnamed"  # the directory is not configured, so it was not inspected
+    UNREACHABLE = "unreachable"  # the server of a URL does not answer
+    REFUSED = "refused"  # the server of a URL cannot be used until an operator acts
 
 
 class FoundDirectory(msgspec.Struct, frozen=True, kw_only=True):
     """The result of inspecting one configured directory."""
 
-    path: Path
+    path: DriveLocation
     content: DirectoryContent
     format: Format | None = None
     detail: str = ""
@@ -150,11 +155,13 @@ def decode_format(data: bytes) -> Format:
     return form
 
 
-def inspect_directory(path: Path) -> FoundDirectory:
+def inspect_directory(path: DriveLocation) -> FoundDirectory:
     """Determines what a directory contains, without modifying it.
 
     Raises OSError if the directory cannot be read, or if the process is out of file descriptors or memory.
     """
+    if isinstance(path, DriveUrl):
+        return _inspect_url(path)
     try:
         mode = path.stat().st_mode
     except (FileNotFoundError, NotADirectoryError):
@@ -194,7 +201,22 @@ def inspect_directory(path: Path) -> FoundDirectory:
     return FoundDirectory(path=path, content=DirectoryContent.EMPTY)
 
 
-def describe_unreadable(path: Path, error: OSError) -> FoundDirectory:
+def _inspect_url(url: DriveUrl) -> FoundDirectory:
+    found = partial(FoundDirectory, path=url)
+    try:
+        document = find_drive_kind(url).read_format(url)
+        if document is None:
+            return found(content=DirectoryContent.EMPTY)
+        return found(content=DirectoryContent.FORMATTED, format=decode_format(document))
+    except FormatError as error:
+        return found(content=DirectoryContent.DAMAGED, detail=f"has a bad format: {error}")
+    except ConfigError as error:
+        return found(content=DirectoryContent.REFUSED, detail=f"cannot be used: {error}")
+    except OSError as error:
+        return found(content=DirectoryContent.UNREACHABLE, detail=f"does not answer: {error}")
+
+
+def describe_unreadable(path: DriveLocation, error: OSError) -> FoundDirectory:
     """Returns the result for a directory that could not be inspected."""
     return FoundDirectory(
         path=path, content=DirectoryContent.DAMAGED, detail=f"cannot be read ({error.strerror})",
@@ -202,13 +224,15 @@ def describe_unreadable(path: Path, error: OSError) -> FoundDirectory:
     )  # fmt: skip
 
 
-def store_fault(roots: Sequence[Path], drive: DriveId, reason: str, files: FileOps) -> bool:
+def store_fault(
+    roots: Sequence[DriveLocation], drive: DriveId, reason: str, files: FileOps
+) -> bool:
     """Marks `drive` as faulty on the drives at `roots`, so that a restart does not reopen it.
 
     An empty `reason` clears the mark. Returns whether at least one drive stored the change.
     """
 
-    def work(root: Path) -> bool:
+    def work(root: DriveLocation) -> bool:
         try:
             form = inspect_directory(root).format
             if form is None:
@@ -225,9 +249,18 @@ def store_fault(roots: Sequence[Path], drive: DriveId, reason: str, files: FileO
     return any(call_for_directories(work, roots).values())
 
 
-def write_format(root: Path, form: Format, files: FileOps) -> None:
-    """Replaces the three copies one at a time, so that a power failure leaves at least two intact."""
+def write_format(root: DriveLocation, form: Format, files: FileOps) -> None:
+    """Replaces the three copies one at a time, so that a power failure leaves at least two intact.
+
+    Raises OSError.
+    """
     data = encode_format(form)
+    if isinstance(root, DriveUrl):
+        try:
+            find_drive_kind(root).write_format(root, form.drive, data)
+        except ConfigError as error:
+            raise OSError(f"{root} cannot be used: {error}") from error
+        return
     for name in COPIES:
         scratch = root / f"{name}.new"
         scratch.unlink(missing_ok=True)
@@ -241,10 +274,9 @@ def write_format(root: Path, form: Format, files: FileOps) -> None:
         files.sync_directory(root)
 
 
-def repair_format_copies(root: Path, files: FileOps) -> None:
-    """Rewrites all copies of format.json if one of them is missing or corrupt."""
-    form = inspect_directory(root).format
-    if form is None:
+def repair_format_copies(root: DriveLocation, files: FileOps) -> None:
+    """Rewrites all copies of format.json if one of them is missing or corrupt. Only a directory has copies."""
+    if isinstance(root, DriveUrl) or (form := inspect_directory(root).format) is None:
         return
     data = encode_format(form)
     for name in COPIES:

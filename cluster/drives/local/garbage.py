@@ -1,16 +1,12 @@
 """Garbage collection on a drive: superseded shards after their grace period, and the rows of deleted buckets."""
 
 import math
-from collections.abc import Sequence
-from pathlib import Path
+from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.free_space import FreeSpace
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shards.files import shard_path
 from cluster.drives.rows.shards import ShardKey, ShardRows
 from cluster.drives.throttle import Priority, Throttle
 
@@ -20,16 +16,14 @@ class GarbageCollector:
 
     def __init__(
         self,
-        root: Path,
         rows: ShardRows,
-        threads: FileThreads,
-        files: FileOps,
+        unlink: Callable[[Sequence[ShardKey]], Awaitable[None]],
         space: FreeSpace,
         settings: DriveSettings,
         throttle: Throttle,
     ) -> None:
-        self._root, self._rows, self._throttle = root, rows, throttle
-        self._threads, self._files, self._space, self._settings = threads, files, space, settings
+        self._rows, self._unlink, self._throttle = rows, unlink, throttle
+        self._space, self._settings = space, settings
 
     async def run(self) -> None:
         """Removes all garbage that is due. Raises DriveError or OSError."""
@@ -47,10 +41,3 @@ class GarbageCollector:
         early_ms = max(0, settings.read_grace_ms - settings.short_grace_ms) if is_short else 0
         late = await self._rows.collect(settings.collect_batch, self._unlink, early_ms=early_ms)
         return math.inf if is_short and late is not None else late
-
-    async def _unlink(self, shards: Sequence[ShardKey]) -> None:
-        def work() -> None:
-            for data_id, position in shards:
-                self._files.unlink(shard_path(self._root, data_id, position))
-
-        await self._threads.run(work)

@@ -6,7 +6,6 @@ al., "Can Applications Recover from fsync Failures?", 2020).
 
 import math
 from collections.abc import Callable
-from pathlib import Path
 
 import msgspec
 import trio
@@ -15,6 +14,7 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
 from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, DriveState
 from cluster.drives.os_errors import ErrorClass, classify_error
+from cluster.state.locations import DriveLocation
 
 _OUT = frozenset(DriveState) - ANSWERING
 _DAMAGE_EVENT_SECONDS = 10.0  # a disk that has lost a million files must not flood the log
@@ -50,7 +50,7 @@ class ShardDamaged(msgspec.Struct, frozen=True):
 class DriveHealth:
     """The state of one open drive. All parts of the drive read it, and report errors to it."""
 
-    def __init__(self, drive: DriveId, root: Path, emit: Emit) -> None:
+    def __init__(self, drive: DriveId, root: DriveLocation, emit: Emit) -> None:
         self._drive, self._root, self._emit = drive, root, emit
         self._when_out: tuple[Callable[[str], None], ...] = ()
         self.state, self.reason = DriveState.ACTIVE, ""
@@ -58,8 +58,8 @@ class DriveHealth:
         self._damaged, self._damage_reported_at = 0, -math.inf
 
     def when_out(self, *calls: Callable[[str], None]) -> None:
-        """Sets the callbacks that fail pending work. They receive the reason when the drive leaves service."""
-        self._when_out = calls
+        """Adds callbacks that fail pending work. They receive the reason when the drive leaves service."""
+        self._when_out += calls
 
     def set_state(self, state: DriveState, reason: str) -> None:
         """Sets the state and its reason, without emitting an event."""

@@ -1,32 +1,36 @@
 """The interface between a local drive and its scrubber, which cluster.healing.scrubber implements."""
 
-from collections.abc import Callable
-from typing import Protocol
+from collections.abc import Awaitable, Callable
+from typing import Any, Protocol, TypeAlias
 
 import attrs
 
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import ScrubStatus
-from cluster.drives.index.check import IndexCheck
+from cluster.drives.index.check import SqlChecks
 from cluster.drives.index.group_commit import GroupCommit
+from cluster.drives.index.rows import ShardRow
 from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.shards.reads import ShardReads
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.drives.rows.shards import ShardRows
 from cluster.drives.throttle import Throttle
 from cluster.register.acceptor import Acceptor
+
+# Verifies the next piece of a shard's data, and returns the bytes read, or None at the end. It raises the errors of
+# Drive.read_blocks, and queues a damaged shard for repair.
+ShardCheck: TypeAlias = Callable[[], Awaitable[int | None]]
 
 
 @attrs.frozen(kw_only=True)
 class ScrubTarget:
     """The parts of an open drive that its scrubber uses."""
 
-    open_index: Callable[[], IndexCheck]
+    open_index: Callable[[], SqlChecks[Any]]
     saved: bytes | None  # the progress that was saved before the last restart
     acceptor: Acceptor
     registers: RegisterRows
     rows: ShardRows
-    shards: ShardReads
+    begin_check: Callable[[ShardRow], ShardCheck]
     commits: GroupCommit
     threads: FileThreads
     throttle: Throttle

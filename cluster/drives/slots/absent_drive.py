@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Collection, Sequence
-from pathlib import Path
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import DataId, DriveId
@@ -11,6 +10,7 @@ from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import NotVoting, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
+from cluster.state.locations import DriveLocation, parse_location
 
 
 class AbsentDrive:
@@ -29,9 +29,9 @@ class AbsentDrive:
         self._status = status
 
     @property
-    def root(self) -> Path:
-        """The last known path of the drive's directory."""
-        return Path(self._status.path)
+    def root(self) -> DriveLocation:
+        """The last known location of the drive. A URL lacks its credentials."""
+        return parse_location(self._status.path)
 
     @property
     def drive_id(self) -> DriveId:

@@ -28,6 +28,7 @@ from cluster.drives.local.format import (
     write_format,
 )
 from cluster.drives.slots.start_plan import Plan, Slot, inspect_directories
+from cluster.state.locations import DriveLocation, only_directories
 
 
 def check_new_directory(
@@ -38,11 +39,10 @@ def check_new_directory(
     The directory must be empty or hold one of the `damaged` drives, which are being replaced. Returns the id of that
     drive, or None if the directory is empty.
     """
-    for slot in plan.slots:
-        inside, outside = path.is_relative_to(slot.path), slot.path.is_relative_to(path)
-        if path != slot.path and (inside or outside):
+    for other in only_directories(slot.path for slot in plan.slots):
+        if path != other and (path.is_relative_to(other) or other.is_relative_to(path)):
             raise ConfigError(
-                f"{path} and the drive {slot.path} are nested: choose a separate directory"
+                f"{path} and the drive {other} are nested: choose a separate directory"
             )
     (found,) = inspect_directories([path])
     form = found.format
@@ -78,7 +78,7 @@ def format_added_drive(
     plan: Plan,
     path: Path,
     drive: DriveId,
-    others: Sequence[Path],
+    others: Sequence[DriveLocation],
     files: FileOps,
     damaged: Mapping[DriveId, str] = MappingProxyType({}),
 ) -> Plan:
@@ -134,7 +134,9 @@ def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> Non
         lock.release()
 
 
-def drop_from_list(plan: Plan, drive: DriveId, others: Sequence[Path], files: FileOps) -> Plan:
+def drop_from_list(
+    plan: Plan, drive: DriveId, others: Sequence[DriveLocation], files: FileOps
+) -> Plan:
     """Removes a drive from the list permanently, leaving its directory untouched. Raises ConfigError."""
     slots = tuple(slot for slot in plan.slots if slot.member.drive != drive)
     changed = replace(plan, slots=slots, revision=plan.revision + 1)
@@ -142,18 +144,18 @@ def drop_from_list(plan: Plan, drive: DriveId, others: Sequence[Path], files: Fi
     return changed
 
 
-def _require_stored(plan: Plan, others: Sequence[Path], files: FileOps) -> None:
+def _require_stored(plan: Plan, others: Sequence[DriveLocation], files: FileOps) -> None:
     if others and not store_list(plan, others, files):
         raise ConfigError(
             "none of the node's drives could store the new list of drives: `cluster status` shows their state"
         )
 
 
-def store_list(plan: Plan, roots: Iterable[Path], files: FileOps) -> bool:
+def store_list(plan: Plan, roots: Iterable[DriveLocation], files: FileOps) -> bool:
     """Writes the drive list to the drives that have an older revision. Returns whether any drive now has it."""
     members = {member.drive: member for member in _members(plan)}
 
-    def work(root: Path) -> bool:
+    def work(root: DriveLocation) -> bool:
         try:
             form = inspect_directory(root).format
             if form is None:

@@ -14,7 +14,7 @@ the safety argument. When a drive is reopened depends on its fault:
 import errno
 import math
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -28,12 +28,14 @@ from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime, lacks_thread_or_memory
 from cluster.base.supervision import TaskFailed
 from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
-from cluster.drives.index.sqlite import IndexVersionError
-from cluster.drives.local.directory import NO_SPACE_FOR_DELETES
+from cluster.drives.index.schema import IndexVersionError
 from cluster.drives.local.directory_calls import call_for_directories
-from cluster.drives.local.drive import LocalDrive, open_local_drive
+from cluster.drives.local.drive import open_local_drive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import repair_format_copies, store_fault
+from cluster.drives.local.kinds.indexed_drive import IndexedDrive
+from cluster.drives.local.kinds.lookup import find_drive_kind
+from cluster.drives.local.kinds.storage import NO_SPACE_FOR_DELETES, DriveOpening
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
 from cluster.drives.running import DiskFaultInjector
@@ -42,6 +44,7 @@ from cluster.drives.slots.fault_marks import FaultKind, FaultMark, FaultMarks, c
 from cluster.drives.slots.flap_damping import FlapDamping
 from cluster.drives.slots.quarantine import QuarantinedDrive
 from cluster.drives.slots.start_plan import Plan, Slot, find_drive
+from cluster.state.locations import DriveLocation, DriveUrl
 
 _T = TypeVar("_T")
 _NO_ACCESS = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
@@ -84,11 +87,11 @@ class SlotOwner(Protocol):
     search_seconds: float
     is_needed: Callable[[DriveId], bool]
 
-    def publish(self, drive: LocalDrive | AbsentDrive) -> None:
+    def publish(self, drive: IndexedDrive | AbsentDrive) -> None:
         """Routes all further requests for the drive to this object."""
         ...
 
-    def find_witnesses(self, drive: DriveId) -> list[LocalDrive | AbsentDrive]:
+    def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
         """Returns the other drives, on which a rollback of this drive can be recorded."""
         ...
 
@@ -113,6 +116,11 @@ class SlotKeeper:
         self._requested, self._attempted = trio.Event(), trio.Event()
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
         self._is_serving = False
+
+    @property
+    def location(self) -> DriveLocation:
+        """Where the drive was last found."""
+        return self._slot.path
 
     @property
     def fault(self) -> FaultKind | None:
@@ -202,14 +210,10 @@ class SlotKeeper:
 
     async def _serve(self) -> None:
         """Does the work of `_attempt`. Raises ConfigError if another process has locked the drive."""
-        owner, slot, begun = self._owner, self._slot, trio.current_time()
+        begun = trio.current_time()
         drive, self._retry_seconds = None, 0.0
         try:
-            async with open_local_drive(
-                slot.path, owner.plan.cluster, slot.member, owner.runtime, settings=owner.settings,
-                files=owner.files, brake=self.brake, acknowledged=self._acknowledged,
-                check_index=self.mark is not None and self.mark.needs_index_check,
-            ) as drive:  # fmt: skip
+            async with self._open(self._slot) as drive:
                 if drive.state in ANSWERING:
                     await self._enter_service(drive)
                 await drive.health.out_of_service.wait()
@@ -227,7 +231,37 @@ class SlotKeeper:
             if self.fault is FaultKind.HANG and drive.write_error:  # the hung write failed
                 await self._set_mark(classify_failure(drive.write_error), drive.write_error)
 
-    async def _enter_service(self, drive: LocalDrive) -> None:
+    def _open(
+        self, slot: Slot, *, quarantine: bool = False
+    ) -> AbstractAsyncContextManager[IndexedDrive]:
+        owner, member = self._owner, slot.member
+        acknowledged = 0 if quarantine else self._acknowledged
+        if isinstance(slot.path, DriveUrl):
+            opening = DriveOpening(
+                drive=member.drive,
+                set_id=member.set_id,
+                position=member.position,
+                runtime=owner.runtime,
+                settings=owner.settings,
+                brake=self.brake,
+                acknowledged=acknowledged,
+                quarantine=quarantine,
+            )
+            return find_drive_kind(slot.path).open_drive(slot.path, opening)
+        return open_local_drive(
+            slot.path,
+            owner.plan.cluster,
+            member,
+            owner.runtime,
+            settings=owner.settings,
+            files=owner.files,
+            brake=self.brake,
+            acknowledged=acknowledged,
+            check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
+            quarantine=quarantine,
+        )
+
+    async def _enter_service(self, drive: IndexedDrive) -> None:
         self._is_serving, self._hold_seconds, self.mark = True, 0.0, None
         self._owner.publish(drive)
         if self.known.is_set():
@@ -236,12 +270,12 @@ class SlotKeeper:
         self._end_attempt()
         await self._owner.marks.put(self.drive_id, None, self._emit)
 
-    async def _leave_service(self, drive: LocalDrive) -> None:
+    async def _leave_service(self, drive: IndexedDrive) -> None:
         self._is_serving, self._acknowledged = False, drive.watermark.durable
         self._requested = trio.Event()
         self._slot = replace(self._slot, state=drive.state, reason=drive.reason)
-        if drive.directory.rollback:
-            await self._set_mark(FaultKind.ROLLBACK, drive.directory.rollback)
+        if drive.storage.rollback:
+            await self._set_mark(FaultKind.ROLLBACK, drive.storage.rollback)
         elif drive.state in {DriveState.HUNG, DriveState.FAULTY}:
             is_hung = drive.state is DriveState.HUNG
             kind = FaultKind.HANG if is_hung else classify_failure(drive.reason)
@@ -287,15 +321,12 @@ class SlotKeeper:
     async def _quarantine(self, slot: Slot) -> bool:
         """Exposes the drive to forced recovery. Returns True once it is readmitted, or False if its disk fails."""
         owner = self._owner
-        async with open_local_drive(
-            slot.path, owner.plan.cluster, slot.member, owner.runtime, settings=owner.settings,
-            files=owner.files, brake=self.brake, quarantine=True,
-        ) as drive:  # fmt: skip
+        async with self._open(slot, quarantine=True) as drive:
             owner.publish(QuarantinedDrive(drive, await self.describe().status()))
             self._stay_out()
             while drive.state in ANSWERING and not drive.is_readmitted:
                 await trio.sleep(owner.search_seconds)
-                await drive.tasks.guard_directory()
+                await drive.check_location()
             is_readmitted = drive.is_readmitted
             if is_readmitted:
                 await owner.forget_rollback(self.drive_id)

@@ -7,7 +7,7 @@ layout, the operator needs to see what it still holds, and the forced layout tha
 from msgspec.structs import replace
 
 from cluster.drives.drive import DriveStatus
-from cluster.drives.local.drive import LocalDrive
+from cluster.drives.local.kinds.indexed_drive import IndexedDrive
 from cluster.drives.slots.absent_drive import AbsentDrive
 from cluster.register.anti_entropy import FindLacking, Sync
 from cluster.register.messages import ReadBody, ReplyTo, Request
@@ -16,7 +16,7 @@ from cluster.register.messages import ReadBody, ReplyTo, Request
 class QuarantinedDrive(AbsentDrive):
     """An AbsentDrive that still stores the layout and answers the survey requests of a forced recovery."""
 
-    def __init__(self, drive: LocalDrive, status: DriveStatus) -> None:
+    def __init__(self, drive: IndexedDrive, status: DriveStatus) -> None:
         """`drive` must have been opened with `quarantine`; `status` describes its fault."""
         super().__init__(replace(status, is_quarantined=True))
         self._drive = drive

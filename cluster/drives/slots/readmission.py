@@ -26,9 +26,11 @@ from cluster.drives.slots.keeper import OPENING_ERRORS, explain_opening_error
 from cluster.drives.slots.slots import DriveSlots
 from cluster.drives.slots.start_plan import NO_ANSWER, Slot, inspect_directories, plan_known_drives
 from cluster.state.directory import StateDirectory
+from cluster.state.locations import DriveUrl, only_directories
 
 Outcome: TypeAlias = Literal["readmitted", "healthy", "pending", "refused"]
 _ANSWER_SECONDS = 20.0  # shorter than the command line's timeout
+_NOT_OFFLINE = "only a running node can verify a drive that is not a directory: start the node"
 
 
 class Readmission(msgspec.Struct, frozen=True):
@@ -75,13 +77,16 @@ async def readmit_stopped(
     record = state.read_record()
     if record is None:
         return []
-    founds = inspect_directories(list(dict.fromkeys(record.drives.values())))
+    founds = inspect_directories(only_directories(dict.fromkeys(record.drives.values())))
     chosen = {drive: path for drive, path in record.drives.items() if drive.hex() in drives}
     if not any(found.format for found in founds):
         details = {found.path: found.detail or "is empty" for found in founds}
         return [
             Readmission(
-                drive.hex(), str(path), "refused", f"{path} {details[path]}: mount the drive"
+                drive.hex(),
+                str(path),
+                "refused",
+                f"{path} {details[path]}: mount the drive" if path in details else _NOT_OFFLINE,
             )
             for drive, path in chosen.items()
         ]
@@ -90,13 +95,15 @@ async def readmit_stopped(
     )
     slots = [slot for slot in plan.slots if slot.member.drive in chosen]
     answering = call_for_directories(
-        _probe, [s.path for s in slots if s.state is DriveState.ACTIVE]
+        _probe, only_directories(s.path for s in slots if s.state is DriveState.ACTIVE)
     )
     marks, results = FaultMarks(state.path), []
     for slot in slots:
         drive = slot.member.drive
         name, before = partial(Readmission, drive.hex(), str(slot.path)), marks.get(drive)
-        if slot.state is DriveState.FAULTY:
+        if isinstance(slot.path, DriveUrl):
+            problem = _NOT_OFFLINE
+        elif slot.state is DriveState.FAULTY:
             problem = FaultMark(FaultKind.ROLLBACK, slot.reason).explain()
         elif slot.state is not DriveState.ACTIVE:
             problem = slot.reason
@@ -123,6 +130,7 @@ def _probe(root: Path) -> None:
 
 def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[FaultMark | None, str]:
     """Opens a drive with a full index check and closes it. Returns its new mark and the problem found, or ""."""
+    assert isinstance(slot.path, Path)
     try:
         directory = DriveDirectory(
             slot.path, slot.member.drive, FileOps(), CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged,

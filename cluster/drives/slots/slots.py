@@ -18,9 +18,9 @@ from cluster.base.errors import ConfigError, OverloadedError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import DriveState
-from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import store_fault
+from cluster.drives.local.kinds.indexed_drive import IndexedDrive
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.running import InjectedDiskFault, inject_disk_fault
 from cluster.drives.slots.absent_drive import AbsentDrive
@@ -28,6 +28,7 @@ from cluster.drives.slots.drive_list import drop_from_list, format_added_drive
 from cluster.drives.slots.fault_marks import FaultKind, FaultMarks
 from cluster.drives.slots.keeper import DriveNotOpened, SlotKeeper, describe_absent
 from cluster.drives.slots.start_plan import Plan, Slot
+from cluster.state.locations import DriveLocation, only_directories
 
 _T = TypeVar("_T")
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
@@ -63,22 +64,22 @@ class DriveSlots:
         # Whether the drive's set cannot do without it, which overrides flap damping.
         self.is_needed: Callable[[DriveId], bool] = lambda _: False
         self.is_given_up: Callable[[DriveId], bool] = lambda _: False  # by a forced recovery
-        self.by_id: Mapping[DriveId, LocalDrive | AbsentDrive] = {}
+        self.by_id: Mapping[DriveId, IndexedDrive | AbsentDrive] = {}
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
         self._changed = trio.Event()
         self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
-    def drives(self) -> Sequence[LocalDrive | AbsentDrive]:
+    def drives(self) -> Sequence[IndexedDrive | AbsentDrive]:
         """All drives of the node, in the order in which they were formatted."""
         return list(self.by_id.values())
 
-    def publish(self, drive: LocalDrive | AbsentDrive) -> None:
+    def publish(self, drive: IndexedDrive | AbsentDrive) -> None:
         """See SlotOwner."""
         self._use({**self.by_id, drive.drive_id: drive})
 
-    def _use(self, drives: Mapping[DriveId, LocalDrive | AbsentDrive]) -> None:
+    def _use(self, drives: Mapping[DriveId, IndexedDrive | AbsentDrive]) -> None:
         self.by_id = drives  # copy on write; running requests keep the old mapping
         changed, self._changed = self._changed, trio.Event()
         changed.set()
@@ -91,7 +92,7 @@ class DriveSlots:
         """Saves each drive's last commit number in the state directory, so that the next start detects a rollback."""
         commits = {drive: keeper.acknowledged for drive, keeper in self.keepers.items()}
         for drive in self.drives:
-            if isinstance(drive, LocalDrive) and drive.drive_id in commits:
+            if isinstance(drive, IndexedDrive) and drive.drive_id in commits:
                 commits[drive.drive_id] = max(commits[drive.drive_id], drive.watermark.durable)
         await self.marks.put_watermarks(commits, self.runtime.emit)
 
@@ -101,22 +102,29 @@ class DriveSlots:
             await trio.sleep(_WATERMARK_SECONDS)
             await self.store_watermarks()
 
-    def find_open_roots(self, without: DriveId | None = None) -> list[Path]:
-        """Returns the directories of the open drives, which are known to belong to this node."""
+    def find_open_roots(self, without: DriveId | None = None) -> list[DriveLocation]:
+        """Returns the locations of the open drives, which are known to belong to this node."""
         return [
             drive.root
             for drive in self.by_id.values()
-            if isinstance(drive, LocalDrive) and drive.drive_id != without
+            if isinstance(drive, IndexedDrive) and drive.drive_id != without
         ]
 
-    def find_witnesses(self, drive: DriveId) -> list[LocalDrive | AbsentDrive]:
+    def find_open_directories(self) -> list[Path]:
+        """Returns the open drives that are directories. Only these hold key shares and copies of the node's key."""
+        return only_directories(self.find_open_roots())
+
+    def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
         """See SlotOwner."""
-        return [one for one in self.drives if isinstance(one, LocalDrive) and one.drive_id != drive]
+        return [
+            one for one in self.drives if isinstance(one, IndexedDrive) and one.drive_id != drive
+        ]
 
     async def forget_rollback(self, drive: DriveId) -> None:
         """See SlotOwner."""
         async with self._list_lock:  # concurrent readmissions rewrite the same files
-            roots = [one.root for one in self.drives if one.layout is not None]
+            opened = {one.drive_id for one in self.drives if one.layout is not None}
+            roots = [keeper.location for one, keeper in self.keepers.items() if one in opened]
             await self._offload(partial(store_fault, roots, drive, "", self.files))
             slots = (
                 replace(slot, member=replace(slot.member, faulty=""), state=DriveState.ACTIVE)
@@ -143,7 +151,7 @@ class DriveSlots:
     def pretend(self, drive: DriveId, fault: InjectedDiskFault) -> None:
         """Injects a fault into a drive, whether or not it is in service."""
         found = self.by_id[drive]
-        if isinstance(found, LocalDrive):
+        if isinstance(found, IndexedDrive):
             found.pretend(fault)
         else:
             inject_disk_fault(self.keepers[drive].brake, fault)

@@ -29,6 +29,7 @@ from cluster.drives.local.format import (
     write_format,
 )
 from cluster.drives.local.shards.files import make_directories
+from cluster.state.locations import DriveLocation, parse_location
 
 Owner: TypeAlias = tuple[ClusterId, NodeId]
 NO_ANSWER = "does not answer (its disk may hang)"
@@ -38,7 +39,7 @@ class Slot(msgspec.Struct, frozen=True, kw_only=True):
     """One drive of the node and what to do with it at startup."""
 
     member: NodeDrive
-    path: Path
+    path: DriveLocation
     state: DriveState  # ACTIVE means that the drive is to be opened
     reason: str = ""
     format_it: bool = False
@@ -53,10 +54,10 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     slots: tuple[Slot, ...]
     forming: bool
     # The configured directories. A missing drive may reappear in any of them.
-    directories: tuple[Path, ...]
+    directories: tuple[DriveLocation, ...]
     left_out: tuple[FoundDirectory, ...] = ()  # directories without a drive of this node
     revision: int = 0  # revision of the drive list; see Format
-    copies: Mapping[Path, DriveId] = msgspec.field(
+    copies: Mapping[DriveLocation, DriveId] = msgspec.field(
         default_factory=dict
     )  # directories that hold a copy of a drive
 
@@ -75,10 +76,10 @@ class AssignedNames(msgspec.Struct, frozen=True, kw_only=True):
     drives: tuple[DriveId, ...]  # in the order of the directories
 
 
-def inspect_directories(paths: Sequence[Path]) -> list[FoundDirectory]:
+def inspect_directories(paths: Sequence[DriveLocation]) -> list[FoundDirectory]:
     """Inspects directories without modifying them. One that is unreadable or hangs is reported as DAMAGED."""
 
-    def work(path: Path) -> FoundDirectory:
+    def work(path: DriveLocation) -> FoundDirectory:
         try:
             return inspect_directory(path)
         except OSError as error:
@@ -99,7 +100,7 @@ def plan_drives(
     arrange: Callable[[int], tuple[str, Sequence[tuple[int, int]]]],
     new_id: Callable[[], bytes],
     owner: Owner | None = None,
-    last_paths: Mapping[DriveId, Path] | None = None,
+    last_paths: Mapping[DriveId, DriveLocation] | None = None,
     names: AssignedNames | None = None,
 ) -> Plan:
     """Decides what to do with each directory.
@@ -130,7 +131,7 @@ def plan_known_drives(
     *,
     code: str | None,
     owner: Owner | None,
-    last_paths: Mapping[DriveId, Path] | None,
+    last_paths: Mapping[DriveId, DriveLocation] | None,
 ) -> Plan:
     """Does the work of `plan_drives` when at least one directory already holds a drive."""
     owner = find_owner(founds, owner)
@@ -145,7 +146,7 @@ def plan_known_drives(
         )
     faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
     members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
-    known_paths = {m.drive: Path(m.path) for m in members} | dict(last_paths or {})
+    known_paths = {m.drive: parse_location(m.path) for m in members} | dict(last_paths or {})
     copies = _find_copies(founds, known_paths)
     founds = [_reject_copy(found, copies) for found in founds]
     founds = [_reject_former_drive(found, members) for found in founds]
@@ -232,8 +233,8 @@ def _reject_foreign_drive(found: FoundDirectory, owner: Owner) -> FoundDirectory
 
 
 def _find_copies(
-    founds: Sequence[FoundDirectory], known_paths: Mapping[DriveId, Path]
-) -> dict[Path, DriveId]:
+    founds: Sequence[FoundDirectory], known_paths: Mapping[DriveId, DriveLocation]
+) -> dict[DriveLocation, DriveId]:
     """Finds directories that have the id of a drive that is still at its last known path.
 
     If the drive is no longer at that path, a copy cannot be distinguished from the original.
@@ -247,7 +248,7 @@ def _find_copies(
     }
 
 
-def _reject_copy(found: FoundDirectory, copies: Mapping[Path, DriveId]) -> FoundDirectory:
+def _reject_copy(found: FoundDirectory, copies: Mapping[DriveLocation, DriveId]) -> FoundDirectory:
     if found.format is None or copies.get(found.path) != found.format.drive:
         return found
     return FoundDirectory(
@@ -275,7 +276,7 @@ def _explain_unused(found: FoundDirectory) -> FoundDirectory:
 def _assign_directories(
     members: Sequence[NodeDrive],
     founds: Sequence[FoundDirectory],
-    known_paths: Mapping[DriveId, Path],
+    known_paths: Mapping[DriveId, DriveLocation],
 ) -> list[FoundDirectory]:
     """Assigns each drive the directory with its id, or else the one at its last known path, or else any spare one."""
     by_path = {found.path: found for found in founds}
@@ -301,8 +302,16 @@ def _assign_directories(
     return [assigned[member.drive] for member in members]
 
 
+def refuse_unusable_urls(founds: Sequence[FoundDirectory]) -> None:
+    """Raises ConfigError if it is unknown what one of the URLs holds."""
+    for found in founds:
+        if found.content in {DirectoryContent.UNREACHABLE, DirectoryContent.REFUSED}:
+            raise ConfigError(f"{found.path} {found.detail}")
+
+
 def refuse_used_directories(founds: Sequence[FoundDirectory]) -> None:
     """Raises ConfigError if any of the directories must not be formatted."""
+    refuse_unusable_urls(founds)
     for found in founds:
         if found.content is DirectoryContent.FOREIGN:
             raise ConfigError(
@@ -358,22 +367,34 @@ def _make_slot(
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE)
     if forming and found.content in {DirectoryContent.EMPTY, DirectoryContent.ABSENT}:
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
+    return unusable(*_explain_absence(found))
+
+
+def _explain_absence(found: FoundDirectory) -> tuple[DriveState, str]:
+    """Returns the state of a drive that is not at its location, and the reason."""
     if found.detail == NO_ANSWER:
-        return unusable(
-            DriveState.HUNG, f"{found.path} {NO_ANSWER}: the drive returns when the disk responds"
+        return (
+            DriveState.HUNG,
+            f"{found.path} {NO_ANSWER}: the drive returns when the disk responds",
         )
+    if found.content is DirectoryContent.UNREACHABLE:
+        reason = f"{found.path} {found.detail}. The drive returns when the server does"
+        return DriveState.MISSING, reason
+    if found.content is DirectoryContent.REFUSED:
+        return DriveState.WRONG, f"{found.path} {found.detail}"
     if found.has_io_error:
-        return unusable(DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again")
+        return DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again"
     if found.content in {DirectoryContent.FOREIGN, DirectoryContent.DAMAGED}:
         reason = f"{found.path} {found.detail}: put the drive back"
-        return unusable(DriveState.WRONG, reason)
+        return DriveState.WRONG, reason
     if found.format is not None:
         reason = f"{found.path} holds another drive of this node, and this drive was not found: put it back"
-        return unusable(DriveState.MISSING, reason)
+        return DriveState.MISSING, reason
     if found.content is DirectoryContent.UNNAMED:
-        return unusable(DriveState.MISSING, f"{found.path} {found.detail}: add it to --drives")
+        return DriveState.MISSING, f"{found.path} {found.detail}: add it to --drives"
     what = "is empty" if found.content is DirectoryContent.EMPTY else found.detail
-    return unusable(DriveState.MISSING, f"{found.path} {what}: mount the drive")
+    remedy = "mount the drive" if isinstance(found.path, Path) else "restore it from a backup"
+    return DriveState.MISSING, f"{found.path} {what}: {remedy}"
 
 
 def find_drive(slot: Slot, plan: Plan) -> Slot:
@@ -395,7 +416,8 @@ def format_drives(plan: Plan, files: FileOps) -> None:
     for slot in plan.slots:
         if not slot.format_it:
             continue
-        slot.path.mkdir(parents=True, exist_ok=True)
+        if isinstance(slot.path, Path):
+            slot.path.mkdir(parents=True, exist_ok=True)
         form = Format(
             cluster=plan.cluster,
             node=plan.node,
@@ -406,14 +428,14 @@ def format_drives(plan: Plan, files: FileOps) -> None:
         )
         write_format(slot.path, form, files)
     for slot in plan.slots:
-        if plan.forming and slot.state is DriveState.ACTIVE:
+        if plan.forming and slot.state is DriveState.ACTIVE and isinstance(slot.path, Path):
             make_directories(slot.path, files)
 
 
 def mark_formed(plan: Plan, files: FileOps) -> None:
     """Records on the drives that the first start has completed."""
 
-    def work(path: Path) -> None:
+    def work(path: DriveLocation) -> None:
         try:
             form = inspect_directory(path).format
         except OSError:

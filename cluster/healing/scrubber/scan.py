@@ -7,7 +7,7 @@ takes the drive out of service, just as it does during a client's request.
 
 from collections.abc import Callable
 from contextlib import closing
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 import trio
@@ -15,10 +15,10 @@ import trio
 from cluster.base.ids import DataId, RowKey
 from cluster.base.meters import CounterMeter
 from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingError
-from cluster.drives.index.check import IndexCheck
+from cluster.drives.index.check import SqlChecks
 from cluster.drives.index.rows import ShardRow
-from cluster.drives.local.directory import SCRUB
 from cluster.drives.local.file_threads import low_priority
+from cluster.drives.local.kinds.storage import SCRUB
 from cluster.drives.local.scrubbing import ScrubTarget
 from cluster.drives.throttle import Priority
 from cluster.healing.scrubber.progress import (
@@ -51,7 +51,8 @@ class Scrubber:
 
     def __init__(self, drive: ScrubTarget, period_seconds: float) -> None:
         self._open_index, self._acceptor = drive.open_index, drive.acceptor
-        self._registers, self._rows, self._shards = drive.registers, drive.rows, drive.shards
+        self._registers, self._rows = drive.registers, drive.rows
+        self._begin_check = drive.begin_check
         self._commits, self._threads, self._runtime = drive.commits, drive.threads, drive.runtime
         self._throttle, self._switch = drive.throttle, drive.throttle.switch
         self._period_ms = int(period_seconds * 1000)
@@ -94,7 +95,7 @@ class Scrubber:
 
     async def _begin(self) -> None:
         await self._rows.commit_deferred()
-        ends = await self._read(IndexCheck.ends)
+        ends = await self._read(SqlChecks.ends)
         now_ms, rng = self._now_ms(), self._runtime.rng
         self._checkpoint.begin(now_ms, self._switch.scrub_request, ends, rng)
         await self._count()
@@ -161,7 +162,7 @@ class Scrubber:
             await self._reach((OVER, b"") if is_early else (EARLY_SHARDS, _BEFORE_ALL))
 
     async def _check_file(self, row: ShardRow) -> None:
-        begun, check = trio.current_time(), self._shards.begin_check(row)
+        begun, check = trio.current_time(), self._begin_check(row)
         try:
             while (moved := await check()) is not None:
                 await self._pause(moved, begun)
@@ -172,7 +173,7 @@ class Scrubber:
                 await self._rows.find(row.data_id, row.position) is not None
             )
 
-    async def _read(self, work: Callable[[IndexCheck], _T]) -> _T:
+    async def _read(self, work: Callable[[SqlChecks[Any]], _T]) -> _T:
         def run() -> _T:
             with low_priority(), closing(self._open_index()) as index:
                 return work(index)
@@ -198,7 +199,7 @@ class Scrubber:
         (phase, key), origin = self._checkpoint.cursor, self._checkpoint.origin
         end = DataId(self._checkpoint.newest + b"\0")
 
-        def count(index: IndexCheck) -> int:
+        def count(index: SqlChecks[Any]) -> int:
             if phase == ROWS:
                 return index.file_bytes() + index.shard_bytes(_BEFORE_ALL, end)
             if phase == LATE_SHARDS:

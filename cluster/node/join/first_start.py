@@ -4,7 +4,6 @@ import hashlib
 from collections.abc import AsyncIterator, Sequence, Set as AbstractSet
 from contextlib import asynccontextmanager
 from functools import partial
-from pathlib import Path
 
 import msgspec
 import trio
@@ -47,6 +46,7 @@ from cluster.node.join.tokens import TokenError, decode_token
 from cluster.node.preparation import find_clusters
 from cluster.state.config import Config
 from cluster.state.directory import KEY_BYTES, StateDirectory
+from cluster.state.locations import DriveLocation
 from cluster.transport.dialling import split_address
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import (
@@ -70,7 +70,7 @@ class BootstrapWaits(msgspec.Struct, frozen=True):
 async def enter_cluster(
     config: Config,
     options: StartOptions,
-    paths: Sequence[Path],
+    paths: Sequence[DriveLocation],
     state: StateDirectory,
     runtime: Runtime,
 ) -> Admission | None:
@@ -107,7 +107,7 @@ async def enter_cluster(
 async def _form_or_join(
     config: Config,
     options: StartOptions,
-    paths: Sequence[Path],
+    paths: Sequence[DriveLocation],
     state: StateDirectory,
     runtime: Runtime,
 ) -> Admission:
@@ -156,7 +156,7 @@ def _refuse_foreign_drives(join: JoinOptions, clusters: AbstractSet[ClusterId]) 
 async def bootstrap_cluster(
     config: Config,
     options: StartOptions,
-    paths: Sequence[Path],
+    paths: Sequence[DriveLocation],
     state: StateDirectory,
     runtime: Runtime,
 ) -> Admission:
@@ -237,7 +237,7 @@ def _bootstrap_identity(state: StateDirectory, runtime: Runtime) -> PeerIdentity
 async def join_cluster(
     config: Config,
     join: JoinOptions,
-    paths: Sequence[Path],
+    paths: Sequence[DriveLocation],
     state: StateDirectory,
     runtime: Runtime,
 ) -> Admission:
@@ -251,7 +251,7 @@ async def join_cluster(
 
 @asynccontextmanager
 async def _open_request(
-    config: Config, key: bytes, paths: Sequence[Path]
+    config: Config, key: bytes, paths: Sequence[DriveLocation]
 ) -> AsyncIterator[JoinRequest]:
     """Yields this node's request without a token, and meanwhile lets seeds verify the address in it."""
     signing_request, drives = make_request(key), _drive_ids(key, paths)
@@ -263,7 +263,7 @@ async def _open_request(
         )  # fmt: skip
 
 
-def _drive_ids(key: bytes, paths: Sequence[Path]) -> tuple[DriveId, ...]:
+def _drive_ids(key: bytes, paths: Sequence[DriveLocation]) -> tuple[DriveId, ...]:
     """Derives ids for new drives. They are deterministic, so that a repeated request carries the same ids."""
     return tuple(DriveId(hashlib.sha256(key + str(path).encode()).digest()[:16]) for path in paths)
 

@@ -72,7 +72,7 @@ async def test_a_drive_without_files_left_fails_requests_and_stays(tmp_path):
                 drive.tasks._checkpoint,
                 drive.tasks.measure,
             ):
-                await drive.tasks._run_job(work)
+                await drive.periodic._run_job(work)
         assert drive.state is DriveState.ACTIVE
         assert [bytes(block) for block in await drive.read_blocks(header(1), 0, [BLOCK])] == LARGE[
             :1

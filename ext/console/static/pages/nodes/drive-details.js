@@ -30,7 +30,7 @@ export function showDrive(drive, snapshot) {
 
 function details(drive, status, dialog) {
   const { tone, label } = driveState(drive, status.nodes);
-  const isReachable = drive.path.startsWith("/");
+  const isReachable = drive.path.includes("/");
   const actionButton = ({ label: text, onclick, ...options }) =>
     button(text, { ...options, onclick: async () => (await onclick()) && dialog.close() });
   return [

@@ -65,7 +65,7 @@ export function fullName(drive) {
 
 // A long path is cut down to what distinguishes it from those of the node's other drives.
 function shortName({ drive, node, path }, drives) {
-  if (!path.startsWith("/")) return `Drive ${drive.slice(0, 8)}`; // its node does not answer
+  if (!path.includes("/")) return `Drive ${drive.slice(0, 8)}`; // its node does not answer
   if (path.length <= LONGEST_NAME) return path;
   const others = drives.filter((one) => one.node === node).map((one) => one.path.split("/"));
   const parts = path.split("/");
