@@ -7,11 +7,11 @@ BIN := .venv/bin
 STAMP := .venv/.installed
 CLIENTS := boto3 awscli s3cmd minio s3fs
 CLIENT_STAMPS := $(CLIENTS:%=.cache/clients/%/.installed)
-DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus nats-server redis-server
+DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus nats-server redis-server postgresql
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test quick check fmt lint types sim e2e interop bench fuzz env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test quick check fmt lint types sim e2e postgres interop bench fuzz env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -53,7 +53,8 @@ clients: $(CLIENT_STAMPS)
 # The only step that needs root. Without root, the tests that need these programs are skipped and listed.
 debian-packages:
 	@for package in $(DEBIAN_PACKAGES); do \
-	  PATH=$$PATH:/usr/sbin command -v $${package%-light} >/dev/null || missing="$$missing $$package"; \
+	  PATH=$$PATH:/usr/sbin command -v $${package%-light} >/dev/null || ls /usr/lib/$$package/*/bin/initdb >/dev/null 2>&1 \
+	    || missing="$$missing $$package"; \
 	done; \
 	[ -n "$$missing" ] || exit 0; \
 	[ "$$(id -u)" = 0 ] || sudo="sudo --non-interactive"; \
@@ -63,7 +64,7 @@ debian-packages:
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
 # would recompile all its modules.
-test quick sim e2e interop bench: export PYTHONDONTWRITEBYTECODE =
+test quick sim e2e postgres interop bench: export PYTHONDONTWRITEBYTECODE =
 
 # Run more tests at once than there are cores, because tests with real nodes are idle more than half of the time.
 test: $(STAMP)
@@ -112,6 +113,12 @@ sim: $(STAMP)
 e2e: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -m e2e
 
+# The end-to-end tests of S3, with one drive in PostgreSQL for each node. Two of them need directories.
+S3_TESTS := $(addprefix tests/e2e/test_,clients.py access.py delegated_s3.py expiry.py hosts.py reverse_proxy.py)
+postgres: $(STAMP) clients debian-packages
+	@$(BIN)/pytest --quiet -k postgres tests/contracts tests/postgres
+	@$(BIN)/pytest --quiet --postgres $(S3_TESTS) -k 'not on_a_drive and not too_few_drives'
+
 # Clients that are too large for `make test`. Needs micromamba on the PATH, which installs them from conda-forge.
 .cache/interop/bin/tofu:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/interop --override-channels --channel conda-forge \
@@ -126,9 +133,7 @@ e2e: $(STAMP) clients debian-packages
 	  minio-server=2025.01.20.14.49.07
 
 application-packages:
-	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="docker-registry skopeo pgbackrest"
-	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 \
-	  || $(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES=postgresql
+	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="docker-registry skopeo pgbackrest postgresql"
 
 INTEROP_PROGRAMS := .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages

@@ -35,6 +35,20 @@ def pytest_addoption(parser):
         default=40,
         help="how many seeds the simulator runs (make sim SEEDS=N)",
     )
+    parser.addoption(
+        "--postgres",
+        action="store_true",
+        help="give each node one drive in PostgreSQL instead of its directories (make postgres)",
+    )
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _drives_in_postgres(request):
+    if request.config.getoption("postgres"):
+        from tests.e2e import node
+        from tests.postgres.server import new_schema, shared_postgres
+
+        node.usual_locations = lambda: (shared_postgres().url(new_schema()),)
 
 
 def pytest_configure():

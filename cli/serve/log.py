@@ -45,6 +45,7 @@ _WARNINGS = frozenset({
     "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
     "MinioBucketShadowed", "MinioVariablesIgnored",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
+    "SynchronousCommitForced",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

@@ -31,6 +31,7 @@ from tests.bench import (
     minio,
     paired,
     permissions,
+    postgres,
     repair,
     transport,
     versus,
@@ -68,10 +69,11 @@ CASES = {
     "written-4k": cases.amplification_4k,
     "written-64k": cases.amplification_64k,
     "written-16m": cases.amplification_16m,
+    "postgres": postgres.postgres,
     "space": cleanup.space,
     "deletions": cleanup.deletions,
 }
-ONLY_BY_NAME = {"space", "deletions"}  # up to an hour each
+ONLY_BY_NAME = {"postgres", "space", "deletions"}  # the last two take up to an hour each
 COMPARED = [
     "small",
     "middle",

@@ -67,6 +67,7 @@ class LoadedNode:
     seconds: float
     peers: Sequence[NodeProcess] = ()  # other nodes, which take their part of the load
     load_processes: int = 1
+    database_pid: int | None = None  # a server whose processes count as the node's
 
     def request(self, method, path, **more):
         """A signed request for `measure`."""
@@ -127,6 +128,7 @@ class LoadedNode:
 
         nodes = (self.node, *self.peers)
         pids = [pid for node in nodes for pid in family(node.process.pid)]
+        pids += family(self.database_pid) if self.database_pid else []
         for pid in pids:
             reset_peak_rss(pid)
         cpu, disk, own = total(cpu_seconds), disk_bytes(self.directory), total(process_bytes)
@@ -165,7 +167,7 @@ class Bench:
     )  # of all fresh nodes, so that one load can go to several
 
     @contextlib.contextmanager
-    def fresh_node(self, room=0, *, tls=False, **settings):
+    def fresh_node(self, room=0, *, tls=False, drives=DRIVES, url=None, **settings):
         """A node on new directories, so that a case's memory and disk are its own; nothing of it is left afterwards.
 
         `room`: bytes that the case will have on the disk at once. `settings`: STORECTL_…, without the prefix. Raises
@@ -174,13 +176,14 @@ class Bench:
         directory = self.make_scratch(room)
         node = NodeProcess(
             directory,
-            DRIVES,
+            drives,
             *self.keys,
+            locations=(url,) if url else (),
             settings=_environment(directory, settings, tls=tls),
             source=self.source or HERE,
         )
         try:
-            for number in range(1, DRIVES + 1):
+            for number in range(1, drives + 1):
                 node.drive(number).mkdir()
             node.start()
             loaded = LoadedNode(node, directory, self.seconds)

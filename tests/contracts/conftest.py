@@ -1,8 +1,9 @@
-"""Every test of this directory runs on every kind of drive."""
+"""Every test of this directory runs on every kind of drive. `make postgres` runs them on PostgreSQL."""
 
 import pytest
 
 from tests.contracts.benches import LocalBench, MemoryBench, SucceedingBench
+from tests.contracts.postgres_bench import PostgresBench
 from tests.contracts.remote_bench import RealRemoteBench, RemoteBench
 
 
@@ -15,6 +16,8 @@ from tests.contracts.remote_bench import RealRemoteBench, RemoteBench
         "remote",
         "remote over QUIC",
         "succeeding",
+        pytest.param("postgres", marks=pytest.mark.long),
+        pytest.param("postgres without cache", marks=pytest.mark.long),
     ]
 )
 def bench(request, tmp_path):
@@ -27,6 +30,10 @@ def bench(request, tmp_path):
             return MemoryBench()
         case "memory without cache":
             return MemoryBench(cache_bytes=0)
+        case "postgres":
+            return PostgresBench()
+        case "postgres without cache":
+            return PostgresBench(cache_bytes=0)
         case "succeeding":
             return SucceedingBench()
         case "remote":

@@ -24,6 +24,11 @@ READY_SECONDS = 120.0  # the machine may be very busy
 NO_RESERVE = {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
 
 
+def usual_locations() -> tuple[str, ...]:
+    """The drives of a new node. `pytest --postgres` replaces this function."""
+    return ()
+
+
 def lose_directory(directory: Path) -> None:
     """Take a drive's directory away for ever. It is renamed first, because a node may still write there."""
     lost = directory.with_name(f"{directory.name}.lost")
@@ -49,6 +54,8 @@ class NodeProcess:
     )
     wrapper: tuple[str, ...] = ()  # a command that runs the rest of its line
     host: str = "127.0.0.1"
+    # The values of --drives. Without any, the drives are directories below `root`.
+    locations: tuple[str, ...] = attrs.field(factory=lambda: usual_locations())  # noqa: PLW0108
 
     @property
     def state(self) -> Path:
@@ -82,8 +89,8 @@ class NodeProcess:
         # Tests are the same on all machines: a node has one worker, unless they ask for another number.
         workers = {"STORECTL_NODE_WORKERS": "1"}
         environment = os.environ | workers | (given if self.gives_keys else {}) | self.settings
-        pattern = f"{self.root}/drive{{1...{self.drives}}}"
-        command = ("node", "start", "--drives", pattern, "--listen", f"{self.host}:0", "--state", str(self.state),
+        drives = [f"--drives={one}" for one in self.locations or [f"{self.root}/drive{{1...{self.drives}}}"]]  # fmt: skip
+        command = ("node", "start", *drives, "--listen", f"{self.host}:0", "--state", str(self.state),
                    *self.arguments)  # fmt: skip
         self.process = self._run(command, environment, self.log, self.log, self.wrapper)
         if wait:

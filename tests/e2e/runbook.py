@@ -47,9 +47,9 @@ class Command(NamedTuple):
     line: str
 
 
-def read_entries() -> dict[str, list[Command]]:
+def read_entries(page: str = "disaster-recovery.md") -> dict[str, list[Command]]:
     """The commands of each entry, by its heading."""
-    runbook = (ROOT / "docs/how-to/disaster-recovery.md").read_text()
+    runbook = (ROOT / "docs/how-to" / page).read_text()
     entries = {}
     for section in runbook.split("\n## ")[1:]:
         heading, _, text = section.partition("\n")

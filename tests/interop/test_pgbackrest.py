@@ -15,12 +15,11 @@ import pytest
 from tests.e2e.cluster import READY_SECONDS
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.interop.applications import OBJECT_ACTIONS, declare_application
+from tests.postgres.server import OWNER
 from tests.programs import require
 from tests.s3.http.test_tls import make_files
 
 pytestmark = pytest.mark.interop
-# PostgreSQL refuses to run as root.
-OWNER = {"user": 65534, "group": 65534, "extra_groups": []} if os.geteuid() == 0 else {}
 FINGERPRINT = "select count(*), md5(string_agg(id || note, '' order by id)) from notes"
 
 
@@ -76,12 +75,11 @@ class Database:
 @pytest.fixture
 def database():
     require("pgbackrest")
-    installed = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb")) or [require("initdb")]
     # Other users cannot enter pytest's directories, and the path of a socket must be short.
     with tempfile.TemporaryDirectory() as home:
         if OWNER:
             os.chown(home, OWNER["user"], OWNER["group"])
-        made = Database(Path(home), Path(installed[-1]).parent)
+        made = Database(Path(home), Path(require("initdb")).parent)
         try:
             yield made
         finally:
