@@ -34,6 +34,7 @@ _GROUPS = {
     "policy": ("cli.commands.access", "policy"),
     "profile": ("cli.commands.remote", "profile"),
     "remote": ("cli.commands.data.remotes", "remote"),
+    "replication": ("cli.commands.data.replication", "replication"),
     "salvage": ("cli.salvage.command", "salvage_command"),
     "scrub": ("cli.commands.healing", "scrub"),
     "share": ("cli.commands.data.share", "share"),

@@ -19,6 +19,7 @@ BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "notifications": "ext.notifications.extension:setup_notifications",
     "oidc": "ext.identity.oidc.extension:setup",
     "remotes": "ext.remotes.operations:setup_remotes",
+    "replication": "ext.replication.extension:setup_replication",
     "website": "ext.website.extension:setup_website",
     "tier": "ext.tier.extension:setup_tier",
 }

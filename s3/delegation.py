@@ -183,7 +183,7 @@ async def send_body(
             await send(body)
             sent = len(body)
         else:
-            while data := await _copy_next(body):
+            while data := await copy_next(body):
                 await send(data)
                 sent += len(data)
         is_complete = True
@@ -194,15 +194,15 @@ async def send_body(
                 await body.aclose()
 
 
-async def _copy_next(body: Reader) -> bytes:
-    """Returns a copy of the next bytes of a body, at most 256 KiB, or b"" at its end. Raises ClusterError.
+async def copy_next(body: Reader, limit: int = _COPIED_BYTES) -> bytes:
+    """Returns a copy of the next bytes of a body, at most `limit`, or b"" at its end. Raises ClusterError.
 
     The rest goes back to the store at once, so a caller that waits for a slow client holds none of its buffers.
     """
     buffers = await body.next()
     if buffers is None:
         return b""
-    taken, unsent, left = [], [], _COPIED_BYTES
+    taken, unsent, left = [], [], limit
     for buffer in buffers:
         taken.append(buffer[:left])
         if len(buffer) > left:

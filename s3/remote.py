@@ -131,7 +131,10 @@ class RemoteS3:
 
     async def document(self, request: RemoteRequest, root: str | None = None) -> Element:
         """Returns the XML document with which a request is answered. Raises RemoteError."""
-        _, body = await self.call(request)
+        return self.parse((await self.call(request))[1], root)
+
+    def parse(self, body: bytes, root: str | None = None) -> Element:
+        """Parses the body of a successful response. Raises RemoteError, also if the document is an error."""
         try:
             found = parse_xml(body.lstrip(), None)
         except S3Error:

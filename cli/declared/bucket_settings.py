@@ -7,6 +7,7 @@ from typing import Any
 import attrs
 
 from cli.declared.model import DeclaredEncryption, DeclaredLock, JsonObject
+from ext.replication.documents import parse_replication, replication_xml
 from ext.website.rules import parse_website, website_xml
 from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
@@ -18,9 +19,10 @@ from s3.protocol.xml import Element, document, element
 
 _NUMBERS = frozenset({
     "Days", "DaysAfterInitiation", "MaxAgeSeconds", "NewerNoncurrentVersions", "NoncurrentDays",
-    "ObjectSizeGreaterThan", "ObjectSizeLessThan",
+    "ObjectSizeGreaterThan", "ObjectSizeLessThan", "Priority",
 })  # fmt: skip
 _WEBSITE = "WebsiteConfiguration"
+_REPLICATION = "ReplicationConfiguration"
 _BLOCK = "PublicAccessBlockConfiguration"
 
 
@@ -99,6 +101,12 @@ def _parse_website(body: bytes) -> JsonObject:
     return fields | nested
 
 
+def _parse_replication(body: bytes) -> JsonObject:
+    normalized = document(_REPLICATION, replication_xml(parse_replication(body)))
+    fields: JsonObject = _value_of(parse_document(normalized, _REPLICATION), SCHEMAS[_REPLICATION])
+    return fields
+
+
 def _rules(query: str, root: str, rule: str, normalize: Callable[[bytes], str]) -> BucketSetting:
     """Returns a setting that is a list of rules. `normalize` validates a document, and formats its content anew."""
 
@@ -165,6 +173,11 @@ BUCKET_SETTINGS: Mapping[str, BucketSetting] = {
         "cors", "CORSConfiguration", "CORSRule", lambda body: cors_xml(parse_cors(body))
     ),
     "website": BucketSetting("website", _format_website, _parse_website),
+    "replication": BucketSetting(
+        "replication",
+        lambda fields: document(_REPLICATION, _content_of(fields)),
+        _parse_replication,
+    ),
     "public_access_block": BucketSetting(
         "publicAccessBlock", lambda block: document(_BLOCK, _content_of(block)), _parse_block
     ),

@@ -110,6 +110,7 @@ class DeclaredBucket(_Declared, frozen=True):
     lifecycle: tuple[JsonObject, ...] | UnsetType | None = UNSET
     cors: tuple[JsonObject, ...] | UnsetType | None = UNSET
     website: JsonObject | UnsetType | None = UNSET
+    replication: JsonObject | UnsetType | None = UNSET
     public_access_block: dict[str, bool] | UnsetType | None = UNSET
     policy: JsonObject | UnsetType | None = UNSET
 

@@ -95,7 +95,13 @@ class WorkLeft(NamedTuple):
     units: int | None = None
 
 
-def follow_progress(poll: Callable[[], WorkLeft | None], end: str, *, quiet: bool) -> bool:
+def follow_progress(
+    poll: Callable[[], WorkLeft | None],
+    end: str,
+    *,
+    quiet: bool,
+    shown_by: str = "storectl drive list",
+) -> bool:
     """Polls once a second until `poll` returns None, and then prints `end`. Returns False after Ctrl-C.
 
     A terminal shows a progress bar and the estimated remaining time. A pipe gets a line every 30 seconds.
@@ -122,9 +128,7 @@ def follow_progress(poll: Callable[[], WorkLeft | None], end: str, *, quiet: boo
                 time.sleep(_POLL_SECONDS)  # noqa: TID251 - a command has no event loop
     except KeyboardInterrupt:
         if not quiet:
-            paragraph(
-                "The work continues in the background: `storectl drive list` shows its progress."
-            )
+            paragraph(f"The work continues in the background: `{shown_by}` shows its progress.")
         return False
     if not quiet:
         paragraph(f"done after {format_duration(progress.get_time() - started)}: {end}")

@@ -1,6 +1,6 @@
 """Lists the objects of a bucket, or all their versions, in byte order of the keys."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from cluster.base.ids import RowKey
 from cluster.metadata.scan import Scanner, Span
@@ -15,7 +15,7 @@ from cluster.objects.model import (
 )
 from cluster.objects.spill.listing import read_versions, versions_after
 from cluster.register.keys import object_key, object_row, successor
-from cluster.register.records import KeyState, decode_outline
+from cluster.register.records import KeyState, Version, decode_outline
 
 _PAGE_ROWS = 128  # keys per scan, each with all its versions
 
@@ -101,6 +101,15 @@ async def list_versions(
         if after_prefix and cursor is not None:
             cursor = max(cursor, object_row(bucket.bucket_id, after_prefix))
     return VersionListing(entries=tuple(entries), resume=None)
+
+
+async def list_key_versions(
+    context: StoreContext, bucket: Bucket, key: bytes, behind: bytes | None, count: int
+) -> Sequence[Version]:
+    """See ObjectStore.versions_of."""
+    ref = context.key_ref(bucket, key)
+    state = (await context.table.read(ref)).state
+    return (await read_versions(context.table, ref, state, behind, count))[1][:count]
 
 
 async def _entries(

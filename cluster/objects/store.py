@@ -22,7 +22,7 @@ from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
 from cluster.objects.free_space import FreeSpaceMeter
 from cluster.objects.hedging import ReadTimes
-from cluster.objects.listing import list_objects, list_versions
+from cluster.objects.listing import list_key_versions, list_objects, list_versions
 from cluster.objects.model import (
     Bucket,
     Imported,
@@ -45,7 +45,7 @@ from cluster.objects.read.get import find_object
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
-from cluster.objects.write.attributes import change_attributes, merge_attributes
+from cluster.objects.write.attributes import annotate_version, change_attributes, merge_attributes
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.set_choice import SetChoice
@@ -286,6 +286,26 @@ class ObjectStore:
     ) -> Version:
         """See Objects."""
         return await self._run(merge_attributes, bucket, key, order, merge, cause)
+
+    async def annotate(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        order: bytes,
+        change: Callable[[bytes], bytes],
+        cause: Cause,
+    ) -> Version:
+        """Like `merge_attributes`, but also changes a delete marker. It is for notes of the store, not of clients."""
+        return await self._run(annotate_version, bucket, key, order, change, cause)
+
+    async def versions_of(
+        self, bucket: Bucket, key: bytes, behind: bytes | None, count: int
+    ) -> Sequence[Version]:
+        """Returns up to `count` versions and delete markers of one key, newest first. Raises UnavailableError.
+
+        They begin after the order key `behind`, or with the current one. Unlike a listing, this reads only one set.
+        """
+        return await self._run(list_key_versions, bucket, key, behind, count)
 
     async def list(
         self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int

@@ -245,6 +245,19 @@ groups:
             Nothing expires while that lasts. Correct the clock, and run NTP.
           runbook_url: docs/how-to/alerts.md#storectlclockwrong
 
+      - alert: StorectlReplicationLagging
+        expr: max without (instance, node) (storectl_replication_lag_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The replication of bucket {{ $labels.bucket }} to {{ $labels.destination }} is
+            {{ $value | humanizeDuration }} behind.
+          description: >-
+            `storectl replication status` shows why.
+          runbook_url: docs/how-to/alerts.md#storectlreplicationlagging
+
       - alert: StorectlCertificateExpiring
         expr: |
           storectl_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400

@@ -66,8 +66,8 @@ _REPLACEMENTS = {
     "service": "`storectl node maintenance` and your service manager",
     "pools": "`storectl drive` and `storectl node`",
     "rebalance": "`storectl layout`",
-    "remote-target": "`storectl migrate`",
-    "replication": "`storectl migrate`",
+    "remote-target": "`storectl remote`",
+    "replication": "`storectl replication`",
 }
 
 

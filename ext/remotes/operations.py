@@ -9,9 +9,10 @@ import trio
 from cluster.access.records import is_key_id
 from cluster.admin.api import remotes as api
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import ConfigError
+from cluster.base.errors import ConfigError, NotEmptyError
 from ext.api import Extension
 from ext.remotes.registry import REMOTES, make_client
+from s3.buckets.replication import REPLICATION
 
 if TYPE_CHECKING:
     from s3.remote import RemoteS3
@@ -34,7 +35,20 @@ def setup_remotes() -> Extension:
 
 async def _list(context: AdminContext, _: api.ListRemotes) -> list[api.RemoteInfo]:
     entries = await context.node.core.registries.of(REMOTES).read()
-    return [api.RemoteInfo(name, one.settings, list(one.holders)) for name, one in entries.items()]
+    buckets = await _replicating_buckets(context) if entries else {}
+    return [
+        api.RemoteInfo(name, one.settings, [*one.holders, *buckets.get(name, ())])
+        for name, one in entries.items()
+    ]
+
+
+async def _replicating_buckets(context: AdminContext) -> dict[str, list[str]]:
+    """Describes the buckets whose rules name each remote. They do not hold it, as a bucket can vanish at any time."""
+    found: dict[str, list[str]] = {}
+    for bucket in await context.node.store.list_buckets():
+        if (replication := REPLICATION.of(bucket)) is not None:
+            found.setdefault(replication.remote, []).append(f"bucket {bucket.name}")
+    return found
 
 
 async def _add(context: AdminContext, request: api.AddRemote) -> api.RemoteCheck:
@@ -50,6 +64,8 @@ async def _add(context: AdminContext, request: api.AddRemote) -> api.RemoteCheck
 
 
 async def _remove(context: AdminContext, request: api.RemoveRemote) -> None:
+    if not request.force and (buckets := (await _replicating_buckets(context)).get(request.remote)):
+        raise NotEmptyError(f"remote {request.remote} is used by {', '.join(buckets[:10])}")
     await context.node.core.registries.of(REMOTES).remove(request.remote, force=request.force)
 
 

@@ -1,12 +1,14 @@
 """The registry of remotes, and the clients with which a process talks to them."""
 
 import ssl
+from fnmatch import fnmatchcase
 from functools import partial
 from typing import TYPE_CHECKING
 
 from cluster.access.registries import EntryKind, RegistryEntry
 from cluster.admin.api.remotes import RemoteSettings
 from cluster.base.errors import ConfigError
+from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.base.runtime import Runtime
 from cluster.node.coordinator import Coordinator
 
@@ -14,6 +16,12 @@ if TYPE_CHECKING:
     from s3.remote import RemoteS3
 
 REMOTES = EntryKind("remote", RemoteSettings)
+
+
+def may_replicate(settings: RemoteSettings, account: str, destination: str) -> bool:
+    """Returns whether a remote lets the buckets of an account replicate to one of its buckets."""
+    is_allowed = any(fnmatchcase(destination, pattern) for pattern in settings.buckets or ("*",))
+    return is_allowed and account in {DEFAULT_ACCOUNT, *settings.accounts}
 
 
 class RemoteClients:

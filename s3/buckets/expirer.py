@@ -37,6 +37,7 @@ from s3.buckets.lifecycle import (
     expired_versions,
     facts_of,
 )
+from s3.buckets.replication import PENDING, replication_status
 from s3.buckets.settings import settings_of
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.lock import may_remove
@@ -225,7 +226,12 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     async def _remove(
         self, bucket: Bucket, key: bytes, version: Version, *, is_current: bool
     ) -> bool:
-        """Deletes a version as a client would, unless it has changed since it was listed. Returns whether it did."""
+        """Deletes a version as a client would, and returns whether it did.
+
+        The version stays if it has changed since it was listed, or if it has yet to be replicated.
+        """
+        if replication_status(bucket, key, version) == PENDING:
+            return False
         version_id: bytes | None = version.version_id or NULL_VERSION
         expect = (
             AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),

@@ -199,7 +199,7 @@ def _parse_rule(node: Element, number: int) -> LifecycleRule:
         raise S3Error("MalformedXML")
     if len(rule_id) > _MAX_ID:
         raise S3Error("InvalidArgument", "ID length should not exceed allowed limit of 255")
-    wrappers, filters = _filters(node)
+    wrappers, filters = find_filter(node)
     expiration, old, uploads = map(node.child, _ACTIONS)
     date, marker = expiration.get("Date"), expiration.get("ExpiredObjectDeleteMarker")
     rule = LifecycleRule(
@@ -257,7 +257,7 @@ def _check_order(transitions: Sequence[Transition], days: int | None, date: int 
         raise S3Error("InvalidArgument", "The expiration of a rule must follow its transitions.")
 
 
-def _filters(rule: Element) -> tuple[tuple[str, ...], Element]:
+def find_filter(rule: Element) -> tuple[tuple[str, ...], Element]:
     """Returns the path to the element that holds a rule's filter, and that element. Raises S3Error."""
     if not rule.all("Filter"):
         return (), rule

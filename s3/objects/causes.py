@@ -24,6 +24,8 @@ class CauseName(enum.StrEnum):
     ACL = "acl"
     RETENTION = "retention"
     LEGAL_HOLD = "legal-hold"
+    REPLICATED = "replicated"  # the version has recorded that a destination has it
+    REPLICATION_FAILED = "replication-failed"
     EXPIRY = "expiry"
     TRANSITION = "transition"
     RESTORE_REQUESTED = "restore-requested"

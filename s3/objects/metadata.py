@@ -40,6 +40,21 @@ STORAGE_CLASSES = frozenset({
 })  # fmt: skip
 
 
+class ReplicaState(msgspec.Struct, frozen=True, array_like=True):
+    """What a version knows about its replica in one destination. See docs/formats/replication.md."""
+
+    destination: bytes
+    is_stored: bool = False
+    sent: ChangeTimes | None = None  # of the tags and the lock that the replica is known to have
+    has_failed: bool = False
+    version_id: str = ""  # in a server that gives it an id of its own
+    upload_id: str = ""  # while it is being uploaded in parts
+
+    def is_current(self, meta: "ObjectMeta") -> bool:
+        """Returns whether the replica exists, and has got all changes of the tags and the lock."""
+        return self.is_stored and self.sent == meta.changed
+
+
 class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     """The attributes of a version, or of an open upload."""
 
@@ -61,6 +76,7 @@ class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     changed: ChangeTimes = ChangeTimes()  # see s3.objects.merging
     origin: Origin | None = None  # only in an open upload: what an imported version keeps
     expect: tuple[Precondition, ...] = ()  # only in an open upload: see `conceal_conditions`
+    replicas: tuple[ReplicaState, ...] = ()
 
 
 _PLAIN = ObjectMeta()

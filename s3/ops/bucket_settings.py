@@ -3,10 +3,11 @@
 import msgspec
 from msgspec.structs import replace
 
-from cluster.objects.model import Versioning
+from cluster.objects.model import Bucket, Versioning
 from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
 from s3.buckets.lifecycle import lifecycle_xml, parse_lifecycle
+from s3.buckets.replication import REPLICATION
 from s3.buckets.settings import change_settings, settings_of
 from s3.buckets.transitions import DEFAULT_MINIMUM, MINIMUMS, TIER_KIND
 from s3.errors import S3Error, invalid_argument
@@ -53,19 +54,26 @@ async def put_bucket_versioning(context: Context, request: S3Request) -> Respons
         raise S3Error("MissingRequestBodyError")
     versioning, names_mfa = parse_versioning(body)
     bucket = await find_bucket(request)
-    if settings_of(bucket).lock.enabled and versioning is not Versioning.ENABLED:
+    if versioning is not Versioning.ENABLED and (reason := _needs_versioning(bucket)):
         raise S3Error(
             "InvalidBucketState",
-            "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.",
+            f"{reason} configuration is present on this bucket, so the versioning state cannot be changed.",
         )
     changed = await context.objects.set_versioning(bucket, versioning)
-    if settings_of(changed).lock.enabled and versioning is not Versioning.ENABLED:
-        # A concurrent request has enabled Object Lock, which requires versioning.
+    if versioning is not Versioning.ENABLED and _needs_versioning(changed):
+        # A concurrent request has added such a configuration.
         await context.objects.set_versioning(changed, Versioning.ENABLED)
     if names_mfa and not settings_of(changed).shows_mfa_delete:
         show = change_settings(lambda settings: replace(settings, shows_mfa_delete=True))
         await context.objects.change_bucket(changed, show)
     return Response(status=200)
+
+
+def _needs_versioning(bucket: Bucket) -> str:
+    """Names a configuration of the bucket that requires versioning, or returns ""."""
+    if settings_of(bucket).lock.enabled:
+        return "An Object Lock"
+    return "A replication" if REPLICATION.of(bucket) else ""
 
 
 async def get_bucket_versioning(_context: Context, request: S3Request) -> Response:

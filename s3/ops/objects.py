@@ -19,6 +19,7 @@ from cluster.objects.model import (
 )
 from s3.authorization.arguments import deletion_needs
 from s3.buckets.lifecycle import expiry, facts_of
+from s3.buckets.replication import replication_status
 from s3.buckets.settings import settings_of
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error, invalid_argument
@@ -72,7 +73,6 @@ _MAX_TRIES = 3
 MAX_PARTS = 10_000
 _INLINE_RESPONSE_BYTES = 64 * 1024  # smaller bodies go out with the head, in one send
 _NOT_IN_HEADERS = re.compile("[\\x00-\\x1f\\x7f\\ud800-\\udfff]")
-_REPLICA_STATUS = ((b"x-amz-replication-status", b"REPLICA"),)
 _DELETE_CONDITIONS = {
     "x-amz-if-match-size": size_condition,
     "x-amz-if-match-last-modified-time": time_condition,
@@ -294,13 +294,14 @@ def check_part_number(text: str) -> int:
 def _common_headers(
     request: S3Request, bucket: Bucket, version: Version, overrides: dict[str, str], now: float
 ) -> list[tuple[bytes, bytes]]:
+    status = replication_status(bucket, request.key, version)
     return [
         (b"ETag", quoted(version.etag)),
         (b"Last-Modified", last_modified(version, now)),
         *_headers_of(version.attributes, tuple(overrides.items())),
         *_restricted_headers(request, version.attributes),
         *version_headers(bucket, version),
-        *(_REPLICA_STATUS if version.is_replica else ()),
+        *(((b"x-amz-replication-status", status.encode()),) if status else ()),
     ]
 
 

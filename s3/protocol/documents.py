@@ -91,6 +91,20 @@ SCHEMAS: Mapping[str, ElementSchema] = {
         "Days", "Tier", GlacierJobParameters=_one("Tier"),
         Description=_UNSUPPORTED, OutputLocation=_UNSUPPORTED, SelectParameters=_UNSUPPORTED, Type=_UNSUPPORTED,
     ),
+    "ReplicationConfiguration": _one(
+        "Role",
+        Rule=_many(
+            "ID", "Priority", "Prefix", "Status",
+            Filter=_one("Prefix", Tag=_one("Key", "Value"), And=_one("Prefix", Tag=_TAGS)),
+            SourceSelectionCriteria=_one(SseKmsEncryptedObjects=_one("Status"), ReplicaModifications=_one("Status")),
+            ExistingObjectReplication=_one("Status"),
+            DeleteMarkerReplication=_one("Status"),
+            Destination=_one(
+                "Bucket", "StorageClass", EncryptionConfiguration=_one("ReplicaKmsKeyID"), Account=_UNSUPPORTED,
+                AccessControlTranslation=_UNSUPPORTED, Metrics=_UNSUPPORTED, ReplicationTime=_UNSUPPORTED,
+            ),
+        ),
+    ),
     "Retention": _one("Mode", "RetainUntilDate", EventHold=_UNSUPPORTED, EventHoldDuration=_UNSUPPORTED),
     "ServerSideEncryptionConfiguration": _one(
         Rule=_one(

@@ -1,6 +1,8 @@
 """The pages for buckets, objects and access, in a real browser against a real node."""
 
 import base64
+import contextlib
+import json
 import random
 import urllib.request
 import zipfile
@@ -15,6 +17,9 @@ from cluster.admin.api.buckets import SetBucketQuota
 from cluster.admin.api.providers import ListProviders, PolicyGrant
 from tests.console.driver import ADMIN_LISTENER, DESKTOP, Console
 from tests.e2e.node import running_node
+from tests.migrate.stores import connect
+from tests.replication.sites import add_remote, rule, set_rules, status
+from tests.waiting import block_until
 from tests.web.processes import web_configuration
 
 pytestmark = pytest.mark.e2e
@@ -442,3 +447,25 @@ def test_a_new_user_sees_what_it_may_use_and_manages_its_own_credentials(console
     assert [
         (one.access_key, one.user) for one in send_request(node.state, iam.ListAccessKeys())
     ] == [(key, "ann")]
+
+
+def test_the_replication_of_a_bucket_is_shown(console, page, node):
+    for bucket in "near", "far":
+        assert node.storectl("bucket", "create", bucket, "--versioning").returncode == 0
+    console.visit("/buckets/near/replication")
+    expect(page.get_by_text("There are no rules.")).to_be_visible()
+    add_remote(node, "self", node.endpoint, node)
+    with contextlib.closing(connect(node)) as s3:
+        set_rules(s3, "near", "self", rule("far", Filter={"Prefix": "<in>/"}))
+        denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject"}
+        policy = {"Statement": [denial | {"Resource": "arn:aws:s3:::far/*"}]}
+        s3.put_bucket_policy(Bucket="far", Policy=json.dumps(policy))
+        s3.put_object(Bucket="near", Key="<in>/a", Body=b"data")
+        block_until(lambda: status(node, "near")[0].failing_keys)
+        page.reload()
+        expect(page.get_by_role("table", name="Failing keys")).to_contain_text("AccessDenied")
+        expect(page.get_by_role("table", name="Replication rules")).to_contain_text("<in>/")
+        console.check("replication")
+        s3.delete_bucket_policy(Bucket="far")
+        console.press("Resync")
+        expect(page.get_by_role("table", name="Destinations")).to_contain_text("Up to date")

@@ -19,16 +19,17 @@ KMS_KEY = "the-key"
 
 
 @contextlib.contextmanager
-def running_minio(root: Path):
-    """Yields a MinioProcess that is ready."""
+def running_minio(root: Path, earlier: MinioProcess | None = None):
+    """Yields a MinioProcess that is ready. With `earlier`, it has the secrets of that one."""
     if not PROGRAM.exists():
         pytest.skip("minio is not installed: run `make interop`")
     root.mkdir(parents=True, exist_ok=True)
-    address, log, secret = f"127.0.0.1:{free_port()}", root / "log.txt", secrets.token_hex(16)
+    address, log = f"127.0.0.1:{free_port()}", root / "log.txt"
+    secret = earlier.secret_key if earlier else secrets.token_hex(16)
     settings = {
         "MINIO_ROOT_USER": "minio-root",
         "MINIO_ROOT_PASSWORD": secret,
-        "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(secrets.token_bytes(32)).decode()}",
+        "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(secret.encode()).decode()}",
         "MINIO_BROWSER": "off",
         "MINIO_UPDATE": "off",
     }

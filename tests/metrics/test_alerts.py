@@ -49,6 +49,9 @@ CASES = {
     },
     "NotificationsRefused": {'notification_dead_letters{target="hook"}': ("0x420", "1x420")},
     "ClockWrong": {"node_clock_trusted{}": ("1x420", "0x420")},
+    "ReplicationLagging": {
+        'replication_lag_seconds{bucket="b", destination="west/b"}': ("30x420", "0+60x420")
+    },
     "CertificateExpiring": {
         "tls_certificate_expiry_timestamp_seconds{}": (f"{20 * DAY}x420", f"{10 * DAY}x420")
     },

@@ -36,6 +36,7 @@ from tests.metrics.scraping import (
     rises,
 )
 from tests.notifications.receivers import Receiver, rules_xml
+from tests.replication.sites import replicate_to_itself
 from tests.s3.http.test_tls import make_files
 from tests.tier.processes import move_to_a_tier
 from tests.web.processes import serve_a_logged_website, web_configuration
@@ -101,6 +102,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             fill_buckets,
             serve_a_logged_website,
             deduplicate,
+            replicate_to_itself,
             misbehave,
             damage_shards,
             notify,

@@ -11,12 +11,18 @@ import botocore.session
 from cluster.healing.tiering.restore import RestoreOutcome
 from ext.access_log.configuration import LOGGING_OPERATIONS
 from ext.notifications.s3_operations import NOTIFICATION_OPERATIONS
+from ext.replication.configuration import replication_operations
 from ext.tier.restore_object import restore_operation
 from ext.website.configuration import WEBSITE_OPERATIONS
 from s3.operations import S3_OPERATIONS
 from s3.ops.buckets import EMPTY_CONFIGURATIONS, NOT_CONFIGURED
 from s3.protocol.messages import Headers, RequestHead
 from s3.protocol.router import NOT_IMPLEMENTED, S3Router
+
+
+async def _begin_nothing(_bucket, _scan_queues):
+    return 0
+
 
 FILE = Path(__file__).parents[2] / "docs" / "s3-compatibility.md"
 
@@ -30,6 +36,7 @@ EXTENSION_OPERATIONS = [  # of the built-in extensions
     restore_operation(_restore_nothing),
     *LOGGING_OPERATIONS,
     *NOTIFICATION_OPERATIONS,
+    *replication_operations(_begin_nothing),
     *WEBSITE_OPERATIONS,
 ]
 ROUTER = S3Router([*S3_OPERATIONS, *EXTENSION_OPERATIONS])
@@ -42,6 +49,7 @@ NOTES = {
     "PutBucketLogging": "see [the guide](how-to/access-logs.md); no target grants",
     "PutBucketNotificationConfiguration": "[targets](reference/notifications.md) take the place of queues; no topics, functions or EventBridge",
     "PutBucketPolicy": "condition keys for access points, VPCs, organizations and bucket tags are refused",
+    "PutBucketReplication": "to a remote that an administrator has named; see [the reference](reference/replication.md)",
     "PutBucketVersioning": "no MFA delete",
     "PutBucketWebsite": "see [the guide](how-to/websites.md)",
     "PutObject": "SSE-S3, SSE-KMS with named keys of the cluster, and SSE-C over HTTPS; all storage classes except the archive classes are accepted, and stored alike",

@@ -42,6 +42,20 @@ async def merge_attributes(
     return await _change(context, bucket, key, order, merge, cause, choose_by_order)
 
 
+async def annotate_version(
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    order: bytes,
+    change: Callable[[bytes], bytes],
+    cause: Cause,
+) -> Version:
+    """See ObjectStore.annotate."""
+    return await _change(
+        context, bucket, key, order, change, cause, choose_by_order, changes_markers=True
+    )
+
+
 def choose_by_order(state: KeyState, order: bytes | None) -> Version:
     """Returns the version or delete marker with this order key. Raises NotFoundError("version")."""
     found = find_by_order(state, order or b"")
@@ -58,12 +72,15 @@ async def _change(
     change: Callable[[bytes], bytes],
     cause: Cause,
     choose: Callable[[KeyState, bytes | None], Version],
+    *,
+    changes_markers: bool = False,
 ) -> Version:
     ref, announce = context.key_ref(bucket, key), context.announce(bucket, key, cause)
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(context.table, ref, version_id)
         version = choose(state, version_id)
-        attributes = version.attributes if version.delete_marker else change(version.attributes)
+        is_fixed = version.delete_marker and not changes_markers
+        attributes = version.attributes if is_fixed else change(version.attributes)
         if attributes == version.attributes:
             return version
         unchanged = AttributesAre(

@@ -35,6 +35,7 @@ REFUSED = {
     "RestoreRequest.Description", "RestoreRequest.Type", "OutputLocation", "SelectParameters", "ObjectLockEventHold",
     "ObjectLockEventHoldDurationDays", "ObjectLockEventHoldDurationYears", "PutObjectLockConfiguration.Token",
     "TargetGrants", "WriteOffsetBytes",
+    "AccessControlTranslation", "Destination.Account", "Metrics", "PutBucketReplication.Token", "ReplicationTime",
 }  # fmt: skip
 # Members whose every value is honoured by doing what is done without them.
 WITHOUT_EFFECT = {
@@ -158,6 +159,25 @@ CONFIGURATIONS = {
         for more in (
             {}, {"TargetObjectKeyFormat": {"SimplePrefix": {}}},
             {"TargetObjectKeyFormat": {"PartitionedPrefix": {"PartitionDateSource": "EventTime"}}},
+        )
+    ],
+    "PutBucketReplication": [
+        {"Role": "arn:storectl:remote:::west", "Rules": [
+            {"ID": "a", "Status": "Enabled", "Destination": {"Bucket": "arn:aws:s3:::there"}, **more}
+        ]}
+        for more in (
+            {"Prefix": "a/"}, {"Filter": {"Tag": TAG}}, {"Filter": {"And": {"Prefix": "a/", "Tags": [TAG]}}},
+            {
+                "Priority": 1, "Filter": {"Prefix": "a/"}, "DeleteMarkerReplication": {"Status": "Enabled"},
+                "ExistingObjectReplication": {"Status": "Enabled"},
+                "SourceSelectionCriteria": {
+                    "SseKmsEncryptedObjects": {"Status": "Enabled"}, "ReplicaModifications": {"Status": "Disabled"},
+                },
+                "Destination": {
+                    "Bucket": "arn:aws:s3:::there", "StorageClass": "GLACIER",
+                    "EncryptionConfiguration": {"ReplicaKmsKeyID": "key"},
+                },
+            },
         )
     ],
     "PutBucketWebsite": [

@@ -136,4 +136,6 @@ def _signed_head(request) -> RequestHead:
 
 
 async def _find_registered(kind, settings):
+    if kind == "remote":
+        return {"west": settings(url="https://west", access_key="key")}
     return {"hook": settings(kind="webhook", url="http://hook")} if kind == "target" else {}

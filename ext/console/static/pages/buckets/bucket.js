@@ -5,6 +5,7 @@ import { eventsTab } from "./events.js";
 import { bucketHeader } from "./header.js";
 import { lifecycleTab } from "./lifecycle.js";
 import { permissionsTab } from "./permissions.js";
+import { replicationTab } from "./replication.js";
 import { settingsTab } from "./settings.js";
 import { usageTab } from "./usage.js";
 
@@ -13,6 +14,7 @@ const TABS = {
   permissions: permissionsTab,
   lifecycle: lifecycleTab,
   events: eventsTab,
+  replication: replicationTab,
   settings: settingsTab,
 };
 

@@ -22,6 +22,7 @@ export async function bucketHeader(bucket, current, signal) {
       tab("permissions", "Permissions"),
       tab("lifecycle", "Lifecycle"),
       tab("events", "Events"),
+      tab("replication", "Replication"),
       tab("settings", "Settings"),
     ]),
     (await isPublic(bucket, signal)) &&

@@ -1,0 +1,1 @@
+"""Replication: sends the versions of a bucket to buckets on a remote (ADR 48)."""

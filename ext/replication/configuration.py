@@ -1,0 +1,137 @@
+"""PutBucketReplication, GetBucketReplication and DeleteBucketReplication."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from cluster.objects.model import Bucket, Versioning
+from cluster.register.changes import Resubscribe
+from ext.remotes.registry import REMOTES, may_replicate
+from ext.replication.documents import REMOTE_ARN, parse_replication, replication_xml
+from ext.replication.queues import (
+    QUEUE_PREFIX,
+    scan_queue,
+    subscribe_to_writes,
+    write_queue,
+)
+from s3.buckets.replication import REPLICATION, Replication, ReplicationRule
+from s3.buckets.settings import BucketSettings, change_settings
+from s3.errors import S3Error, invalid_argument
+from s3.operations import BUCKET, S3Operation
+from s3.protocol.messages import Response
+from s3.protocol.xml import xml_response
+from s3.request import Context, S3Request, find_bucket, parse_large_body
+
+_MAX_BYTES = 256 * 1024
+# Enqueues a scan for existing objects in each of these queues, and returns the hybrid time.
+BeginRules = Callable[[Bucket, Sequence[str]], Awaitable[int]]
+
+
+def replication_operations(begin: BeginRules) -> Sequence[S3Operation[Any]]:
+    """Returns the three operations."""
+    operation = partial(S3Operation[Any], target=BUCKET, query="replication")
+    read, change = "s3:GetReplicationConfiguration", "s3:PutReplicationConfiguration"
+    return [
+        operation("GetBucketReplication", "GET", action=read, run=_get),
+        operation("PutBucketReplication", "PUT", action=change, run=partial(_put, begin)),
+        operation("DeleteBucketReplication", "DELETE", action=change, run=_delete),
+    ]
+
+
+async def _put(begin: BeginRules, context: Context, request: S3Request) -> Response:
+    """PutBucketReplication. The destination is not contacted, so that rules can be changed while it is down.
+
+    The first change of the bucket subscribes to its writes. The second records from when on that was so. Until then a
+    rule counts as new, so a client that repeats a failed request also repeats the scan for existing objects.
+    """
+    body = await request.body().read_all(_MAX_BYTES)
+    new = await parse_large_body(context, parse_replication, body)
+    bucket = await find_bucket(request)
+    if not bucket.names_versions:
+        raise S3Error(
+            "InvalidRequest",
+            "Versioning must be 'Enabled' on the bucket to apply a replication configuration",
+        )
+    await _check_remote(context, bucket, new)
+
+    def store(settings: BucketSettings) -> BucketSettings:
+        return REPLICATION.set_to(carry_over(REPLICATION.within(settings), new))(settings)
+
+    objects = context.objects
+    bucket = await objects.change_bucket(
+        bucket, change_settings(store), subscribe_to_writes(bucket, new)
+    )
+    if not bucket.names_versions:  # a concurrent request has suspended it
+        bucket = await objects.set_versioning(bucket, Versioning.ENABLED)
+    stored = REPLICATION.of(bucket)
+    if stored is None:  # a concurrent request has deleted it
+        return Response(status=200)
+    starting = [rule for rule in stored.rules if rule.enabled and rule.since is None]
+    scanned = sorted({rule.bucket for rule in starting if rule.existing})
+    since = await begin(bucket, [scan_queue(write_queue(bucket, stored, one)) for one in scanned])
+    rules = tuple(replace(one, since=since) if one in starting else one for one in stored.rules)
+
+    def start(settings: BucketSettings) -> BucketSettings:
+        if REPLICATION.within(settings) != stored:  # the later request completes its own
+            return settings
+        return REPLICATION.set_to(replace(stored, rules=rules))(settings)
+
+    if starting:
+        await objects.change_bucket(bucket, change_settings(start))
+    return Response(status=200)
+
+
+async def _check_remote(context: Context, bucket: Bucket, new: Replication) -> None:
+    """Raises the same S3Error for a remote that does not exist as for one that the bucket may not use."""
+    remote = (await context.find_registered(REMOTES.name, REMOTES.settings)).get(new.remote)
+    for destination in sorted({rule.bucket for rule in new.rules}):
+        if remote is None or not may_replicate(remote, bucket.owner, destination):
+            raise invalid_argument(
+                "Role",
+                REMOTE_ARN + new.remote,
+                f"No remote of this name lets the account replicate to the bucket {destination}. An "
+                "administrator can allow that with `storectl remote add`.",
+            )
+
+
+def carry_over(old: Replication | None, new: Replication) -> Replication:
+    """Returns `new`, in which the rules of each destination keep their `since` if they still select the same versions.
+
+    Rules for one destination can hide each other, so they are compared together.
+    """
+    if old is None or old.remote != new.remote:
+        return new
+    kept: dict[str, int | None] = {}
+    for destination in new.destinations:
+        before, after = _in_force(old, destination), _in_force(new, destination)
+        if list(map(_selection, before)) == list(map(_selection, after)):
+            kept |= {one.rule_id: was.since for was, one in zip(before, after, strict=True)}
+    rules = tuple(replace(rule, since=kept.get(rule.rule_id)) for rule in new.rules)
+    return replace(new, rules=rules)
+
+
+def _in_force(replication: Replication, destination: str) -> Sequence[ReplicationRule]:
+    rules = (rule for rule in replication.rules if rule.enabled and rule.bucket == destination)
+    return sorted(rules, key=lambda rule: rule.priority or 0)
+
+
+def _selection(rule: ReplicationRule) -> tuple[object, ...]:
+    kms_objects = rule.kms_objects is not False
+    return rule.prefix or "", rule.tags, rule.sends_markers, bool(rule.existing), kms_objects
+
+
+async def _get(_context: Context, request: S3Request) -> Response:
+    """GetBucketReplication."""
+    replication = REPLICATION.of(await find_bucket(request))
+    if replication is None:
+        raise S3Error("ReplicationConfigurationNotFoundError", BucketName=request.bucket)
+    return xml_response("ReplicationConfiguration", replication_xml(replication))
+
+
+async def _delete(context: Context, request: S3Request) -> Response:
+    """DeleteBucketReplication. Changes that are still waiting are dropped."""
+    bucket, change = await find_bucket(request), change_settings(REPLICATION.set_to(None))
+    await context.objects.change_bucket(bucket, change, Resubscribe(QUEUE_PREFIX, ()))
+    return Response(status=204)

@@ -1,0 +1,101 @@
+"""The built-in extension `replication`. Its machinery is imported when a bucket first needs it."""
+# ruff: noqa: PLC0415
+
+import importlib
+from collections.abc import Collection, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+import ext.replication.reports  # noqa: F401 - it registers the meters
+from cluster.admin.api import replication as api
+from cluster.admin.api.base import AdminRequest
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import UnavailableError
+from cluster.base.supervision import Background, Emit
+from cluster.feed.model import ObjectChange
+from cluster.node.running import Node
+from cluster.objects.model import Bucket
+from ext.api import Extension
+from ext.metrics.collector import collector_of
+from ext.replication.configuration import replication_operations
+from ext.replication.queues import QUEUE_PREFIX, ReplicationScan, enqueue_scan
+from ext.site import S3PortSite
+
+if TYPE_CHECKING:
+    from ext.replication.replicator import Replicator
+
+_ADMIN_REQUESTS = (api.GetReplicationStatus, api.ResyncReplication, api.VerifyReplication)
+
+
+def setup_replication() -> Extension:
+    """Returns the extension."""
+    process = _Process()
+    return Extension(
+        s3_operations=replication_operations(process.begin_rules),
+        admin_operations=[AdminOperation[Any](kind, process.answer) for kind in _ADMIN_REQUESTS],
+        requires=["remotes"],
+        task=process.run,
+        process_task=process.attach,
+    )
+
+
+class _Process:
+    """The state of the extension in one process."""
+
+    _site: S3PortSite
+
+    def __init__(self) -> None:
+        self._is_attached = trio.Event()
+        self._running: tuple[Node, Background] | None = None
+        self._replicator: Replicator | None = None
+
+    async def attach(self, site: S3PortSite, _has_stopped: trio.Event) -> None:
+        self._site = site
+        self._is_attached.set()
+
+    async def begin_rules(self, bucket: Bucket, scan_queues: Sequence[str]) -> int:
+        await self._is_attached.wait()
+        # The bucket's drives have just raised this clock above every write that the rules have missed.
+        since = self._site.core.clock.tick().hlc
+        for queue in scan_queues:
+            await enqueue_scan(self._site.core, bucket, queue, ReplicationScan())
+        return since
+
+    async def run(self, node: Node, emit: Emit) -> None:
+        try:
+            async with trio.open_nursery() as nursery:
+                self._running = node, Background(nursery, emit)
+                await self._is_attached.wait()
+                await node.core.feed.serve(QUEUE_PREFIX, self._deliver)
+        finally:
+            replicator, self._replicator, self._running = self._replicator, None, None
+            if replicator is not None:
+                with trio.move_on_after(1, shield=True):
+                    await replicator.links.aclose()
+
+    async def answer(self, context: AdminContext, request: AdminRequest[Any]) -> Any:
+        replicator = await self._load()
+        from ext.replication.operations import HANDLERS
+
+        return await HANDLERS[type(request)](replicator, context, request)
+
+    async def _deliver(
+        self, subscriber: str, changes: Sequence[ObjectChange]
+    ) -> Collection[ObjectChange]:
+        return await (await self._load()).deliver(subscriber, changes)
+
+    async def _load(self) -> "Replicator":
+        await self._is_attached.wait()
+        if self._replicator is None:  # in a thread, so that the node keeps answering its peers
+            await self._site.context.offload(partial(importlib.import_module, "httpcore2"))
+        if self._running is None:
+            raise UnavailableError("the replicator of this node is not running")
+        if self._replicator is None:
+            from ext.replication.replicator import Replicator
+
+            node, background = self._running
+            self._replicator = Replicator(node, self._site.context, background, self._site.emit)
+            collector_of(node).add_source("replication", self._replicator.read_gauges)
+        return self._replicator

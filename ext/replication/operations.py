@@ -1,0 +1,164 @@
+"""Handles the admin operations on replication: status, resync and verify."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import trio
+from msgspec.structs import replace
+
+from cluster.admin.api import replication as api
+from cluster.admin.service import AdminContext
+from cluster.base.errors import NotFoundError, UnavailableError
+from cluster.base.supervision import run_together
+from cluster.feed.model import SubscriberUnavailableError
+from cluster.objects.model import VersionPosition
+from ext.replication.keys import ReplicationRoute
+from ext.replication.queues import (
+    QUEUE_PREFIX,
+    ReplicationScan,
+    enqueue_scan,
+    lag_seconds,
+    scan_queue,
+)
+from ext.replication.replicator import Replicator
+from ext.replication.verification import verify_key
+from s3.protocol.version_ids import version_text
+from s3.remote import RemoteError
+
+_MAX_FAILING_KEYS = 20
+_VERIFIED_PAGE = 200  # versions; those of the last key are all compared
+_VERIFIED_AT_ONCE = 16  # keys
+_VERIFY_SECONDS = 75.0  # less than a command waits
+_INCOMPLETE = "the last PutBucketReplication has not been completed: repeat it"
+
+
+async def _get_status(
+    replicator: Replicator, context: AdminContext, request: api.GetReplicationStatus
+) -> list[api.DestinationStatus]:
+    """Returns the status of each destination. A forwarded request only asks for the problems that this node has seen."""
+    core = context.node.core
+    store = core.store
+    buckets = (
+        [await store.get_bucket(request.bucket)] if request.bucket else await store.list_buckets()
+    )
+    routes = [route for bucket in buckets for route in replicator.routes_of(bucket)]
+
+    async def seen_here() -> list[api.DestinationStatus]:
+        failures = replicator.attempts.failures()
+        return [_problems_of(route, replicator, failures) for route in routes]
+
+    if context.caller.via or not routes:
+        return await seen_here()
+    backlog = await core.feed.backlog(QUEUE_PREFIX)
+    answers, _ = await context.ask_nodes(request, seen_here)
+    found = []
+    for route in routes:
+        names = route.bucket.name, route.label
+        seen = [
+            one
+            for all_ in answers.values()
+            for one in all_
+            if (one.bucket, one.destination) == names
+        ]
+        writes, mark_ms = backlog.of(route.queue), backlog.high_water_ms(route.queue)
+        scans = backlog.of(scan_queue(route.queue))
+        is_starting = any(rule.enabled and rule.since is None for rule in route.replication.rules)
+        status = replace(
+            seen[0],
+            backlog=writes.changes,
+            lag_seconds=lag_seconds(backlog, route.queue),
+            as_of_ms=backlog.as_of_ms,
+            scan_backlog=scans.changes,
+            high_water_ms=None if scans.changes or is_starting else mark_ms,
+            problem=_INCOMPLETE if is_starting else None,
+            failing_keys=[],
+        )
+        if writes.changes or scans.changes:  # otherwise, another node has since succeeded
+            keys = {key.key: key for one in seen for key in one.failing_keys}
+            problem = next((one.problem for one in seen if one.problem), status.problem)
+            status = replace(
+                status, problem=problem, failing_keys=list(keys.values())[:_MAX_FAILING_KEYS]
+            )
+        found.append(status)
+    return found
+
+
+def _problems_of(
+    route: ReplicationRoute,
+    replicator: Replicator,
+    failures: Sequence[tuple[tuple[str, bytes], str]],
+) -> api.DestinationStatus:
+    queue = route.queue
+    keys = [api.FailingKey(key.decode(), why) for (one, key), why in failures if one == queue]
+    return api.DestinationStatus(
+        bucket=route.bucket.name,
+        destination=route.label,
+        as_of_ms=0,
+        backlog=0,
+        lag_seconds=0,
+        scan_backlog=0,
+        high_water_ms=None,
+        problem=replicator.links.problem_of(queue) or None,
+        failing_keys=keys[:_MAX_FAILING_KEYS],
+    )
+
+
+async def _resync(
+    replicator: Replicator, context: AdminContext, request: api.ResyncReplication
+) -> list[str]:
+    routes = await _find_routes(replicator, context, request.bucket, request.destination)
+    scan = ReplicationScan(is_resync=True, with_replicas=request.replicas)
+    for route in routes:
+        await enqueue_scan(context.node.core, route.bucket, scan_queue(route.queue), scan)
+    return [route.label for route in routes]
+
+
+async def _verify(
+    replicator: Replicator, context: AdminContext, request: api.VerifyReplication
+) -> api.VerifiedPage:
+    routes = await _find_routes(replicator, context, request.bucket, request.destination)
+    start = VersionPosition(request.after.encode() + b"\0" if request.after else b"")
+    page = await context.node.core.store.list_versions(
+        routes[0].bucket, prefix=b"", delimiter=b"", start=start, limit=_VERIFIED_PAGE
+    )
+    keys = list(dict.fromkeys(entry.key for entry in page.entries))
+    waiting = ((route, key) for route in routes for key in keys)
+    compared: list[api.ReplicaDifference] = []
+
+    async def work() -> None:
+        for route, key in waiting:
+            describe = partial(api.ReplicaDifference, route.label, key.decode())
+            try:
+                destination = await replicator.links.open(route)
+                found = await verify_key(route, destination, key, with_replicas=request.replicas)
+            except (RemoteError, SubscriberUnavailableError) as error:
+                if not isinstance(error, RemoteError) or error.is_transient:
+                    raise UnavailableError(f"{route.label}: {error}") from error
+                compared.append(describe("", f"cannot be compared: {error}"))
+            else:
+                compared.extend(describe(version_text(s.version.version_id), p) for s, p in found)
+
+    with trio.move_on_after(_VERIFY_SECONDS):
+        await run_together(*[work] * _VERIFIED_AT_ONCE)
+        differences = sorted((one for one in compared if one.problem), key=lambda one: one.key)
+        resume = None if page.resume is None else keys[-1].decode()
+        return api.VerifiedPage(len(compared), differences, resume)
+    raise UnavailableError(f"the destination has not answered within {_VERIFY_SECONDS:.0f} seconds")
+
+
+async def _find_routes(
+    replicator: Replicator, context: AdminContext, bucket: str, destination: str
+) -> list[ReplicationRoute]:
+    routes = replicator.routes_of(await context.node.core.store.get_bucket(bucket))
+    routes = [route for route in routes if destination in {"", route.label}]
+    if not routes:
+        raise NotFoundError("replication", f"from {bucket} to {destination or 'anywhere'}")
+    return routes
+
+
+HANDLERS: Mapping[type, Callable[[Replicator, AdminContext, Any], Awaitable[Any]]] = {
+    api.GetReplicationStatus: _get_status,
+    api.ResyncReplication: _resync,
+    api.VerifyReplication: _verify,
+}

@@ -1,0 +1,104 @@
+"""The two queues that each destination of a bucket has in the change feed (docs/formats/replication.md).
+
+The first gets the writes to the bucket. The second gets the keys that a scan finds, so that existing objects delay no
+new ones. A scan is itself an entry of that queue, which lists one page and is then replaced by an entry for the next.
+It therefore survives crashes, and never runs far ahead of the transfers.
+"""
+
+from collections.abc import Iterable
+from os.path import commonprefix
+
+import msgspec
+
+from cluster.feed.model import FeedBacklog, ObjectChange
+from cluster.node.coordinator import Coordinator
+from cluster.objects.model import Bucket
+from cluster.register.changes import Resubscribe, Subscription
+from cluster.register.records import ChangeKind
+from s3.buckets.replication import Replication
+from s3.objects.causes import CauseName
+
+QUEUE_PREFIX, SCAN_SUFFIX = "replication:", ":scan"
+SCAN, SCANNED_KEY = "scan", "scanned-key"  # the causes of the entries in the second queue
+CLIENT_UPDATES = (
+    CauseName.PUT_TAGS,
+    CauseName.DELETE_TAGS,
+    CauseName.RETENTION,
+    CauseName.LEGAL_HOLD,
+)
+
+
+class ReplicationScan(msgspec.Struct, frozen=True, array_like=True):
+    """The details of an entry in the queue of scans. See KeyRequest. `start` is the first key that is left to list."""
+
+    is_resync: bool = False
+    with_replicas: bool = False
+    start: bytes = b""
+
+
+decode_scan = msgspec.msgpack.Decoder(ReplicationScan).decode
+
+
+def write_queue(bucket: Bucket, replication: Replication, destination: str) -> str:
+    """Returns the name of the queue of writes."""
+    return f"{QUEUE_PREFIX}{bucket.bucket_id.hex()}:{replication.destination_id(destination).hex()}"
+
+
+def scan_queue(queue: str) -> str:
+    """Returns the name of the queue of scans that belongs to a queue of writes."""
+    return queue + SCAN_SUFFIX
+
+
+def lag_seconds(backlog: FeedBacklog, queue: str) -> float:
+    """Returns for how long the oldest entry in either queue of a destination has been waiting."""
+    oldest_ms = min(backlog.high_water_ms(queue), backlog.high_water_ms(scan_queue(queue)))
+    return (backlog.as_of_ms - oldest_ms) / 1000
+
+
+def common_prefix(replication: Replication, destination: str) -> bytes:
+    """Returns the beginning of all keys that the rules can send to a destination."""
+    rules = (one for one in replication.rules if one.enabled and one.bucket == destination)
+    return commonprefix([rule.prefix or "" for rule in rules]).encode()  # noqa: RUF071 - no paths
+
+
+def subscribe_to_writes(bucket: Bucket, replication: Replication) -> Resubscribe:
+    """Returns the subscriptions of a configuration. They leave out the changes that record the state of a replica."""
+    found = []
+    for destination in replication.destinations:
+        name = write_queue(bucket, replication, destination)
+        prefix, causes = (
+            common_prefix(replication, destination),
+            (*CLIENT_UPDATES, CauseName.REPLICA),
+        )
+        found += [
+            Subscription(name, kinds=(ChangeKind.CREATED, ChangeKind.MARKER), prefix=prefix),
+            Subscription(name, kinds=(ChangeKind.UPDATED,), causes=causes, prefix=prefix),
+        ]
+    return Resubscribe(QUEUE_PREFIX, tuple(found))
+
+
+async def enqueue_scan(
+    core: Coordinator,
+    bucket: Bucket,
+    queue: str,
+    scan: ReplicationScan,
+    keys: Iterable[bytes] | None = None,
+) -> None:
+    """Adds a scan to a queue, or with `keys`, those keys that it has found. Raises ClusterError.
+
+    A key goes to the set that also has its writes, so that one node sends all of its versions.
+    """
+    changes = [
+        ObjectChange(
+            bucket=bucket.name,
+            bucket_id=bucket.bucket_id,
+            key=key,
+            sequencer=core.clock.tick().pack(),
+            time_ms=core.runtime.wall_ms(),
+            kind=ChangeKind.UPDATED,
+            cause=SCAN if keys is None else SCANNED_KEY,
+            details=msgspec.msgpack.encode(scan),
+        )
+        for key in ([b""] if keys is None else keys)
+    ]
+    await core.feed.enqueue(queue, changes, bucket.placement_sets)

@@ -1,0 +1,187 @@
+"""The consumer of the change feed that replicates keys, and that continues scans."""
+
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError, NotFoundError
+from cluster.base.supervision import Background, Emit, run_together
+from cluster.feed.model import ObjectChange, SubscriberUnavailableError
+from cluster.node.running import Node
+from cluster.objects.model import Bucket, VersionPosition
+from cluster.register.records import ChangeKind
+from ext.metrics.status import Sample
+from ext.replication.attempts import AttemptOutcome, Attempts
+from ext.replication.destinations import Destination
+from ext.replication.keys import KeyRequest, KeyStep, ReplicationRoute
+from ext.replication.links import DestinationLinks
+from ext.replication.queues import (
+    CLIENT_UPDATES,
+    QUEUE_PREFIX,
+    SCAN,
+    SCAN_SUFFIX,
+    SCANNED_KEY,
+    ReplicationScan,
+    common_prefix,
+    decode_scan,
+    enqueue_scan,
+    lag_seconds,
+    scan_queue,
+)
+from ext.replication.reports import REPLICATION_BACKLOG, REPLICATION_LAG, KeyNotReplicated
+from s3.buckets.replication import REPLICATION
+from s3.objects.causes import CauseName
+from s3.remote import RemoteError
+from s3.request import Context
+
+_KEYS_AT_ONCE = 16  # for each queue and set
+_SCAN_PAGE = 1000  # versions
+
+
+class Replicator:
+    """Replicates the changes of the sets that one node leads."""
+
+    def __init__(self, node: Node, context: Context, background: Background, emit: Emit) -> None:
+        self._core, self._context, self._emit = node.core, context, emit
+        self.links = DestinationLinks(node.core, lambda: node.core.feed.led_share, emit)
+        self.attempts: Attempts[tuple[str, bytes]] = Attempts(background)  # by queue and key
+
+    def routes_of(self, bucket: Bucket) -> list[ReplicationRoute]:
+        """Returns a route for each destination of a bucket."""
+        replication = REPLICATION.of(bucket)
+        if replication is None:
+            return []
+        route = partial(ReplicationRoute, self._context, self._core.store, bucket, replication)
+        return [route(destination) for destination in replication.destinations]
+
+    async def deliver(
+        self, subscriber: str, changes: Sequence[ObjectChange]
+    ) -> Collection[ObjectChange]:
+        """See cluster.feed.model.Deliver."""
+        by_key: defaultdict[bytes, list[ObjectChange]] = defaultdict(list)
+        for change in changes:
+            # A replica is not passed on, which rules out loops, and cannot revive a version that was deleted.
+            if change.kind is ChangeKind.UPDATED or change.cause != CauseName.REPLICA:
+                by_key[change.key].append(change)
+        route = await self._find_route(subscriber, changes[0]) if by_key else None
+        if route is None:
+            return ()
+        destination = await self.links.open(route)
+        scans, waiting = by_key.pop(b"", ()), iter(by_key.items())
+        undone: set[bytes] = set()
+
+        async def work() -> None:
+            for key, some in waiting:
+                attempt = partial(self._attempt, route, destination, key, some)
+                sequencers = frozenset(change.sequencer for change in some)
+                left = await self.attempts.run((route.queue, key), sequencers, attempt)
+                undone.update(left)
+                if left:
+                    await self.links.open(route)  # the attempt may have found it unavailable
+
+        if by_key:
+            await run_together(*[work] * min(_KEYS_AT_ONCE, len(by_key)))
+        for scan in {decode_scan(change.details) for change in scans if change.cause == SCAN}:
+            await self._continue_scan(route, subscriber, scan)
+        return [change for change in changes if change.sequencer in undone]
+
+    async def _find_route(self, subscriber: str, change: ObjectChange) -> ReplicationRoute | None:
+        """Returns the route of a queue, or None if its bucket or its rules are gone."""
+        queue = subscriber.removesuffix(SCAN_SUFFIX)
+        try:
+            routes = self.routes_of(await self._core.store.get_bucket(change.bucket))
+        except NotFoundError:
+            routes = []
+        except ClusterError as error:
+            raise SubscriberUnavailableError(str(error)) from error
+        route = next((one for one in routes if one.queue == queue), None)
+        if route is None:
+            self.links.by_queue.pop(queue, None)
+            self.attempts.forget(lambda known: known[0] == queue)
+        return route
+
+    async def _attempt(
+        self,
+        route: ReplicationRoute,
+        destination: Destination,
+        key: bytes,
+        changes: Sequence[ObjectChange],
+        failures: int,
+    ) -> AttemptOutcome:
+        request = _request_of(changes)
+        try:
+            refusals = await KeyStep(route, destination, key, request).run()
+        except (RemoteError, ClusterError) as error:
+            undone, reason = changes, str(error)
+        else:
+            undone = [one for one in changes if request.is_whole or one.version_id in refusals]
+            reason = next(iter(refusals.values()), "")
+        if not (undone and reason):
+            return AttemptOutcome()
+        sequencers = {change.sequencer for change in undone}
+        try:
+            await self.links.open(route, is_suspect=True)
+        except SubscriberUnavailableError:
+            return AttemptOutcome(sequencers)
+        if not failures:
+            names = {"bucket": route.bucket.name, "destination": route.label, "key": key.decode()}
+            self._emit(KeyNotReplicated(**names, reason=reason))
+        return AttemptOutcome(sequencers, reason)
+
+    async def _continue_scan(
+        self, route: ReplicationRoute, queue: str, scan: ReplicationScan
+    ) -> None:
+        """Lists one page, and enqueues the keys that may need something, followed by the rest of the scan."""
+        request = KeyRequest(with_replicas=scan.with_replicas)
+        try:
+            page = await self._core.store.list_versions(
+                route.bucket,
+                prefix=common_prefix(route.replication, route.destination),
+                delimiter=b"",
+                start=VersionPosition(scan.start),
+                limit=_SCAN_PAGE,
+            )
+            keys: dict[bytes, None] = {}
+            for entry in page.entries:
+                source = route.select(entry.key, entry.version, request) if entry.version else None
+                if source and (scan.is_resync or not source.state.is_current(source.meta)):
+                    keys[entry.key] = None
+            if page.resume is not None:  # the last key may have more versions
+                keys[page.entries[-1].key] = None
+            await enqueue_scan(self._core, route.bucket, queue, replace(scan, start=b""), keys)
+            if page.resume is not None:
+                rest = replace(scan, start=page.entries[-1].key + b"\0")
+                await enqueue_scan(self._core, route.bucket, queue, rest)
+        except ClusterError as error:
+            raise SubscriberUnavailableError(str(error)) from error
+
+    async def read_gauges(self) -> list[Sample]:
+        """Returns the backlog and the lag of each destination to which this node has sent. Raises ClusterError."""
+        samples: list[Sample] = []
+        if self.links.by_queue:
+            backlog = await self._core.feed.backlog(QUEUE_PREFIX)
+            for queue, link in self.links.by_queue.items():
+                count = backlog.of(queue).changes + backlog.of(scan_queue(queue)).changes
+                samples.append((REPLICATION_BACKLOG, (link.bucket, link.label), count))
+                samples.append(
+                    (REPLICATION_LAG, (link.bucket, link.label), lag_seconds(backlog, queue))
+                )
+        return samples
+
+
+def _request_of(changes: Sequence[ObjectChange]) -> KeyRequest:
+    scans = [decode_scan(one.details) for one in changes if one.cause == SCANNED_KEY]
+    if scans:
+        return KeyRequest(
+            is_whole=True,
+            is_resync=any(scan.is_resync for scan in scans),
+            with_replicas=any(scan.with_replicas for scan in scans),
+        )
+    updates = [one for one in changes if one.kind is ChangeKind.UPDATED]
+    return KeyRequest(
+        created={one.version_id for one in changes if one.kind is not ChangeKind.UPDATED},
+        updated={one.version_id for one in updates},
+        updated_here={one.version_id for one in updates if one.cause in CLIENT_UPDATES},
+    )

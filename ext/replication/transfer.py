@@ -1,0 +1,136 @@
+"""Sends the data of one version to a bucket on any S3 server, in the parts in which it was uploaded.
+
+Every request has a Content-MD5, so the destination stores nothing that has changed on the way. The id of a multipart
+upload is recorded in the version. After a failure or a crash, any node continues with the parts that are missing.
+"""
+
+import base64
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+import attrs
+from msgspec.structs import replace
+
+from cluster.base.supervision import run_together
+from ext.replication.bandwidth import Bandwidth
+from ext.replication.reports import REPLICATED_BYTES
+from ext.replication.source import ObjectRange, SourceVersion
+from s3.protocol.xml import document, element
+from s3.remote import RemoteError, RemoteRequest, RemoteS3
+
+_PARTS_AT_ONCE = 4
+_NO_VALUES: Mapping[str, str] = {}
+
+
+@attrs.frozen
+class RemoteBucket:
+    """A destination bucket, with the client and the bandwidth limit of its remote."""
+
+    remote: str
+    server: RemoteS3
+    name: str
+    limit: Bandwidth
+
+
+@attrs.frozen
+class Transfer:
+    """The transfer of one version. Its coroutines raise RemoteError, and the errors of SourceVersion."""
+
+    _source: SourceVersion
+    _target: RemoteBucket
+
+    def request(
+        self,
+        method: str,
+        query: Mapping[str, str] = _NO_VALUES,
+        headers: Mapping[str, str] = _NO_VALUES,
+    ) -> RemoteRequest:
+        """Returns a request about the key in the destination."""
+        return RemoteRequest(method, self._target.name, self._source.key.decode(), query, headers)
+
+    async def run(self, headers: Mapping[str, str]) -> str:
+        """Sends the object or the delete marker, and returns its version id, or "" if the response has none."""
+        version = self._source.version
+        if version.delete_marker:
+            stored, _ = await self._target.server.call(self.request("DELETE", {}, headers))
+        elif version.upload_id is None:
+            stored = await self._put(headers)
+        else:
+            stored = await self._upload(headers)
+        return stored.get("x-amz-version-id", "")
+
+    async def abort(self) -> None:
+        """Aborts the recorded multipart upload, if there is one."""
+        if upload_id := self._source.state.upload_id:
+            with suppress(RemoteError):  # the destination's lifecycle rules remove what is left
+                await self._target.server.call(self.request("DELETE", {"uploadId": upload_id}))
+
+    async def _put(self, headers: Mapping[str, str]) -> Mapping[str, str]:
+        (piece,) = await self._source.pieces()
+        try:
+            return await self._send(piece, {}, headers)
+        except RemoteError as error:
+            if error.code != "BadDigest" or not piece.md5:
+                raise
+        # The copy of an imported object can have an ETag that only looks like its MD5.
+        return await self._send(attrs.evolve(piece, md5=""), {}, headers)
+
+    async def _send(
+        self, piece: ObjectRange, query: Mapping[str, str], headers: Mapping[str, str]
+    ) -> Mapping[str, str]:
+        md5 = base64.b64encode(bytes.fromhex(await self._source.md5_of(piece))).decode()
+        headers = {**headers, "content-length": str(piece.stop - piece.start), "content-md5": md5}
+        async with self._source.read(piece, self._target.limit) as body:
+            request = attrs.evolve(self.request("PUT", query, headers), body=body)
+            stored, _ = await self._target.server.call(request)
+        REPLICATED_BYTES.add(piece.stop - piece.start, (self._target.remote,))
+        return stored
+
+    async def _upload(self, headers: Mapping[str, str]) -> Mapping[str, str]:
+        source, server = self._source, self._target.server
+        pieces = await source.pieces()
+        etags = await self._find_sent_parts()
+        if etags is None:
+            created = await server.document(self.request("POST", {"uploads": ""}, headers))
+            upload_id, etags = created.get("UploadId") or "", {}
+            await source.record(replace(source.state, upload_id=upload_id))
+        await self._send_parts([piece for piece in pieces if piece.number not in etags], etags)
+        listed = "".join(
+            f"<Part>{element('PartNumber', one.number)}{element('ETag', etags[one.number])}</Part>"
+            for one in pieces
+        )
+        request = self.request("POST", {"uploadId": source.state.upload_id})
+        body = document("CompleteMultipartUpload", listed)
+        stored, content = await server.call(attrs.evolve(request, body=body))
+        server.parse(content, "CompleteMultipartUploadResult")
+        return stored
+
+    async def _find_sent_parts(self) -> dict[int, str] | None:
+        """Returns the ETags of the parts in the recorded upload, or None if there is no such upload."""
+        etags: dict[int, str] = {}
+        while upload_id := self._source.state.upload_id:
+            marker = max(etags, default=0)
+            query = {"uploadId": upload_id, "part-number-marker": str(marker)}
+            try:
+                page = await self._target.server.document(self.request("GET", query))
+            except RemoteError as error:
+                if error.code != "NoSuchUpload":
+                    raise
+                break
+            for part in page.all("Part"):
+                if (number := part.get("PartNumber") or "").isdecimal():
+                    etags[int(number)] = part.get("ETag") or ""
+            if page.get("IsTruncated") != "true" or max(etags, default=0) == marker:
+                return etags
+        return None
+
+    async def _send_parts(self, pieces: Sequence[ObjectRange], etags: dict[int, str]) -> None:
+        waiting, upload_id = iter(pieces), self._source.state.upload_id
+
+        async def work() -> None:
+            for piece in waiting:
+                query = {"partNumber": str(piece.number), "uploadId": upload_id}
+                stored = await self._send(piece, query, {})
+                etags[piece.number] = stored.get("etag", "")
+
+        await run_together(*[work] * _PARTS_AT_ONCE)

@@ -1,0 +1,63 @@
+"""Compares the versions of a key with their replicas, without trusting or changing what they have recorded."""
+
+from ext.remotes.attributes import read_attributes
+from ext.remotes.listing import ListedVersion
+from ext.replication.destinations import Destination
+from ext.replication.keys import KeyRequest, ReplicationRoute
+from ext.replication.source import SourceVersion
+from s3.encryption.segments import CUSTOMER
+from s3.objects.metadata import ENCRYPTION, size_of
+
+
+async def verify_key(
+    route: ReplicationRoute, destination: Destination, key: bytes, *, with_replicas: bool
+) -> list[tuple[SourceVersion, str]]:
+    """Returns each version that belongs in the destination, with what is wrong with its replica, or with "".
+
+    Raises RemoteError or ClusterError.
+    """
+    request = KeyRequest(is_whole=True, with_replicas=with_replicas)
+    history = await route.read_history(key, request)
+    sources = [one for version in history if (one := route.select(key, version, request))]
+    if not sources:
+        return []
+    listed, replicas = await destination.locate(sources)
+    positions = {one.version_id: position for position, one in enumerate(listed)}
+    found, last = [], -1
+    for source in sources:
+        replica = replicas.get(source.version.order)
+        if replica is None:
+            is_customers = source.meta.encryption.algorithm == CUSTOMER
+            problem = "cannot be replicated, because of SSE-C" if is_customers else "is missing"
+        elif positions[replica.version_id] < last:
+            problem = "is out of order"
+        else:
+            last = positions[replica.version_id]
+            problem = await _compare(source, replica, destination)
+        found.append((source, problem))
+    return found
+
+
+async def _compare(source: SourceVersion, replica: ListedVersion, destination: Destination) -> str:
+    version, meta, target = source.version, source.meta, destination.target
+    if version.delete_marker or replica.is_marker:
+        return "" if version.delete_marker == replica.is_marker else "is of another kind"
+    if replica.size != size_of(version):
+        return "has another size"
+    found = await read_attributes(target.server, target.name, source.key.decode(), replica)
+    is_encrypted = ENCRYPTION.decode() in found.headers
+    # Another server computes its own ETag, which need not be an MD5 if it encrypts.
+    has_own_etag = not destination.inserts and (is_encrypted or version.is_imported)
+    if meta.encryption.algorithm and not is_encrypted:
+        return "is not encrypted"
+    if not has_own_etag and replica.etag != await source.etag():
+        return "has another ETag"
+    if found.tags != meta.tags:
+        return "has other tags"
+    # The default retention of the destination may protect it for longer. Some servers drop the milliseconds.
+    is_shorter = found.lock.until_ms // 1000 < meta.lock.until_ms // 1000
+    if meta.lock.is_retained(source.context.now()) and (
+        is_shorter or found.lock.mode != meta.lock.mode
+    ):
+        return "has another retention"
+    return "" if found.lock.hold == meta.lock.hold else "has another legal hold"

@@ -1,0 +1,124 @@
+"""The replication rules of a bucket, and the replication status of a version under them.
+
+ext.replication sets the rules and carries them out. They are here because reads report the status, and because
+lifecycle rules must not remove a version that is still waiting. Source: "Replication configuration file elements" and
+"Getting replication status information", S3 User Guide.
+"""
+
+from collections.abc import Mapping
+from hashlib import blake2b
+
+import msgspec
+
+from cluster.objects.model import Bucket, Version
+from s3.buckets.extension_settings import ExtensionSetting
+from s3.encryption.segments import CUSTOMER, KMS
+from s3.objects.metadata import ObjectMeta, ReplicaState, decode
+
+PENDING, COMPLETED, FAILED = "PENDING", "COMPLETED", "FAILED"
+
+
+class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A filter for versions, and the bucket to which they are sent. None stands for an absent element.
+
+    Attributes:
+        wrappers: The elements around the filter, outermost first, so that the rule reads back as it was written.
+        since: The hybrid time after which all writes were announced to the rule. It is None for the moment between
+            the two changes of the bucket that add a rule.
+    """
+
+    rule_id: str
+    enabled: bool
+    bucket: str
+    priority: int | None = None
+    prefix: str | None = None
+    tags: dict[str, str] = {}
+    markers: bool | None = None  # DeleteMarkerReplication
+    existing: bool | None = None  # ExistingObjectReplication
+    kms_objects: bool | None = None  # SseKmsEncryptedObjects
+    replica_changes: bool | None = None  # ReplicaModifications
+    storage_class: str | None = None
+    kms_key: str | None = None  # ReplicaKmsKeyID
+    wrappers: tuple[str, ...] = ()
+    since: int | None = None
+
+    @property
+    def sends_markers(self) -> bool:
+        """Whether it replicates delete markers. That is the default in the older form of rules, without a Filter."""
+        return not self.wrappers if self.markers is None else self.markers
+
+    def covers(self, version: Version) -> bool:
+        """Returns whether a version was written while the rule was in force, or the rule includes existing ones."""
+        return bool(self.existing) or (
+            self.since is not None and version.version_ballot.hlc > self.since
+        )
+
+
+class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The replication configuration of a bucket.
+
+    Attributes:
+        remote: The name of the server that has all destination buckets.
+        rules: In the order in which they were written.
+    """
+
+    remote: str
+    rules: tuple[ReplicationRule, ...]
+
+    @property
+    def destinations(self) -> list[str]:
+        """The sorted names of the buckets to which enabled rules send."""
+        return sorted({rule.bucket for rule in self.rules if rule.enabled})
+
+    def destination_id(self, destination: str) -> bytes:
+        """Returns the 8 bytes that identify a destination bucket in the attributes of a version."""
+        return blake2b(f"{self.remote}/{destination}".encode(), digest_size=8).digest()
+
+    def rules_about(self, destination: str, key: str) -> list[ReplicationRule]:
+        """Returns the enabled rules for a destination bucket whose prefix a key has."""
+        return [
+            rule
+            for rule in self.rules
+            if rule.enabled and rule.bucket == destination and key.startswith(rule.prefix or "")
+        ]
+
+    def rule_for(
+        self, destination: str, key: str, version: Version, meta: ObjectMeta
+    ) -> ReplicationRule | None:
+        """Returns the matching rule with the highest priority, or None if there is none or it excludes the version."""
+        matching = (one for one in self.rules_about(destination, key) if _has_tags(meta, one.tags))
+        rule = max(matching, key=lambda one: one.priority or 0, default=None)
+        if rule is None or (version.delete_marker and not rule.sends_markers):
+            return None
+        return None if meta.encryption.algorithm == KMS and rule.kms_objects is False else rule
+
+
+REPLICATION = ExtensionSetting("replication", Replication)
+
+
+def replica_state(meta: ObjectMeta, destination_id: bytes) -> ReplicaState | None:
+    """Returns what has been recorded about a version's replica in one destination bucket."""
+    return next((one for one in meta.replicas if one.destination == destination_id), None)
+
+
+def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
+    """Returns the worst status of a version among its destinations, or REPLICA, or "" if no rule sends it."""
+    if version.is_replica:
+        return "REPLICA"
+    replication = REPLICATION.of(bucket) if bucket.attributes else None
+    if replication is None:
+        return ""
+    meta, found = decode(version.attributes), set()
+    for destination in replication.destinations:
+        rule = replication.rule_for(destination, key.decode(), version, meta)
+        state = replica_state(meta, replication.destination_id(destination))
+        if rule is None or (state is None and not rule.covers(version)):
+            continue
+        if meta.encryption.algorithm == CUSTOMER or (state is not None and state.has_failed):
+            return FAILED
+        found.add(COMPLETED if state is not None and state.is_current(meta) else PENDING)
+    return next((status for status in (PENDING, COMPLETED) if status in found), "")
+
+
+def _has_tags(meta: ObjectMeta, tags: Mapping[str, str]) -> bool:
+    return all(meta.tags.get(name) == value for name, value in tags.items())

@@ -1,0 +1,314 @@
+"""Replication between two real nodes. The second also stands for any S3 server, when its link hides what it is."""
+
+import base64
+import contextlib
+import hashlib
+import json
+import random
+import time
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+from botocore.exceptions import ClientError
+
+from cli import exits
+from cli.client import call_node
+from cli.s3_client import send_s3
+from cluster.admin.api.replication import ResyncReplication
+from tests.e2e.node import running_node
+from tests.migrate.stores import LATER, ODD_KEYS, connect, put_parts
+from tests.replication.sites import (
+    OFF,
+    ON,
+    Link,
+    add_remote,
+    catch_up,
+    contents,
+    create_versioned,
+    differences,
+    rule,
+    set_rules,
+    status,
+)
+from tests.waiting import block_until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+_numbers = count()
+BOTH_KINDS = pytest.mark.parametrize("is_plain", [False, True], ids=["cluster", "other server"])
+
+
+@pytest.fixture(scope="module")
+def stores(tmp_path_factory):
+    root = tmp_path_factory.mktemp("replication")
+    with (
+        running_node(root / "east", drives=1) as east,
+        running_node(root / "west", drives=1) as west,
+        contextlib.closing(connect(east)) as here,
+        contextlib.closing(connect(west)) as there,
+    ):
+        yield east, west, here, there
+        assert " bug " not in east.log.read_text() + west.log.read_text()
+
+
+@pytest.fixture
+def is_plain():
+    return False
+
+
+@pytest.fixture
+def pair(stores, is_plain):
+    """A bucket with Object Lock on both nodes, and a remote with the same name. There are no rules yet."""
+    east, west, here, there = stores
+    name = f"bucket{next(_numbers)}"
+    create_versioned(name, here, there, ObjectLockEnabledForBucket=True)
+    with Link([west], is_plain) as link:
+        add_remote(east, name, link.endpoint, west)
+
+        def put(key, body=b"data", s3=here, **more):
+            return s3.put_object(Bucket=name, Key=key, Body=body, **more)["VersionId"]
+
+        def status_of(key, s3=here, **more):
+            return s3.head_object(Bucket=name, Key=key, **more).get("ReplicationStatus")
+
+        def assert_equal():
+            catch_up(east, name)
+            exact = {"is_exact": not is_plain}
+            assert contents(there, name, **exact) == contents(here, name, **exact)
+            assert differences(east, name) == []
+
+        yield SimpleNamespace(
+            east=east, west=west, here=here, there=there, name=name, link=link, put=put, status_of=status_of,
+            assert_equal=assert_equal, set_rules=lambda *rules: set_rules(here, name, name, *rules),
+        )  # fmt: skip
+        here.delete_bucket_replication(Bucket=name)
+
+
+def tagging(**tags):
+    return {"TagSet": [{"Key": key, "Value": value} for key, value in tags.items()]}
+
+
+@BOTH_KINDS
+def test_everything_about_a_version_arrives(pair, is_plain):
+    here, name = pair.here, pair.name
+    pair.set_rules()
+    for key in ODD_KEYS:
+        pair.put(key, b"" if key.endswith("/") else key.encode())
+    described = {
+        "ContentType": "text/x-odd",
+        "CacheControl": "max-age=9",
+        "Metadata": {"a": "b  c"},
+    }
+    pair.put("described", random.randbytes(300_000), Tagging="t=a%20b&empty=", **described)
+    pair.put("s3", ServerSideEncryption="AES256", ChecksumAlgorithm="SHA256")
+    pair.put("kms", random.randbytes(70_000), ServerSideEncryption="aws:kms")
+    pair.put(
+        "locked", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=LATER.replace(year=2098)
+    )
+    put_parts(
+        here, name, "parts", [5 << 20, 9], (3, 7), ServerSideEncryption="AES256", Tagging="c=d"
+    )
+    for body in b"one", b"one", None, None, b"two":
+        pair.put("history", body) if body else here.delete_object(Bucket=name, Key="history")
+    pair.assert_equal()
+    assert pair.status_of("parts") == "COMPLETED"
+    assert pair.status_of("parts", pair.there) == (None if is_plain else "REPLICA")
+
+    here.put_object_tagging(Bucket=name, Key="s3", Tagging=tagging(new="tag"))
+    here.delete_object_tagging(Bucket=name, Key="described")
+    here.put_object_legal_hold(Bucket=name, Key="kms", LegalHold={"Status": "ON"})
+    retention = {"Mode": "GOVERNANCE", "RetainUntilDate": LATER}
+    here.put_object_retention(Bucket=name, Key="locked", Retention=retention)
+    pair.assert_equal()
+    here.copy_object(Bucket=name, Key="copy", CopySource=f"{name}/described")
+    pair.assert_equal()
+
+
+@BOTH_KINDS
+def test_changes_wait_while_the_link_is_cut_and_a_lost_response_makes_no_duplicate(pair):
+    pair.set_rules()
+    pair.link.cut()
+    before_ms = status(pair.east, pair.name)[0].as_of_ms
+    pair.put("a", b"1")
+    after_ms = time.time() * 1000
+    pair.put("a", b"2")
+    block_until(lambda: status(pair.east, pair.name)[0].problem)
+    (waiting,) = status(pair.east, pair.name)
+    assert before_ms <= waiting.high_water_ms <= after_ms
+    assert (waiting.backlog, pair.status_of("a")) == (2, "PENDING")
+    pair.link.loses, pair.link.is_cut = b"PUT", False
+    pair.assert_equal()
+    pair.link.loses = b"DELETE"
+    pair.here.delete_object(Bucket=pair.name, Key="a")
+    pair.assert_equal()
+    assert (pair.link.loses, len(contents(pair.there, pair.name)["a"])) == (b"", 3)
+
+
+@BOTH_KINDS
+def test_an_upload_continues_with_its_missing_parts(pair):
+    pair.set_rules()
+    pair.link.loses = rb"POST \S+uploadId"
+    put_parts(pair.here, pair.name, "completed", [10])
+    pair.assert_equal()
+    pair.link.loses, pair.link.requests = rb"PUT \S+partNumber", []
+    put_parts(pair.here, pair.name, "resumed", [10])
+    pair.assert_equal()
+    assert sum(b"partNumber=" in line or b"?uploads" in line for line in pair.link.requests) == 2
+    assert "Uploads" not in pair.there.list_multipart_uploads(Bucket=pair.name)
+
+
+@BOTH_KINDS
+def test_a_refused_object_blocks_no_other_and_arrives_when_it_is_allowed(pair):
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject"}
+    policy = {"Statement": [denial | {"Resource": f"arn:aws:s3:::{pair.name}/refused"}]}
+    pair.there.put_bucket_policy(Bucket=pair.name, Policy=json.dumps(policy))
+    pair.set_rules()
+    pair.put("refused", random.randbytes(1 << 20))
+    block_until(lambda: status(pair.east, pair.name)[0].failing_keys)
+    pair.put("other")
+    block_until(lambda: pair.status_of("other") == "COMPLETED")
+    assert pair.status_of("refused") == "FAILED"
+    assert "/refused to " in pair.east.storectl("replication", "status", pair.name).stdout
+    verified = pair.east.storectl("replication", "verify", pair.name)
+    assert (verified.returncode, "is missing" in verified.stdout) == (exits.FAILED, True)
+    pair.there.delete_bucket_policy(Bucket=pair.name)
+    pair.assert_equal()
+    assert pair.status_of("refused") == "COMPLETED"
+
+
+@BOTH_KINDS
+def test_existing_objects_and_resync(pair, is_plain):
+    here, there, name = pair.here, pair.there, pair.name
+    pair.put("a", b"1")
+    pair.set_rules()
+    pair.put("a", b"2")
+    catch_up(pair.east, name)
+    assert len(contents(there, name)["a"]) == 1
+    pair.set_rules(rule(name, Status="Disabled"))
+    pair.put("b", b"1")
+    here.delete_object(Bucket=name, Key="b")
+    pair.put("c", Tagging="a=b")
+    assert pair.status_of("c") is None
+    pair.set_rules(rule(name, ExistingObjectReplication=ON))
+    catch_up(pair.east, name)
+    overtaken = [("a", "is missing")] if is_plain else []  # it would hide the newer version
+    assert differences(pair.east, name) == overtaken
+    assert there.get_object(Bucket=name, Key="a")["Body"].read() == b"2"
+
+    for lost in there.list_object_versions(Bucket=name, Prefix="a")["Versions"]:
+        there.delete_object(Bucket=name, Key="a", VersionId=lost["VersionId"])
+    if is_plain:  # another cluster would keep the later change
+        there.delete_object_tagging(Bucket=name, Key="c")
+    assert {key for key, _ in differences(pair.east, name)} == ({"a", "c"} if is_plain else {"a"})
+    call_node(pair.east.state, ResyncReplication(name))
+    pair.assert_equal()
+
+
+def test_filters_priorities_and_permanent_deletions(pair):
+    name, second = pair.name, f"{pair.name}-tagged"
+    create_versioned(second, pair.there)
+    cheap = {"DeleteMarkerReplication": OFF, "Destination": {"StorageClass": "STANDARD_IA"}}
+    pair.set_rules(
+        rule(name, Priority=1, Filter={"Prefix": "in/"}),
+        rule(name, Priority=2, Filter={"Prefix": "in/old/"}, **cheap),
+        rule(
+            second,
+            Priority=3,
+            Filter={"Tag": {"Key": "k", "Value": "v"}},
+            DeleteMarkerReplication=OFF,
+        ),
+    )
+    ids = {key: pair.put(key) for key in ("in/a", "in/old/a", "out")}
+    pair.here.put_object_tagging(Bucket=name, Key="out", Tagging=tagging(k="v"))
+    catch_up(pair.east, name)
+    assert pair.there.head_object(Bucket=name, Key="in/old/a")["StorageClass"] == "STANDARD_IA"
+    for key, version_id in ids.items():
+        pair.here.delete_object(Bucket=name, Key=key)
+        pair.here.delete_object(Bucket=name, Key=key, VersionId=version_id)
+    catch_up(pair.east, name)
+    lengths = [{k: len(v) for k, v in contents(pair.there, one).items()} for one in (name, second)]
+    assert lengths == [{"in/a": 2, "in/old/a": 1}, {"out": 1}]
+
+
+def test_two_directions_converge_without_a_loop(pair):
+    name, there = pair.name, pair.there
+    both = rule(name, SourceSelectionCriteria={"ReplicaModifications": ON})
+    with Link([pair.east]) as back:
+        add_remote(pair.west, name, back.endpoint, pair.east)
+        pair.set_rules(both)
+        set_rules(there, name, name, both)
+        pair.link.cut()
+        first = pair.put("k", b"0", there)
+        for number in range(1, 6):
+            pair.put("k", b"%d" % number, there if number % 2 else pair.here)
+        catch_up(pair.west, name)
+        pair.here.put_object_tagging(Bucket=name, Key="k", VersionId=first, Tagging=tagging(a="b"))
+        pair.link.is_cut = False
+        for node in pair.east, pair.west, pair.east:
+            catch_up(node, name)
+        pair.assert_equal()
+        assert contents(there, name)["k"][-1]["tags"] == {"a": "b"}
+        writes = [line for line in pair.link.requests + back.requests if b"/k HTTP" in line]
+        assert len([line for line in writes if line.startswith(b"PUT")]) == 6
+        there.delete_bucket_replication(Bucket=name)
+
+
+def test_an_object_with_a_customer_key_is_reported_and_holds_nothing_back(pair):
+    pair.set_rules()
+    key, prefix = bytes(32), "x-amz-server-side-encryption-customer-"
+    values = {"key": key, "key-md5": hashlib.md5(key).digest()}
+    headers = {prefix + name: base64.b64encode(one).decode() for name, one in values.items()}
+    headers[prefix + "algorithm"] = "AES256"
+    send_s3(pair.east.state, "PUT", pair.name, "secret", headers=headers, body=b"data")
+    catch_up(pair.east, pair.name)
+    assert differences(pair.east, pair.name) == [
+        ("secret", "cannot be replicated, because of SSE-C")
+    ]
+
+
+def test_the_bandwidth_is_limited(pair):
+    add_remote(pair.east, pair.name, pair.link.endpoint, pair.west, bandwidth=200_000)
+    pair.set_rules()
+    began = time.monotonic()
+    for number in range(3):
+        pair.put(str(number), bytes(100_000))
+    catch_up(pair.east, pair.name)
+    assert time.monotonic() - began > 1.3
+
+
+def test_who_may_use_a_remote_and_what_rules_prevent(pair):
+    east, here, name = pair.east, pair.here, pair.name
+
+    def refusal(call, *arguments, **more):
+        with pytest.raises(ClientError) as raised:
+            call(*arguments, **more)
+        return raised.value.response["Error"]["Code"]
+
+    here.create_bucket(Bucket="unversioned")
+    assert refusal(set_rules, here, "unversioned", name) == "InvalidRequest"
+    assert refusal(set_rules, here, name, "unknown") == "InvalidArgument"
+    assert east.storectl("account", "create", "sales").returncode == 0
+    assert (
+        east.storectl("bucket", "create", "sales", "--account=sales", "--versioning").returncode
+        == 0
+    )
+    body = (
+        f"<ReplicationConfiguration><Role>arn:storectl:remote:::{name}</Role><Rule><Status>Enabled</Status>"
+        "<Destination><Bucket>arn:aws:s3:::sales</Bucket></Destination></Rule></ReplicationConfiguration>"
+    ).encode()
+    for settings in {}, {"accounts": ("sales",), "buckets": ("other-*",)}:
+        add_remote(east, name, pair.link.endpoint, pair.west, **settings)
+        with pytest.raises(Exception, match="No remote of this name lets"):
+            send_s3(east.state, "PUT", "sales", query={"replication": ""}, body=body)
+    add_remote(east, name, pair.link.endpoint, pair.west, accounts=("sales",), buckets=("sal*",))
+    send_s3(east.state, "PUT", "sales", query={"replication": ""}, body=body)
+
+    suspend = b"<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>"
+    with pytest.raises(Exception, match="InvalidBucketState"):
+        send_s3(east.state, "PUT", "sales", query={"versioning": ""}, body=suspend)
+    send_s3(east.state, "PUT", "sales", "key", body=b"data")
+    block_until(lambda: "NoSuchBucket" in (status(east, "sales")[0].problem or ""))
+    refused = east.storectl("remote", "remove", name)
+    assert (refused.returncode != 0, "bucket sales" in refused.stderr) == (True, True)
+    send_s3(east.state, "DELETE", "sales", query={"replication": ""})
+    assert east.storectl("remote", "remove", name).returncode == 0
