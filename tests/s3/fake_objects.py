@@ -411,7 +411,7 @@ class FakeObjects:
             if done.upload_id == upload:
                 return next(
                     (v for v in state.versions if v.upload_id == upload),
-                    self._overwritten(bucket, done),
+                    self._overwritten(done),
                 )
         opened = await self.get_upload(bucket, key, upload)
         chosen = [self.parts.get((upload, choice.number)) for choice in choices]
@@ -437,12 +437,11 @@ class FakeObjects:
         self.bodies[live.version_ballot] = b"".join(row[1] for row in rows)
         return live
 
-    def _overwritten(self, bucket: Bucket, done: CompletedUpload) -> Version:
+    def _overwritten(self, done: CompletedUpload) -> Version:
         version = self._version(Seal(etag=done.etag, attributes=b""), 0)
-        version_id = done.version_ballot.pack() if self._now(bucket).names_versions else None
         return replace(
             version,
-            version_id=version_id,
+            version_id=done.version_id,
             version_ballot=done.version_ballot,
             mtime_ms=done.version_ballot.hlc,
             upload_id=done.upload_id,

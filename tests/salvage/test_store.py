@@ -19,8 +19,8 @@ from cluster.objects.buckets.records import BucketRecord
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.index import ReadOnlyIndex
 from cluster.offline.store import OfflineStore
-from cluster.register.keys import object_row, system_row
-from cluster.register.records import BodyRef, KeyState, Part, Version, encode_state
+from cluster.register.keys import object_row, spill_row, system_row
+from cluster.register.records import BodyRef, KeyState, Move, Part, Spilled, Version, encode_state
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.objects.metadata import ObjectMeta, encode
 
@@ -93,6 +93,21 @@ def test_the_highest_ballot_counts_also_if_it_is_a_deletion(drives):
     drives.write((1, 2), key("overwritten"), 20, b"new")
     drives.write((1, 2), key("deleted"), 20)
     assert drives.read(0, 1) == {"data/overwritten": b"new"}
+
+
+def test_a_late_version_that_is_in_two_registers_is_salvaged_once(drives):
+    newest, late, oldest = (
+        Version(at(n).pack(), False, at(n), n, 0, "", b"", n) for n in (3, 2, 1)
+    )
+    moving = Spilled(newest.order, newest.order, at(9), Move.OUT)
+    for row, state in (
+        (key("k"), KeyState(versions=(newest, late), spilled=moving)),
+        (spill_row(key("k"), late.order, at(9)), KeyState(versions=(late,))),
+        (spill_row(key("k"), oldest.order, at(5)), KeyState(versions=(oldest,))),
+    ):
+        for number in HOME:
+            drives.batches[number].heads[row] = HeadRow(row, at(9), 1, encode_state(state), b"")
+    assert [one.version for one in drives.open().objects()] == [newest, late, oldest]
 
 
 def test_a_replaced_drive_brings_no_key_back(drives):
