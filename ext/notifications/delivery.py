@@ -263,4 +263,4 @@ async def _close_when_idle(target: _Target, sender: Sender) -> None:
             await trio.sleep(_IDLE_SECONDS)
     finally:
         target.sender = None
-        await close_sender(sender)
+        await close_sender(sender)  # noqa: ASYNC102 - it shields itself

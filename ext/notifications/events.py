@@ -41,8 +41,9 @@ EVENT_OF_CHANGE: Mapping[tuple[ChangeKind, str], str] = {
     (_UPDATED, CauseName.RESTORE_REQUESTED): "s3:ObjectRestore:Post",
     (_UPDATED, CauseName.RESTORED): "s3:ObjectRestore:Completed",
     (_UPDATED, CauseName.RESTORE_EXPIRED): "s3:ObjectRestore:Delete",
-    (_UPDATED, "replicated"): "s3:Replication:OperationCompletedReplication",  # MinIO's name
-    (_UPDATED, "replication-failed"): "s3:Replication:OperationFailedReplication",
+    # AWS has no event for every successful copy, so this is MinIO's name.
+    (_UPDATED, CauseName.REPLICATED): "s3:Replication:OperationCompletedReplication",
+    (_UPDATED, CauseName.REPLICATION_FAILED): "s3:Replication:OperationFailedReplication",
 }
 
 

@@ -234,7 +234,7 @@ async def _probe(context: AdminContext, request: api.ProbeTarget) -> None:
         try:
             await send_in_time(sender, message, now_ms / 1000)
         finally:
-            await close_sender(sender)
+            await close_sender(sender)  # noqa: ASYNC102 - it shields itself
     except DeliveryError as error:
         raise UnavailableError(f"target {entry.name}: {error}") from error
 

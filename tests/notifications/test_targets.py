@@ -12,12 +12,14 @@ import subprocess
 from urllib.parse import urlencode
 
 import confluent_kafka
+import httpx2
 import nats
 import pytest
 import redis
 from botocore.exceptions import ClientError
 from standardwebhooks import Webhook
 
+from cli.s3_client import send_s3
 from cluster.admin.api import iam
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import CreateAccount
@@ -31,7 +33,9 @@ from tests.e2e.test_expiry import RULES as EXPIRY
 from tests.identity.clients import allowing, aws_client
 from tests.notifications.receivers import Receiver, key_in, rules_xml, running_server
 from tests.programs import require
+from tests.replication.sites import create_versioned, rule, set_rules
 from tests.s3.http.test_tls import make_files
+from tests.tier.processes import add_tier, transition_rule
 from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e
@@ -110,6 +114,40 @@ def test_each_kind_of_write_sends_its_signed_message(scene, tmp_path):
     visible = repr(scene.info()).encode() + scene.node.log.read_bytes()
     visible += b"".join(path.read_bytes() for path in scene.node.drive(1).glob("meta.db*"))
     assert not re.search(rb"t0ken|hush=|whsec_", visible)
+
+
+def test_forms_replication_and_tiers_send_their_events(scene):
+    """The node is its own remote."""
+    node, name, copies = scene.node, scene.name, f"{scene.name}-copies"
+    groups = "ObjectCreated:*", "Replication:*", "ObjectRestore:*", "LifecycleTransition"
+    rules = rules_xml(f"{name}:webhook", events=[f"s3:{group}" for group in groups])
+
+    def events(count, bucket=name):
+        records = hook.records(count)
+        return [one["eventName"] for one in records if one["s3"]["bucket"]["name"] == bucket]
+
+    with Receiver() as hook, s3_of(node) as s3:
+        scene.add_target("webhook", hook.url)
+        create_versioned(copies, s3)
+        s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+        for bucket in name, copies:
+            send_s3(node.state, "PUT", bucket, query={"notification": ""}, body=rules)
+        add_tier(node, "COLD", node, "cold")
+        set_rules(s3, name, "cold", rule(copies))
+        form = s3.generate_presigned_post(name, "key")
+        files = {"file": bytes(200_000)}
+        httpx2.post(form["url"], data=form["fields"], files=files).raise_for_status()
+        assert events(3, copies) == ["ObjectCreated:Put"]
+        scene.s3("PUT", "", transition_rule("COLD"), "lifecycle")
+        hook.records(4)
+        s3.restore_object(Bucket=name, Key="key", RestoreRequest={"Days": 1})
+        assert events(7) == [
+            "ObjectCreated:Post",
+            "Replication:OperationCompletedReplication",
+            "LifecycleTransition",
+            *(f"ObjectRestore:{step}" for step in ("Post", "Completed", "Delete")),
+        ]
+    assert {one["s3"]["object"]["size"] for one in hook.records(7)} == {200_000}
 
 
 def test_an_outage_and_a_crash_lose_nothing_and_delay_no_other_target(scene):
