@@ -7,6 +7,7 @@ from typing import Any
 import attrs
 
 from cli.declared.model import DeclaredEncryption, DeclaredLock, JsonObject
+from ext.notifications.rules import parse_notification_rules
 from ext.replication.documents import parse_replication, replication_xml
 from ext.website.rules import parse_website, website_xml
 from s3.buckets.cors import cors_xml, parse_cors
@@ -35,11 +36,13 @@ class BucketSetting:
         format: Makes its document from a declared value.
         parse: Makes the declared value from a document, or None if that sets nothing. It raises S3Error for an invalid
             one. Documents with the same meaning give equal values.
+        removal: The method and the body of the request that removes it.
     """
 
     query: str
     format: Callable[[Any], bytes]
     parse: Callable[[bytes], Any]
+    removal: tuple[str, bytes] = ("DELETE", b"")
 
 
 def _format_versioning(status: str) -> bytes:
@@ -105,6 +108,24 @@ def _parse_replication(body: bytes) -> JsonObject:
     normalized = document(_REPLICATION, replication_xml(parse_replication(body)))
     fields: JsonObject = _value_of(parse_document(normalized, _REPLICATION), SCHEMAS[_REPLICATION])
     return fields
+
+
+def _format_notifications(rules: Sequence[JsonObject]) -> bytes:
+    content = _content_of({"QueueConfigurations": list(rules)})
+    # The AWS CLI has other names for these two elements.
+    content = content.replace("QueueArn>", "Queue>").replace("Key>", "S3Key>")
+    return document("NotificationConfiguration", content)
+
+
+def _parse_notifications(body: bytes) -> tuple[JsonObject, ...] | None:
+    rules = []
+    for rule in parse_notification_rules(body):
+        fields: JsonObject = {"Id": rule.id, "QueueArn": rule.arn, "Events": list(rule.events)}
+        pairs = ("prefix", rule.prefix), ("suffix", rule.suffix)
+        if filters := [{"Name": name, "Value": value} for name, value in pairs if value]:
+            fields["Filter"] = {"Key": {"FilterRules": filters}}
+        rules.append(fields)
+    return tuple(rules) or None
 
 
 def _rules(query: str, root: str, rule: str, normalize: Callable[[bytes], str]) -> BucketSetting:
@@ -177,6 +198,12 @@ BUCKET_SETTINGS: Mapping[str, BucketSetting] = {
         "replication",
         lambda fields: document(_REPLICATION, _content_of(fields)),
         _parse_replication,
+    ),
+    "notifications": BucketSetting(
+        "notification",
+        _format_notifications,
+        _parse_notifications,
+        removal=("PUT", _format_notifications(())),
     ),
     "public_access_block": BucketSetting(
         "publicAccessBlock", lambda block: document(_BLOCK, _content_of(block)), _parse_block

@@ -42,7 +42,7 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         for field, value in wanted.items():
             if value != settings.get(field):
                 setting = BUCKET_SETTINGS[field]
-                method, body = ("DELETE", b"") if value is None else ("PUT", setting.format(value))
+                method, body = setting.removal if value is None else ("PUT", setting.format(value))
                 write = partial(
                     send_s3, plan.state, method, name, query={setting.query: ""}, body=body
                 )

@@ -111,6 +111,7 @@ class DeclaredBucket(_Declared, frozen=True):
     cors: tuple[JsonObject, ...] | UnsetType | None = UNSET
     website: JsonObject | UnsetType | None = UNSET
     replication: JsonObject | UnsetType | None = UNSET
+    notifications: tuple[JsonObject, ...] | UnsetType | None = UNSET
     public_access_block: dict[str, bool] | UnsetType | None = UNSET
     policy: JsonObject | UnsetType | None = UNSET
 

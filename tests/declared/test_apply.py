@@ -58,6 +58,14 @@ EVERY_FIELD = {
                 }
             ],
             "cors": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"], "MaxAgeSeconds": 9}],
+            "notifications": [
+                {
+                    "Id": "Key>",
+                    "QueueArn": "arn:storectl:sqs::hook:webhook",
+                    "Events": ["s3:ObjectTagging:*"],
+                    "Filter": {"Key": {"FilterRules": [{"Name": "suffix", "Value": ".jpg"}]}},
+                }
+            ],
             "public_access_block": {
                 "BlockPublicAcls": True,
                 "IgnorePublicAcls": False,
@@ -127,6 +135,9 @@ def test_the_commands_of_the_guide_work(node):
 
 def test_every_field_is_applied_exported_changed_and_pruned(node):
     (node.root / "secret").write_text("hush-the-first\n")
+    apply(node, {"accounts": {"tenant": None}})
+    target = "hook", "webhook", "http://127.0.0.1:1", "--account=tenant"
+    assert node.storectl("target", "add", *target).returncode == 0
     declared = json.loads(json.dumps(EVERY_FIELD))
     bob, bucket = declared["users"]["bob"], declared["buckets"]["bobs"]
     bob["password"] = bob["keys"]["bob-key"]["secret"] = SECRET
