@@ -196,6 +196,17 @@ groups:
             Search its log for `bug` and `GatewayReplaced`.
           runbook_url: docs/how-to/alerts.md#storectlinternalerrors
 
+      - alert: StorectlTierFailing
+        expr: sum by (node, tier) (increase(storectl_tier_operations_total{result="failed"}[90m])) > 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Operations of node {{ $labels.node }} on the tier {{ $labels.tier }} keep failing.
+          description: >-
+            Its log gives the reason. Data that is only on this tier may be unreadable.
+          runbook_url: docs/how-to/alerts.md#storectltierfailing
+
       - alert: StorectlAuditRecordsLost
         expr: |
           increase(storectl_audit_records_total{result="lost"}[1h]) > 0

@@ -10,7 +10,7 @@ import trio
 
 from cluster.admin.api import tiers as api
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import ClusterError
+from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.supervision import Background, Emit, keep_all_running
 from cluster.healing.tiering.restore import Restorer, request_restore
 from cluster.healing.tiering.worker import TaskSettings, TierWorker
@@ -155,6 +155,10 @@ class _Process:
         """Handles RunTransitions."""
         node = context.node
         await node.store.get_bucket(request.bucket)
+        if node.core.background.switch.is_paused or node.layout.is_gc_paused:
+            raise UnavailableError(
+                "background work or garbage collection is paused, and with it all transitions"
+            )
         job = self._scans.get(request.bucket)
         if job is None or not (request.join or job.is_running):
             job = self._scans[request.bucket] = _Job(BucketScan(request.bucket))

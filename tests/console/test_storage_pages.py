@@ -20,6 +20,7 @@ from tests.e2e.node import running_node
 from tests.migrate.stores import connect
 from tests.replication.sites import add_remote, rule, set_rules, status
 from tests.waiting import block_until
+from tests.tier.processes import add_tier, run, transition_rule
 from tests.web.processes import web_configuration
 
 pytestmark = pytest.mark.e2e
@@ -249,6 +250,23 @@ def test_long_listings_have_pages_and_a_bucket_can_be_deleted_with_them(console,
     submit(console, "Delete bucket")
     with pytest.raises(S3Refusal, match="NoSuchBucket"):
         read(node, "many")
+
+
+def test_tiers_are_shown_and_their_rules_survive_an_edit(console, page, node):
+    add_tier(node, "COLD", node, "cold")
+    fill_bucket(node, "warm", {"old": bytes(200_000)})
+    send_s3(node.state, "PUT", "warm", query={"lifecycle": ""}, body=transition_rule("COLD"))
+    run(node, "tier", "run", "warm")
+    console.visit("/buckets/warm/lifecycle")
+    expect(page.get_by_role("table", name="Tiers")).to_contain_text("cold/")
+    expect(page.get_by_text("Old versions to COLD after 0 days")).to_be_visible()
+    choose(page, "rule 1", "Edit")
+    page.get_by_label("Prefix").fill("logs/")
+    submit(console, "Save")
+    rule = read(node, "warm", lifecycle="").xml().find("Rule")
+    assert [rule.findtext(path) for path in ("Filter/Prefix", "Transition/Days")] == ["logs/", "0"]
+    console.visit("/buckets/warm/usage")
+    expect(page.get_by_text("On tiers")).to_be_visible()
 
 
 def test_forms_write_the_settings_of_a_bucket(console, page, node):

@@ -35,6 +35,9 @@ CASES = {
         f"drive_capacity_bytes{{{DRIVE}}}": ("10000x420", "10000x420"),
         f"drive_free_bytes{{{DRIVE}}}": ("3000x420", "3000-1x420"),
     },
+    "TierFailing": {
+        'tier_operations_total{tier="COLD", result="failed"}': ("0x380 1x39", "0+1x420")
+    },
     "ServerErrors": {
         's3_requests_total{status="200"}': ("0+100x420", "0+100x420"),
         's3_requests_total{status="501"}': ("0+50x420", "0x420"),

@@ -103,13 +103,13 @@ def test_every_metric_of_a_node_changes(tmp_path):
             serve_a_logged_website,
             deduplicate,
             replicate_to_itself,
+            move_to_a_tier,
             misbehave,
             damage_shards,
             notify,
             administer,
             authenticate,
             kill_gateways,
-            move_to_a_tier,
         ):
             step(node, metrics)
         metrics.lint()

@@ -24,7 +24,7 @@ from tests.sim.tier_world import TIERS, id_of, scenario, tier_world
 from tests.sim.world import persist
 
 pytestmark = pytest.mark.sim
-SHARE = 20  # a run takes so many times as long as one of a single node
+SHARE = 40  # a run takes so many times as long as one of a single node
 
 
 @pytest.mark.slow
@@ -64,7 +64,7 @@ async def whole_life(world, store, bucket, key, version):
     await trio.sleep(1.5)  # for the cleanup
 
 
-async def crash_at_each_step(rng, trace, *, stride, parts):
+async def crash_at_each_step(rng, trace, *, parts):
     """A step is a change on a tier, or an ACCEPT that reaches a drive. The node that does all the work crashes."""
     async with tier_world(rng, trace) as (world, bucket):
         node, left = world.nodes[1], 0
@@ -83,7 +83,7 @@ async def crash_at_each_step(rng, trace, *, stride, parts):
 
         world.tiers.on_step = step
         with replaced(MemoryDrive, "submit", lambda usual: lambda *args: submit(usual, *args)):
-            for steps in count(1 + rng.randrange(stride), stride):
+            for steps in count(1):
                 key = b"%d" % steps
                 version = await persist(partial(world.write, world.store, bucket, key, parts))
                 life, left, has_ended = world.lives[node], steps, trio.Event()
@@ -103,20 +103,14 @@ async def crash_at_each_step(rng, trace, *, stride, parts):
                 world.start(node)
                 await world.settle()
                 await trio.sleep(1.1)  # a restarted drive refuses the ballots below its ceiling
-                if stride == 1:
-                    await world.check()  # so that the steps of its leftovers are not counted
+                await world.check()  # so that the steps of its leftovers are not counted
         left = 0
-
-
-@pytest.mark.slow
-def test_a_crash_after_some_of_the_steps():
-    simulate(partial(crash_at_each_step, stride=9, parts=0), seed=1)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("seed", "parts"), [(1, 0), (2, 17)])
 def test_a_crash_after_any_step(seed, parts):
-    simulate(partial(crash_at_each_step, stride=1, parts=parts), seed=seed, limit=10_000)
+    simulate(partial(crash_at_each_step, parts=parts), seed=seed, limit=10_000)
 
 
 # -- one situation for each safeguard

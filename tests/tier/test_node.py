@@ -146,6 +146,7 @@ def test_a_remote_that_is_down_affects_only_the_data_that_it_holds(node, remote)
     ask(node, "POST", "/locked/key", RESTORE, f"restore&versionId={old}", status=(202,))
     ask(node, "POST", "/locked/key", RESTORE, f"restore&versionId={old}", status=(409,))
     assert "is unavailable" in run(node, "tier", "run", "locked", status=exits.FAILED)
+    ask(node, "DELETE", "/locked", query="lifecycle")
 
     remote.start()
     assert ask(node, "GET", "/locked/key")[1] == SMALL
