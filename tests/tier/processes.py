@@ -56,13 +56,14 @@ def add_tier(node: NodeProcess, tier: str, server, bucket: str, *options: str) -
 
 
 def move_to_a_tier(node: NodeProcess, metrics: Scraper) -> None:
-    """Changes the metrics of tiers. The node is its own remote."""
+    """Changes the metrics of tiers. The node is its own remote, and the object is too small to have shard files."""
     add_tier(node, "COLD", node, "cold", "--trust", node.settings["STORECTL_S3_TLS_CERTIFICATE"])
     ask(node, "PUT", "/warm")
-    ask(node, "PUT", "/warm/key", bytes(200_000))
+    ask(node, "PUT", "/warm/key", bytes(20_000))
     with metrics.expecting(
-        becomes("bucket_tiered_bytes", 200_000, bucket="warm"),
+        becomes("bucket_tiered_bytes", 20_000, bucket="warm"),
         rises("tier_operations_total", 1, tier="COLD", operation="transition", result="ok"),
-        rises("tier_transferred_bytes_total", 200_032, tier="COLD", direction="sent"),
+        rises("tier_transferred_bytes_total", 20_032, tier="COLD", direction="sent"),
     ):
-        ask(node, "PUT", "/warm", transition_rule("COLD"), "lifecycle")
+        any_size = {"x-amz-transition-default-minimum-object-size": "varies_by_storage_class"}
+        ask(node, "PUT", "/warm", transition_rule("COLD"), "lifecycle", any_size)
