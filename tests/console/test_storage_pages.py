@@ -19,8 +19,8 @@ from tests.console.driver import ADMIN_LISTENER, DESKTOP, Console
 from tests.e2e.node import running_node
 from tests.migrate.stores import connect
 from tests.replication.sites import add_remote, rule, set_rules, status
-from tests.waiting import block_until
 from tests.tier.processes import add_tier, run, transition_rule
+from tests.waiting import block_until
 from tests.web.processes import web_configuration
 
 pytestmark = pytest.mark.e2e
