@@ -104,6 +104,7 @@ types: $(STAMP)
 docs: $(STAMP) .cache/zensical/.installed
 	@$(BIN)/python -m tests.docs.generate
 	@$(BIN)/python -m tests.s3.compatibility
+	@$(BIN)/python -m tests.grpc_api.schema
 	@.cache/zensical/bin/python -m tests.docs.site
 
 SEEDS ?= 2000
@@ -128,6 +129,9 @@ postgres: $(STAMP) clients debian-packages
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/kubernetes --override-channels --channel conda-forge \
 	  kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose bubblewrap
 
+.cache/grpcurl/bin/grpcurl:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/grpcurl --override-channels --channel conda-forge grpcurl
+
 .cache/minio/bin/minio:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge \
 	  minio-server=2025.01.20.14.49.07
@@ -135,7 +139,7 @@ postgres: $(STAMP) clients debian-packages
 application-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="docker-registry skopeo pgbackrest postgresql"
 
-INTEROP_PROGRAMS := .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio
+INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 

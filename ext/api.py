@@ -13,7 +13,7 @@ from cluster.base.supervision import Emit
 from cluster.node.coordinator import Coordinator
 from cluster.node.queries import ProcessQuery
 from cluster.node.running import Node
-from ext.site import AdminSite, S3PathHandler, S3PortSite
+from ext.site import AdminSite, ListenerSite, S3PathHandler, S3PortSite
 from s3.operations import S3Operation
 from s3.service import HostClaim
 
@@ -36,6 +36,8 @@ class Extension:
         admin_operations: Served by the storage process.
         routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
             Starlette inside it. The routes of admin operations take precedence.
+        listener: Serves a port of its own in the storage process. It is started with `nursery.start`, and the node is
+            ready only once it has reported that. An error that it raises ends the node.
         consumers: For a class of events, the function that is called with each such event of the process. It must not
             block. See cluster.base.events.
         queries: For a class of questions, the function that answers one in every process, given the coordinator of
@@ -52,6 +54,7 @@ class Extension:
     s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
     admin_operations: Sequence[AdminOperation[Any]] = ()
     routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
+    listener: Callable[[ListenerSite], Awaitable[None]] | None = None
     consumers: Mapping[type, Callable[[Any], None]] = attrs.field(factory=dict)
     queries: Mapping[type[ProcessQuery[Any]], Callable[[Coordinator, Any], Any]] = attrs.field(
         factory=dict

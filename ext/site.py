@@ -5,6 +5,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import attrs
+import trio
 
 from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
 from cluster.admin.service import AdminService, OperationTable
@@ -14,7 +15,9 @@ from cluster.node.running import Node
 from cluster.state.config import Config
 from s3.answered import RequestTrace
 from s3.delegation import ACT_AS_ACCOUNT, DelegatedS3
+from s3.http.certificate import Certificate
 from s3.http.health import Health
+from s3.http.server import ServerSettings
 from s3.protocol.messages import RequestBody, RequestHead, Response as S3Response
 from s3.request import Context, Credential, Credentials, Identity
 
@@ -159,6 +162,25 @@ class S3PortSite:
     emit: Emit
     rng: Random
     find_s3: Callable[[], DelegatedS3]  # may be called once the process serves
+
+
+@attrs.frozen(kw_only=True)
+class ListenerSite:
+    """What an extension needs to serve a port of its own in the storage process.
+
+    Attributes:
+        port: The S3 API of that process.
+        config: Returns the settings in force, which a reload replaces.
+        limits: Returns the time limits and the trusted proxies of the S3 port.
+        certificate: The TLS certificate of the S3 port, if it has one.
+        is_stopping: Set when the node stops. The listener must then return within `stop_seconds` of the limits.
+    """
+
+    port: S3PortSite
+    config: Callable[[], Config]
+    limits: Callable[[], ServerSettings]
+    certificate: Certificate | None
+    is_stopping: trio.Event
 
 
 # Answers a request to a path that an extension has claimed. See s3.service.ClaimedPath.

@@ -10,13 +10,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from email.utils import parsedate_to_datetime
 from pathlib import PurePosixPath
 from urllib.parse import quote, unquote
-from xml.etree import ElementTree as ET
 
 import attrs
 import trio
 
 from s3.browsers.inert import safe_file_name
-from s3.delegation import DelegatedS3, S3Call, S3Caller, send_body
+from s3.delegation import DelegatedS3, S3Call, S3Caller, read_document, send_body
 from s3.errors import S3Error
 from s3.protocol.messages import Response
 
@@ -106,7 +105,7 @@ class Archive:
         query = {"list-type": "2", "encoding-type": "url", "prefix": self.prefix + name}
         while True:
             call = S3Call("GET", self.bucket, query=tuple(query.items()), account=self.account)
-            page = await _read_document(await self.s3.run(call, self.caller))
+            page = read_document(await self.s3.run(call, self.caller))
             for entry in page.iterfind("{*}Contents"):
                 key = unquote(entry.findtext("{*}Key", ""))
                 if not (key.endswith("/") and entry.findtext("{*}Size") == "0"):  # a directory
@@ -138,7 +137,7 @@ class Archive:
             response = await self.s3.run(call, self.caller)
             try:
                 if response.status != 200:
-                    await _read_document(response)
+                    read_document(response)
             except S3Error as error:
                 if error.status >= 500 or error.code == "InvalidAccessKeyId":
                     raise
@@ -165,18 +164,3 @@ async def _write_member(
             await output.drain()
 
         await send_body(response, write)
-
-
-async def _read_document(response: Response) -> ET.Element:
-    """Parses a response of the S3 service. Raises S3Error if it is an error."""
-    pieces: list[bytes] = []
-
-    async def keep(data: bytes) -> None:
-        await trio.lowlevel.checkpoint()
-        pieces.append(data)
-
-    await send_body(response, keep)
-    root = ET.fromstring(b"".join(pieces))  # noqa: S314 - this process has written it
-    if response.status != 200:
-        raise S3Error(root.findtext("Code", ""), root.findtext("Message"))
-    return root

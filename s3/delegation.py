@@ -7,6 +7,7 @@ events apply to it in the same way. Only its address and its authentication diff
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from urllib.parse import quote, urlencode
+from xml.etree import ElementTree as ET
 
 import attrs
 import trio
@@ -114,6 +115,11 @@ class DelegatedS3:
         response.headers = inert_headers(response.headers, call.key, named.get("preview"))
         return response
 
+    def record_refusal(self, remote: str, error: S3Error) -> None:
+        """Publishes the event for a caller that was refused before it could say what it wants."""
+        response = self._service.refuse(remote, error.status, error.code, error.message)
+        response.end(received=0, sent=0, is_complete=True)
+
     async def _identify(self, call: S3Call, caller: S3Caller) -> Identity:
         """Returns the identity with which a call is authorized. Raises S3Error or ClusterError."""
         # An empty key must not turn DeleteObject into DeleteBucket.
@@ -192,6 +198,16 @@ async def send_body(
         if not isinstance(body, bytes):
             with trio.move_on_after(_CLOSE_SECONDS, shield=True):
                 await body.aclose()
+
+
+def read_document(response: Response, *, received: int = 0) -> ET.Element:
+    """Ends a response that is not a stream, and returns its XML, which may be empty. Raises S3Error if it is an error."""
+    body = response.body
+    assert isinstance(body, bytes)
+    response.end(received=received, sent=len(body), is_complete=True)
+    if response.error is not None:
+        raise S3Error(*response.error)
+    return ET.fromstring(body or b"<Empty/>")  # noqa: S314 - this process has written it
 
 
 async def copy_next(body: Reader, limit: int = _COPIED_BYTES) -> bytes:

@@ -399,14 +399,14 @@ def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:
 
 
 def _error_response(head: RequestHead, error: S3Error, request_id: str) -> Response:
-    headers = list(error.headers)
+    headers, said = list(error.headers), (error.code, error.message)
     if error.status == 304 or head.method == "HEAD":
-        return Response(status=error.status, headers=headers, length=0)
+        return Response(status=error.status, headers=headers, length=0, error=said)
     fields = "".join(element(name, value) for name, value in error.fields.items())
     fields += element("Resource", head.path.decode("latin-1"))
     headers.append(XML_TYPE)
     body = _error_body(error.code, error.message + advice_for_path(head), fields, request_id)
-    return Response(status=error.status, headers=headers, body=body)
+    return Response(status=error.status, headers=headers, body=body, error=said)
 
 
 def _error_body(code: str, message: str, fields: str, request_id: str) -> bytes:

@@ -146,11 +146,11 @@ def config_check(config_file: Path | None) -> None:
             expand_drives(config.drives)
         if config.erasure:
             parse_profile(config.erasure)
-        if config.extensions or config.extension_settings or config.disabled_extensions:
+        if config.enabled_extensions or config.extension_settings or config.disabled_extensions:
             from ext.loading import load_extensions  # noqa: PLC0415 - it imports the whole server
 
             load_extensions(
-                config.extensions, config.extension_settings, config.disabled_extensions
+                config.enabled_extensions, config.extension_settings, config.disabled_extensions
             )
     except ConfigError as error:
         fail(str(error), exits.CONFIG)

@@ -33,6 +33,11 @@ from cli.target import refuse_remote
     help="The address of the admin API, the metrics and the console. By default they are not served.",
 )
 @click.option(
+    "--grpc-listen",
+    metavar="HOST:PORT",
+    help="The address of the gRPC API, which needs the extra `grpc`. By default it is not served.",
+)
+@click.option(
     "--peer-listen", metavar="HOST:PORT", help="The address for other nodes (UDP and TCP)."
 )
 @click.option(
@@ -98,6 +103,7 @@ def node_start(
     name: str | None,
     listen: str | None,
     admin_listen: str | None,
+    grpc_listen: str | None,
     peer_listen: str | None,
     peer_address: str | None,
     machine: str | None,
@@ -123,6 +129,7 @@ def node_start(
         "name": name,
         "listen": listen,
         "admin_listen": admin_listen,
+        "grpc_listen": grpc_listen,
         "peer_listen": peer_listen,
         "peer_address": peer_address,
         "machine": machine,

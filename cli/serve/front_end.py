@@ -22,7 +22,7 @@ from ext.api import Extension
 from ext.identity.authenticator import Authenticator
 from ext.identity.oidc.web_identities import WebIdentities
 from ext.identity.token_service import NodeSessionIssuer
-from ext.site import AdminExecutor, S3PortSite
+from ext.site import AdminExecutor, ListenerSite, S3PortSite
 from s3.delegation import DelegatedS3
 from s3.http.certificate import Certificate, PemFiles
 from s3.http.health import Health
@@ -117,6 +117,16 @@ class FrontEnd:
             yield
             has_stopped.set()
             nursery.cancel_scope.deadline = trio.current_time() + _LAST_WORK_SECONDS
+
+    def listener_site(self, config: Callable[[], Config], is_stopping: trio.Event) -> ListenerSite:
+        """Returns what the listeners of extensions get. `config` returns the settings in force."""
+        return ListenerSite(
+            port=self._site,
+            config=config,
+            limits=lambda: client_limits(config(), self._max_connections),
+            certificate=self._certificate,
+            is_stopping=is_stopping,
+        )
 
     async def configure(self, config: Config) -> None:
         """Applies the reloadable settings, and reloads the certificate."""

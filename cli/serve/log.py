@@ -44,7 +44,7 @@ _WARNINGS = frozenset({
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",
     "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
-    "MinioBucketShadowed", "MinioVariablesIgnored",
+    "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced",
 })  # fmt: skip

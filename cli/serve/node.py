@@ -35,7 +35,7 @@ from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
 from cluster.admin.index_renewal import IndexRenewal
 from cluster.admin.service import AdminService
-from cluster.base.listening import bound_port, open_listeners
+from cluster.base.listening import bound_port, listener_url, open_listeners
 from cluster.base.supervision import keep_all_running
 from cluster.node.health import NodeHealth
 from cluster.node.join.admission import StartOptions
@@ -222,6 +222,10 @@ class _Running:
                 copies = [trio.SocketListener(listener.socket.dup()) for listener in listeners]
                 await nursery.start(server.serve, copies)
             admin_url = await self._start_admin_listener(service, front_end, nursery)
+            site = front_end.listener_site(lambda: self._config, self._is_stopping)
+            for extension in self._extensions.values():
+                if extension.listener is not None:
+                    await nursery.start(extension.listener, site)
             self._node = node
             self._announce(node, self._s3_url, admin_url)
             for listener in listeners:
@@ -353,10 +357,7 @@ def _give_up(log: Log, root: trio.lowlevel.Task) -> None:
 
 def _url(config: Config, address: tuple[str, int], listeners: Sequence[trio.SocketListener]) -> str:
     """Returns the URL at which a client on this machine reaches a listener."""
-    host, _ = address
-    shown = "127.0.0.1" if host in {"", "0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
-    scheme = "https" if config.tls_certificate else "http"
-    return f"{scheme}://{f'[{shown}]' if ':' in shown else shown}:{bound_port(listeners)}"
+    return listener_url(address[0], bound_port(listeners), is_secure=bool(config.tls_certificate))
 
 
 def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:

@@ -65,7 +65,7 @@ def start_node(
         settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
         config = settings.current
         extensions = load_extensions(
-            config.extensions, config.extension_settings, config.disabled_extensions
+            config.enabled_extensions, config.extension_settings, config.disabled_extensions
         )
         shared = SharedState(choose_workers(config))
         drives = expand_drives(config.drives)

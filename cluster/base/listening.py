@@ -45,6 +45,12 @@ def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
     return int(listeners[0].socket.getsockname()[1])
 
 
+def listener_url(host: str, port: int, *, is_secure: bool) -> str:
+    """Returns the URL at which a client on this machine reaches a listener."""
+    shown = "127.0.0.1" if host in {"", "0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
+    return f"{'https' if is_secure else 'http'}://{f'[{shown}]' if ':' in shown else shown}:{port}"
+
+
 def address_group(address: str) -> str:
     """Returns the key under which a client counts against per-address limits.
 

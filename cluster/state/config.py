@@ -207,6 +207,19 @@ class Config:
     metrics_public: bool = _setting(
         "admin.metrics_public", False, "Whether /metrics can be read without a credential."
     )
+    grpc_listen: str = _setting(
+        "grpc.listen",
+        "",
+        "The address of the gRPC API, which needs the extra `grpc`. It uses the certificate, the trusted proxies and "
+        "the time limits of the S3 port. If empty, it is not served.",
+    )
+    grpc_max_calls: int = _setting(
+        "grpc.max_calls",
+        128,
+        "The maximum number of open gRPC calls with a token. Each takes a thread and up to 5 MiB.",
+        least=1,
+        most=4096,
+    )
     ack: Literal["shards", "node"] = _setting(
         "write.ack",
         "shards",
@@ -318,11 +331,14 @@ class Config:
             )
         if bool(self.tls_certificate) != bool(self.tls_key):
             raise ConfigError("s3.tls_certificate and s3.tls_key must be set together")
-        for name, address in (("listen", self.peer_listen), ("address", self.peer_address)):
+        for name, address in (
+            ("node.peer_listen", self.peer_listen),
+            ("node.peer_address", self.peer_address),
+            ("admin.listen", self.admin_listen),
+            ("grpc.listen", self.grpc_listen),
+        ):
             if address:
-                _split_address(f"node.peer_{name}", address)
-        if self.admin_listen:
-            _split_address("admin.listen", self.admin_listen)
+                _split_address(name, address)
         if not re.fullmatch(r"(\w[\w.-]{0,62})?", self.name, re.ASCII):
             raise ConfigError(
                 f"node.name: {self.name!r} must be at most 63 letters, digits, dots, hyphens and underscores"
@@ -350,6 +366,16 @@ class Config:
     def admin_address(self) -> tuple[str, int] | None:
         """The host and port of `admin_listen`, or None if the node has no admin listener."""
         return _split_address("admin.listen", self.admin_listen) if self.admin_listen else None
+
+    @property
+    def grpc_address(self) -> tuple[str, int] | None:
+        """The host and port of `grpc_listen`, or None if the node does not serve gRPC."""
+        return _split_address("grpc.listen", self.grpc_listen) if self.grpc_listen else None
+
+    @property
+    def enabled_extensions(self) -> tuple[str, ...]:
+        """The extensions that `extensions` lists, and the one that `grpc_listen` needs."""
+        return (*self.extensions, "grpc") if self.grpc_listen else self.extensions
 
 
 def _check_webhook(text: str) -> None:

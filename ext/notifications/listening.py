@@ -6,7 +6,7 @@ import msgspec
 import trio
 
 from cluster.admin.api.base import AdminCaller, AdminError
-from ext.notifications.api import ObjectEvent, WatchBucket
+from ext.notifications.api import ObjectEvent, WatchBucket, WatchPage
 from ext.notifications.events import EVENT_PATTERNS, event_record
 from ext.notifications.watching import BucketWatch
 from ext.site import S3PortSite
@@ -26,7 +26,8 @@ def listen_operation(find_site: Callable[[], Awaitable[S3PortSite]]) -> S3Operat
     slots = trio.CapacityLimiter(_MAX_LISTENERS)
 
     async def listen(context: Context, request: S3Request) -> Response:
-        if request.verified.scope == "delegated":
+        # gRPC's Watch passes its session token on. The admin interfaces remove that header.
+        if request.verified.scope == "delegated" and b"x-amz-security-token" not in request.headers:
             raise S3Error("NotImplemented", "Only the S3 port serves this. Use WatchBucket.")
         # A policy that allows s3:List* also allows this action, and may not be meant to.
         if not request.identity.access_key:
@@ -35,7 +36,7 @@ def listen_operation(find_site: Callable[[], Awaitable[S3PortSite]]) -> S3Operat
         listing = Need("s3:ListBucket", request.bucket, arguments={"s3:prefix": watch.prefix})
         await request.access.require([listing])
         owner = (await find_bucket(request)).owner
-        stream = _EventStream(await find_site(), request, watch, request.region(context), owner)
+        stream = EventStream(await find_site(), request, watch, request.region(context), owner)
         await stream.begin(slots)
         # Without the second header, nginx would hold the lines back.
         headers = [(b"Content-Type", b"application/x-ndjson"), (b"X-Accel-Buffering", b"no")]
@@ -64,7 +65,7 @@ def _parse_watch(request: S3Request) -> WatchBucket:
     return WatchBucket(request.bucket, prefix, suffix, events)
 
 
-class _EventStream:
+class EventStream:
     """The Reader of the response. It ends when the caller loses its permission, or the events cannot be read."""
 
     def __init__(
@@ -99,15 +100,26 @@ class _EventStream:
     async def next(self) -> Sequence[memoryview] | None:
         """See Reader."""
         try:
-            events = (await self._watch.next()).events
-            if not events and trio.current_time() < self._ping_at:
-                return []
-            await self._authorize_again()
-        except (AdminError, S3Error):
+            page = await self.next_page()
+        except S3Error:
             return None  # clients connect again, and then get the reason
+        if page is None:
+            return []
+        lines = [[self._record_of(event)] for event in page.events] or [[]]
+        return [memoryview(msgspec.json.encode({"Records": one}) + b"\n") for one in lines]
+
+    async def next_page(self) -> WatchPage | None:
+        """Waits half a second, and returns the events, or None if nothing is to be sent. Raises S3Error or ClusterError."""
+        try:
+            page = await self._watch.next()
+        except AdminError as error:
+            raise S3Error("ServiceUnavailable", reason=str(error)) from error
+        has_news = page.events or page.skipped or page.unreachable
+        if not has_news and trio.current_time() < self._ping_at:
+            return None
+        await self._authorize_again()
         self._ping_at = trio.current_time() + _PING_SECONDS
-        documents = [{"Records": [self._record_of(event)]} for event in events] or [{"Records": []}]
-        return [memoryview(msgspec.json.encode(one) + b"\n") for one in documents]
+        return page
 
     def give_back(self, unsent: list[memoryview]) -> None:
         """See Reader. A body without a length is always sent completely."""

@@ -105,6 +105,12 @@ def check_head(head: bytes) -> CheckedHead:
     return CheckedHead(headers, b"\r\n".join((*framing_lines, b"", b"")))
 
 
+def is_header(name: bytes, value: bytes) -> bool:
+    """Returns whether a request could carry this header (RFC 9110, section 5)."""
+    found = _HEADER.fullmatch(b"%b:%b" % (name, value))
+    return found is not None and found[1] == name
+
+
 def _check_request_line(line: bytes) -> tuple[bytes, bytes | None]:
     """Returns the line with its target in ASCII origin form, and the authority if the target was an absolute URL."""
     found = _REQUEST_LINE.fullmatch(line)

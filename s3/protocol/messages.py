@@ -188,6 +188,7 @@ class Response:
     length: int | None = None
     close: bool = False  # whether this response ends the connection
     deleted: Sequence[tuple[str, str | None]] = ()  # keys and version ids, for the audit log
+    error: tuple[str, str] | None = None  # its code and message, which a HEAD has no body for
     on_end: Callable[[int, int, bool], None] | None = None  # gets the arguments of `end`
 
     def end(self, *, received: int, sent: int, is_complete: bool) -> None:

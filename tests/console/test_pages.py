@@ -27,7 +27,8 @@ WATCHING = """{"Version": "2012-10-17", "Statement": [
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with running_node(tmp_path_factory.mktemp("console"), arguments=ADMIN_LISTENER) as node:
+    arguments = (*ADMIN_LISTENER, "--grpc-listen=127.0.0.1:0")
+    with running_node(tmp_path_factory.mktemp("console"), arguments=arguments) as node:
         yield node
 
 
@@ -157,6 +158,10 @@ def test_the_settings_in_force_can_be_searched(console, node):
     console.visit("/settings?view=checks")
     expect(page.get_by_role("row", name="clocks")).to_contain_text("Passed")
     console.check("checks")
+
+    page.get_by_role("link", name="gRPC").click()
+    expect(page.get_by_role("row", name="http://127.0.0.1:")).to_contain_text("None")
+    console.check("grpc")
 
 
 def test_a_scrub_shows_a_damaged_shard_among_the_errors_of_its_drive(console, node):

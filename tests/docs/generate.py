@@ -9,6 +9,7 @@ import attrs
 import click
 
 import cli.serve.start  # noqa: F401 - registers the meters of the node
+import ext.grpc.meters  # noqa: F401 - an extra, which not every node loads
 from cli.main import main
 from cluster.base.meters import METERS
 from cluster.state.config import Config, accepted_values
@@ -44,7 +45,7 @@ has the label `node`, the name of the node that reports it. The label `drive` ho
   has more than 1,000 series. Further label values are counted under `(other)`."""
 # The first words of the names in each section. All other metrics are in the last one.
 _METRIC_SECTIONS = {
-    "S3 requests": ("s3", "health", "tls", "website", "access"),
+    "S3 requests": ("s3", "grpc", "health", "tls", "website", "access"),
     "Buckets": ("bucket", "feed", "lifecycle", "tier"),
     "The cluster and its erasure sets": ("cluster", "set", "peer"),
     "Drives": ("drive",),

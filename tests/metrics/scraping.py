@@ -10,6 +10,7 @@ import attrs
 from prometheus_client.parser import text_string_to_metric_families
 
 import cli.serve.start  # noqa: F401 - registers the meters of the node
+import ext.grpc.meters  # noqa: F401 - an extra, which not every node loads
 from cluster.base.meters import METERS, HistogramMeter
 from ext.loading import load_extensions
 from tests.e2e.client import connect_to
@@ -28,6 +29,7 @@ CLUSTER_FAMILIES = {
 }
 # These need a consumer of the change feed. See tests/e2e/test_change_feed.py.
 FEED_FAMILIES = {name for name in METERS if name.startswith("feed_")}
+GRPC_FAMILIES = {name for name in METERS if name.startswith("grpc_")}  # see tests/grpc_api/
 
 
 def fetch(url: str, path: str, token: str = "") -> tuple[int, str]:

@@ -30,6 +30,7 @@ from tests.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
     FEED_FAMILIES,
+    GRPC_FAMILIES,
     Scraper,
     becomes,
     fetch,
@@ -117,7 +118,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
     finally:
         node.kill()
     assert len(METERS) >= 66
-    assert METERS.keys() - metrics.checked - FEED_FAMILIES == CLUSTER_FAMILIES | {
+    assert METERS.keys() - metrics.checked - FEED_FAMILIES - GRPC_FAMILIES == CLUSTER_FAMILIES | {
         "internal_errors_total"
     }
 

@@ -76,6 +76,7 @@ def check_certificates(config: Config, state: Path, now_ms: int) -> Iterator[Che
         for name, address in (
             ("node.listen", config.address),
             ("admin.listen", config.admin_address),
+            ("grpc.listen", config.grpc_address),
         ):
             if address is not None and not _is_loopback(address[0]):
                 problem = f"{name} serves plain HTTP to the network: set s3.tls_certificate and s3.tls_key"

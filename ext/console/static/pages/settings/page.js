@@ -1,4 +1,4 @@
-// The settings in force on each node, and the checks of `storectl doctor`.
+// The settings in force on each node, the checks of `storectl doctor`, and the gRPC listeners.
 
 import { api } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
@@ -17,22 +17,34 @@ const SEVERITIES = {
   ok: ["ok", "Passed"],
 };
 
+const VIEWS = [
+  { view: "", label: "In force", action: "admin:GetSettings", show: settings },
+  { view: "checks", label: "Checks", action: "admin:GetDiagnosis", show: checks },
+  { view: "grpc", label: "gRPC", action: "admin:GetGrpcStatus", show: grpcListeners },
+];
+
 export async function render({ query, signal }) {
-  const showsChecks = query.view === "checks";
-  const content = await (showsChecks ? checks(signal) : settings(signal, query.node));
+  const current = VIEWS.find(({ view }) => view === query.view) ?? VIEWS[0];
+  const offered = VIEWS.filter(({ action }) => may(action));
+  const content = await current.show(signal, query.node);
   const description =
     "Settings come from each node's configuration file, environment and flags. Secrets are never shown.";
   return [
     pageHeader({
       title: "Settings",
       description,
-      actions: showsChecks && button("Check again", { icon: "refresh", onclick: refresh }),
+      actions:
+        current !== VIEWS[0] && button("Check again", { icon: "refresh", onclick: refresh }),
     }),
-    may("admin:GetDiagnosis") &&
-      tabs("Views", [
-        { label: "In force", href: href("/settings"), isCurrent: !showsChecks },
-        { label: "Checks", href: href("/settings", { view: "checks" }), isCurrent: showsChecks },
-      ]),
+    offered.length > 1 &&
+      tabs(
+        "Views",
+        offered.map(({ view, label }) => ({
+          label,
+          href: href("/settings", view ? { view } : {}),
+          isCurrent: view === current.view,
+        })),
+      ),
     content,
   ];
 }
@@ -118,4 +130,23 @@ async function checks(signal) {
     {},
     table({ label: "Checks", columns, rows: findings.toSorted((a, b) => rank(a) - rank(b)) }),
   );
+}
+
+async function grpcListeners(signal) {
+  const { listeners, others } = await api.get("/grpc", {}, { signal });
+  const ended = (listener) =>
+    Object.entries(listener.calls)
+      .map(([code, count]) => `${count} ${code}`)
+      .join(", ");
+  const columns = [
+    { title: "Node", cell: (listener) => h("strong", listener.node_name) },
+    { title: "Address on that node", cell: (listener) => h("span.mono", listener.url) },
+    { title: "Open calls", numeric: true, cell: (listener) => `${listener.calls_in_flight}` },
+    { title: "Calls since the start", wide: true, cell: (listener) => ended(listener) || "None" },
+  ];
+  return [
+    card({}, table({ label: "gRPC listeners", columns, rows: listeners })),
+    others.length > 0 &&
+      h("p.hint", `These nodes do not serve gRPC, or have not answered: ${others.join(", ")}.`),
+  ];
 }

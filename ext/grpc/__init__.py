@@ -1,0 +1,1 @@
+"""The gRPC API (ADR 53). Only `extension`, `meters` and `status` may be imported before a node has forked."""

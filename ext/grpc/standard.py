@@ -1,0 +1,93 @@
+"""gRPC's standard services for health checks and for reflection, which need no token.
+
+Sources: doc/health-checking.md and doc/server-reflection.md in gRPC's repository.
+"""
+
+from collections.abc import Awaitable, Callable
+
+import trio
+from grpc import StatusCode
+from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
+from grpc_reflection.v1alpha import reflection
+from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest
+
+from ext.grpc.calls import CallStatus, GrpcCall
+from ext.grpc.exchange import decode_message
+from ext.grpc.schema import OBJECTS_SERVICE
+from ext.site import ListenerSite
+
+MAX_ANONYMOUS_CALLS = 64
+_MAX_HEALTH_WATCHES = MAX_ANONYMOUS_CALLS // 2
+_HEALTH = "grpc.health.v1.Health"
+_POLL_SECONDS = 0.5
+
+
+class StandardServices:
+    """The methods of both services. They raise S3Error for a malformed request, and BodyError if the client has left."""
+
+    def __init__(self, site: ListenerSite) -> None:
+        self._site = site
+        self._calls: dict[GrpcCall, None] = {}  # oldest first
+        self._watches = trio.CapacityLimiter(_MAX_HEALTH_WATCHES)
+        self._reflection = reflection.ReflectionServicer(
+            [OBJECTS_SERVICE.full_name, _HEALTH, reflection.SERVICE_NAME]
+        )
+        self.methods: dict[str, Callable[[GrpcCall], Awaitable[CallStatus]]] = {
+            f"/{_HEALTH}/Check": self._check_health,
+            f"/{_HEALTH}/Watch": self._watch_health,
+            # The two versions have the same messages.
+            "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": self._reflect,
+            "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": self._reflect,
+        }
+
+    async def answer(self, path: str, call: GrpcCall) -> CallStatus:
+        """Runs a method. If too many calls are open, the oldest is cancelled, so idle ones cannot block a health check."""
+        if len(self._calls) >= MAX_ANONYMOUS_CALLS:
+            oldest = next(iter(self._calls))
+            del self._calls[oldest]
+            oldest.cancel()
+        self._calls[call] = None
+        try:
+            return await self.methods[path](call)
+        finally:
+            self._calls.pop(call, None)
+
+    @property
+    def _seconds(self) -> float:
+        return self._site.limits().head_seconds
+
+    async def _check_health(self, call: GrpcCall) -> CallStatus:
+        request = decode_message(HealthCheckRequest, await call.receive(self._seconds))
+        health = await self._health_of(request.service)
+        if health.status == HealthCheckResponse.SERVICE_UNKNOWN:
+            return CallStatus(StatusCode.NOT_FOUND, "There is no such service.")
+        await call.send(health.SerializeToString(), self._seconds)
+        return CallStatus()
+
+    async def _watch_health(self, call: GrpcCall) -> CallStatus:
+        request = decode_message(HealthCheckRequest, await call.receive(self._seconds))
+        if not self._watches.available_tokens:
+            return CallStatus(StatusCode.RESOURCE_EXHAUSTED, "Too many clients watch the health.")
+        async with self._watches:
+            sent, is_last = None, False
+            while not (call.has_ended or is_last):
+                is_last = self._site.is_stopping.is_set()
+                if (health := await self._health_of(request.service)) != sent:
+                    await call.send(health.SerializeToString(), self._seconds)
+                    sent = health
+                with trio.move_on_after(_POLL_SECONDS):
+                    await self._site.is_stopping.wait()
+        return CallStatus(StatusCode.UNAVAILABLE, "This node is stopping.")
+
+    async def _health_of(self, service: str) -> HealthCheckResponse:
+        if service not in {"", OBJECTS_SERVICE.full_name}:
+            return HealthCheckResponse(status="SERVICE_UNKNOWN")
+        is_ready = not self._site.is_stopping.is_set() and (await self._site.port.health.ready())[0]
+        return HealthCheckResponse(status="SERVING" if is_ready else "NOT_SERVING")
+
+    async def _reflect(self, call: GrpcCall) -> CallStatus:
+        while (data := await call.receive(self._seconds)) is not None:
+            request = decode_message(ServerReflectionRequest, data)
+            for response in self._reflection.ServerReflectionInfo([request], None):
+                await call.send(response.SerializeToString(), self._seconds)
+        return CallStatus()
