@@ -7,7 +7,7 @@ for too long. A chosen change is on a majority of the drives, so some node alway
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 import trio
@@ -81,9 +81,21 @@ class ChangeCollector:
         while cursor is not None:
             with trio.fail_after(_DRIVE_SECONDS):
                 page, cursor = await outbox.read(cursor, OUTBOX_PAGE_ROWS)
-            if rows := [one.row for one in page if _has_change_until(one, until_ms)]:
-                await self._queue(await read_changes(self._table, self._set_id, rows))
+            overdue = [copy for copy in page if _has_change_until(copy, until_ms)]
+            if overdue:
+                await self._queue_overdue(overdue)
                 await self._queue_ready()  # a long search must not let a hot key grow
+
+    async def _queue_overdue(self, copies: Sequence[ScanRow]) -> None:
+        """Reads only the rows about which nothing is known, so that a node that lags does not add to its own load."""
+        known, unknown = dict[RowKey, ChosenChanges](), list[RowKey]()
+        for copy in copies:
+            through = self._queued.get(copy.row)
+            if through is not None and through.pack() >= (copy.ballot or b""):
+                known[copy.row] = ChosenChanges(through, ())  # the drive may have missed the drop
+            elif copy.row not in self._ready:
+                unknown.append(copy.row)
+        await self._queue(known | await read_changes(self._table, self._set_id, unknown))
 
     async def _queue(self, rows: Mapping[RowKey, ChosenChanges]) -> None:
         unqueued = {row: self._without_queued(row, chosen) for row, chosen in rows.items()}

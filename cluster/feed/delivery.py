@@ -75,24 +75,33 @@ class SetDelivery:
         self._label = consumer.prefix.rstrip(":")
         self._queues: dict[str, _Progress] = {}
         self._nursery: trio.Nursery | None = None
-        self._scope = trio.CancelScope()
+        self._scope, self._is_used = trio.CancelScope(), trio.Event()
 
     async def run(self) -> None:
-        """Finds the queues that are not empty, and then waits for `add_segment`."""
+        """Runs until `stop` is called."""
         with self._scope:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 try:
-                    for row in await self._find_queues():
-                        self.add_segment(row, is_deferred=False)
-                        self.add_segment(row, is_deferred=True)
-                    await trio.sleep_forever()
+                    await self._watch_queues()
                 finally:
                     self._nursery = None
 
     def stop(self) -> None:
         """Cancels all deliveries, whose changes stay in their queues."""
         self._scope.cancel()
+
+    async def _watch_queues(self) -> None:
+        """Finds the queues that are not empty: at once, and rarely from the first segment on.
+
+        `add_segment` normally tells of every segment, but the leader's drive can miss one until its next repair.
+        """
+        while True:
+            for row in await self._find_queues():
+                self.add_segment(row, is_deferred=False)
+                self.add_segment(row, is_deferred=True)
+            await self._is_used.wait()
+            await trio.sleep(self._settings.rescan_seconds)
 
     async def _find_queues(self) -> Sequence[RowKey]:
         while True:
@@ -106,6 +115,7 @@ class SetDelivery:
         subscriber = segment_subscriber(row)
         if self._nursery is None or not subscriber.startswith(self._consumer.prefix):
             return  # without a nursery, `run` has yet to find the queues
+        self._is_used.set()
         progress = self._queues.get(subscriber)
         if progress is None:
             progress = self._queues[subscriber] = _Progress()

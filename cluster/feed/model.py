@@ -114,6 +114,7 @@ class FeedSettings:
         review_seconds: The interval at which a node determines the sets that it leads, and looks for overdue changes.
         overdue_seconds: The age at which the leader collects a change that it was not told about.
         standby_seconds: How much longer each further drive of the set waits before it does so.
+        rescan_seconds: The interval at which a leader that has delivered changes looks for queues that it has missed.
         first_retry_seconds: The delay after a failed delivery. It doubles with each further failure.
         last_retry_seconds: The limit of that delay.
     """
@@ -123,5 +124,6 @@ class FeedSettings:
     review_seconds: float = 1.0
     overdue_seconds: float = 2.0
     standby_seconds: float = 10.0
+    rescan_seconds: float = 60.0
     first_retry_seconds: float = 0.5
     last_retry_seconds: float = 30.0

@@ -73,16 +73,15 @@ class ChangeFeed(SubscriberQueues):
     @property
     def led_share(self) -> float:
         """The fraction of the cluster's sets that this node leads, by which a consumer can divide a common limit."""
-        set_ids = self._set_ids()
-        return len(self._leading.keys() & set_ids) / max(len(set_ids), 1)
+        return len(self._leading) / max(len(self._set_ids()), 1)
 
     async def run(self) -> None:
         """Runs until cancelled. It accesses no drive unless that drive has changes."""
         try:
             async with trio.open_nursery() as nursery:
                 while True:
-                    for one in self._layout().sets:
-                        self._review(one.set_id, nursery)
+                    for set_id in self._set_ids():
+                        self._review(set_id, nursery)
                     await trio.sleep(self._settings.review_seconds)
         finally:
             for set_id in list(self._leading):

@@ -9,6 +9,7 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.feed import backlog, collector, outboxes
 from cluster.feed.collector import ChangeCollector
+from cluster.feed.delivery import SetDelivery
 from cluster.feed.model import SubscriberUnavailableError
 from cluster.feed.outboxes import ChosenChanges
 from cluster.feed.queues import ChangeQueue
@@ -41,7 +42,7 @@ LEADER, SECOND, THIRD = NODES
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("world", "scenario", "share"),
-    [("feed", feed.scenario, 8), ("feed-changing", feed.changing_scenario, 16)],
+    [("feed", feed.scenario, 10), ("feed-changing", feed.changing_scenario, 20)],
     ids=["cluster", "changing"],
 )
 def test_seeds(request, world, scenario, share):
@@ -160,6 +161,21 @@ async def all_drives_are_replaced(rng, trace):
 @pytest.mark.long
 def test_a_change_outlives_all_drives_that_accepted_it():
     simulate(all_drives_are_replaced, seed=1)
+
+
+async def the_leader_misses_a_segment(rng, trace):
+    async with subscribed(rng, trace) as (_, clients, store, bucket):
+        await clients.put(store, bucket, b"first")
+        await trio.sleep(3)
+        with replaced(SetDelivery, "add_segment", lambda _: lambda *_, **__: None):
+            await clients.put(store, bucket, b"second")
+            await trio.sleep(3)
+        assert clients.deliveries == 2
+
+
+@pytest.mark.long
+def test_a_segment_that_the_leader_has_missed_is_found_later():
+    simulate(the_leader_misses_a_segment, seed=1)
 
 
 async def only_the_leader_accepts(rng, trace):
