@@ -6,14 +6,16 @@ the state, without a new ballot. The copies of one state can therefore differ in
 missing from any of them is known to be in the queues (I23).
 """
 
+import functools
 from collections.abc import Callable, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.register.anti_entropy import RowAt
-from cluster.register.records import ChangeKind, KeyState, PendingChange, Version
+from cluster.register.records import ChangeKind, KeyState, PendingChange, Version, encode_state
 
 
 class Subscription(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -87,13 +89,29 @@ class Announcement(msgspec.Struct, frozen=True):
     observer: Callable[[PendingChange], None] | None = None
 
 
-class DropChanges(msgspec.Struct, frozen=True, kw_only=True):
+class DropChanges(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
     """Announces that the changes of each row, up to a ballot at which it was chosen, are in their queues.
 
     Like LEARN, it states a fact, so every drive obeys it in any epoch. Losing it can only cause duplicates.
     """
 
     rows: Sequence[RowAt]
+
+    def apply(self, named: RowAt, state: KeyState) -> tuple[KeyState, bytes] | None:
+        """Returns the result of `without_changes` for one of the rows, and its encoding.
+
+        The drives of a node normally share their states, so it is computed once for all that receive this message.
+        """
+        before, result = self._results.get(named.row, (None, None))
+        if before is not state:
+            after = without_changes(state, named.ballot)
+            result = None if after is None else (after, encode_state(after))
+            self._results[named.row] = state, result
+        return result
+
+    @functools.cached_property
+    def _results(self) -> dict[RowKey, tuple[KeyState | None, tuple[KeyState, bytes] | None]]:
+        return {}
 
 
 def add_change(

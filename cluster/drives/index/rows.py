@@ -76,6 +76,8 @@ class Batch:
     """The changes of one transaction, collected on the Trio thread and written by the writer thread."""
 
     heads: dict[RowKey, HeadRow | None] = attrs.field(factory=dict)  # None: delete
+    # Stored rows that keep their ballots and their counts. This is applied before `heads`, and costs less.
+    states: dict[RowKey, HeadRow] = attrs.field(factory=dict)
     chosen: set[RowKey] = attrs.field(factory=set)  # rows not in `heads` to mark as chosen
     bodies: dict[int, bytes] = attrs.field(factory=dict)
     drop_bodies: set[int] = attrs.field(factory=set)

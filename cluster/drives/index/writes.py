@@ -20,8 +20,8 @@ from cluster.register.messages import CHOSEN
 (
     _NOTHING, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _DROP_BODY, _PUT_BODY, _DROP_HEAD, _OPEN_UPLOAD, _CLOSE_UPLOAD, _PUT_SHARD,
     _DROP_SHARD, _PUT_MISSING, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE, _DROP_GARBAGE, _REPLACE_CHECK,
-    _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE,
-) = range(24)  # fmt: skip
+    _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE, _SET_STATE,
+) = range(25)  # fmt: skip
 _LAST_FREQUENT = _DROP_BODY  # small PUTs and DELETEs use only the kinds up to this one
 _EACH = "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j, new.k, new.l, new.m)"  # one change names up to 13 rows
 # The statements of each kind of change. ext/postgres translates them, so they should keep to the forms used here.
@@ -30,6 +30,7 @@ CHANGE_STATEMENTS = {
         "INSERT OR REPLACE INTO head VALUES (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j); "
         "INSERT INTO body SELECT new.k, new.l, new.m WHERE new.k IS NOT NULL"
     ),
+    _SET_STATE: "UPDATE head SET flags=new.b, state=new.c, bodies=new.d, crc=new.e WHERE row=new.a",
     _DROP_HEAD: "DELETE FROM head WHERE row=new.a",
     _MARK_CHOSEN: f"UPDATE head SET flags=flags|{CHOSEN} WHERE row {_EACH}",
     _PUT_BODY: "INSERT INTO body VALUES (new.a, new.b, new.c)",
@@ -144,6 +145,7 @@ def _write(db: apsw.Connection, changes: Sequence[_Change]) -> None:
 
 def list_changes(batch: Batch) -> Iterator[_Change]:
     """Yields the changes in the order in which they must be applied."""
+    yield from map(_set_state, batch.states.values())
     bodies = iter(batch.bodies.items())
     for row, h in batch.heads.items():
         yield (_DROP_HEAD, row) if h is None else _put_head(h, next(bodies, None))
@@ -175,6 +177,10 @@ def _for_each(kind: int, keys: Collection[RowKey] | Collection[int]) -> list[_Ch
     """Groups keys into changes in sorted order, because adjacent rows share pages."""
     ordered, most = sorted(keys), _COLUMNS - 1
     return [(kind, *ordered[at : at + most]) for at in range(0, len(ordered), most)]
+
+
+def _set_state(head: HeadRow) -> _Change:
+    return _SET_STATE, head.row, head.flags, head.state, head.bodies, head.crc
 
 
 def _put_head(head: HeadRow, body: tuple[int, bytes] | None) -> _Change:

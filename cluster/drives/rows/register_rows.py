@@ -4,13 +4,12 @@ Changing a row also updates everything that depends on it: its bodies, the table
 garbage entries for data that is no longer referenced.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
 import trio
 from msgspec.structs import replace
 
-from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import FoundHeads, GroupRead
@@ -28,7 +27,7 @@ from cluster.drives.rows.queues.undecided_rows import UndecidedRows
 from cluster.drives.rows.superseded import SupersededData
 from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
 from cluster.register.anti_entropy import RowAt
-from cluster.register.changes import without_changes
+from cluster.register.changes import DropChanges
 from cluster.register.counts import count_register
 from cluster.register.keys import is_object, owner_row
 from cluster.register.messages import (
@@ -290,25 +289,30 @@ class RegisterRows:
         if self.outbox.on_chosen is not None:
             self.outbox.on_chosen(key, register)
 
-    def drop_changes(self, rows: Sequence[RowAt]) -> None:
+    def drop_changes(self, message: DropChanges) -> None:
         """Removes queued changes from rows, which keep their ballots. Nothing waits for this write."""
-        for key, through in rows:
-            row = self.cache.get(key)
+        for named in message.rows:
+            row = self.cache.get(named.row)
             if row is not None:
-                self._drop_changes(key, through, row)
+                self._drop_changes(message, named, row)
             else:
-                self.with_row(key, partial(self._drop_changes, key, through), ignore_reply)
+                self.with_row(named.row, partial(self._drop_changes, message, named), ignore_reply)
 
-    def _drop_changes(self, key: RowKey, through: Ballot, row: Row) -> None:
-        held, commits = row.register, self._commits
-        if held is None or (state := without_changes(held.state, through)) is None:
+    def _drop_changes(self, message: DropChanges, named: RowAt, row: Row) -> None:
+        held, key, batch = row.register, named.row, self._commits.batch
+        if held is None or (dropped := message.apply(named, held.state)) is None:
             return
-        row.register, row.flag_seq = Register(held.ballot, state, held.chosen), commits.seq
-        commits.batch.heads[key] = _head_row(key, row.register, encode_state(state), row)
-        commits.batch.chosen.discard(key)
+        state, encoded = dropped
+        register = row.register = Register(held.ballot, state, held.chosen)
+        row.flag_seq = self._commits.seq
+        if key in batch.heads:
+            batch.heads[key] = _head_row(key, register, encoded, row)
+        else:
+            bodies = pack_bodies(row.body_rowids.items())
+            batch.states[key] = HeadRow(key, held.ballot, _flags_of(register), encoded, bodies)
         self.chosen_flags.drop(key)
-        if not commits.batch.has_deferred:
-            commits.defer()
+        if not batch.has_deferred:
+            self._commits.defer()
 
     def delete(self, key: RowKey, row: Row) -> None:
         """Deletes a row and its bodies in the open batch."""
@@ -327,14 +331,17 @@ class RegisterRows:
 
 
 def _head_row(key: RowKey, register: Register, encoded: bytes, row: Row) -> HeadRow:
-    state, rowids = register.state, row.body_rowids
+    bodies = pack_bodies(row.body_rowids.items()) if row.body_rowids else b""
+    counts = count_register(key, register.state)
+    return HeadRow(key, register.ballot, _flags_of(register), encoded, bodies, counts)
+
+
+def _flags_of(register: Register) -> int:
+    state = register.state
     if state.versions:
         flags = 0 if state.versions[0].delete_marker else LIVE
     else:
         flags = 0 if state.uploads else GONE
     if register.chosen:
         flags |= CHOSEN
-    if state.changes:
-        flags |= CHANGES
-    bodies = pack_bodies(rowids.items()) if rowids else b""
-    return HeadRow(key, register.ballot, flags, encoded, bodies, count_register(key, state))
+    return flags | CHANGES if state.changes else flags

@@ -128,7 +128,7 @@ class Registers:
         elif isinstance(request, ReadCounts):
             self._listings.show_counts(request, reply)
         elif isinstance(request, DropChanges):
-            self.rows.drop_changes(request.rows)
+            self.rows.drop_changes(request)
             reply(Done())
         elif isinstance(request, Fence):
             self._fence(request, reply)

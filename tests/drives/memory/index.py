@@ -51,6 +51,10 @@ class MemoryIndex:
 
     def apply(self, batch: Batch) -> None:
         """Write a batch."""
+        for row in batch.states.keys() & self.rows.keys():
+            assert batch.states[row].ballot == self.rows[row].ballot
+            self.rows[row] = batch.states[row]
+            self.corrupt.discard(row)
         for row, head in batch.heads.items():
             self._put_head(row, head)
         for row in batch.chosen & self.rows.keys():
