@@ -46,6 +46,7 @@ class Oracle:
         self._damaged = {}  # (drive, (data id, position)): what a bad disk has made of it
         self._buried = {}  # row: the highest ballot at which a tombstone was proposed
         self._ballots = {}  # drive: {row: ballot} at the last look
+        self._placed = None  # the ids of the drives that had a position at the last look
 
     def members(self):
         """The drives of all sets."""
@@ -166,6 +167,7 @@ class Oracle:
             self._check_prints(drive)
             self._check_rows(drive)
         self.check_repair_queue()
+        self._placed = {drive.drive_id for drive in self.members()}
 
     def _check_prints(self, drive):
         """I6: a shard's bytes never change under its name, unless the disk changes them."""
@@ -195,11 +197,17 @@ class Oracle:
                 if self._buried.get(row, BALLOT_ZERO) < ballot:
                     raise ViolationError(f"I9: {row!r} at {ballot} was purged, and is no tombstone")
                 for other in self.holders(drive, row):
-                    if self._durable_ballot(other, row, ballot) < ballot:
+                    is_below = self._durable_ballot(other, row, ballot) < ballot
+                    if is_below and not self._is_new_and_empty(other, row):
                         raise ViolationError(
                             f"I9: {row!r} was purged at {ballot}, {other.drive_id[0]} is below"
                         )
         self._ballots[drive.drive_id] = now
+
+    def _is_new_and_empty(self, drive, row):
+        """Whether the drive got its position since the last look, and so perhaps after a purge, and has no such row."""
+        is_new = self._placed is not None and drive.drive_id not in self._placed
+        return is_new and drive.state not in VOTING and row not in drive.disk.index.rows
 
     def dead(self):
         """Buckets that some drive knows to be gone."""
