@@ -113,7 +113,7 @@ class TaskQueue(enum.Enum):
     RESTORE = "restore"
 
 
-class TierTask(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class TierTask(msgspec.Struct, frozen=True, array_like=True):
     """A durable reminder to compare a copy with the version that it was made for."""
 
     kind: TaskKind

@@ -197,7 +197,7 @@ groups:
           runbook_url: docs/how-to/alerts.md#storectlinternalerrors
 
       - alert: StorectlTierFailing
-        expr: sum by (node, tier) (increase(storectl_tier_operations_total{result="failed"}[90m])) > 1
+        expr: sum without (operation, result) (increase(storectl_tier_operations_total{result="failed"}[90m])) > 1
         for: 15m
         labels:
           severity: warning
