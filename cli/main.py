@@ -8,6 +8,7 @@ import click
 
 from cli.exits import CONFIG, fail
 from cli.target import remote_options
+from storectl import __version__
 
 # The module and the name of each group of commands.
 _GROUPS = {
@@ -114,7 +115,7 @@ def node() -> None:
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @remote_options(hidden=False)
-@click.version_option(package_name="storectl")
+@click.version_option(__version__)
 def main() -> None:
     """An S3-compatible object store that runs as a cluster of equal peers.
 

@@ -13,14 +13,15 @@ import click
 from cli import exits
 from cli.client import call_node
 from cli.commands.backup import BACKUP_COMMANDS
-from cli.commands.options import CONFIG_FILE, JSON, STATE
+from cli.commands.options import CONFIG_FILE, JSON, STATE, YES, confirm
 from cli.commands.recovery import recover, resume_collection
 from cli.exits import fail
-from cli.output.console import print_warning, show, table
+from cli.output.console import paragraph, print_warning, show, table
 from cli.output.status import print_cluster_status, print_object
 from cli.target import refuse_remote
 from cluster.admin.api.settings import GetSettings, SettingsReport
 from cluster.admin.api.status import ClusterStatus, GetClusterStatus, InspectObject
+from cluster.admin.api.upgrades import PlanUpgrade, UpgradeCluster
 from cluster.base.errors import ConfigError
 from cluster.erasure.profile import parse_profile
 from cluster.state.config import describe_settings, expand_drives, load_config
@@ -31,7 +32,7 @@ _WATCH_SECONDS = 2.0
 
 @click.group("cluster", commands=[*BACKUP_COMMANDS, recover, resume_collection])
 def cluster_group() -> None:
-    """Show the state of the cluster, back it up, and restore it."""
+    """Show the state of the cluster, back it up, restore it, and finish an upgrade."""
 
 
 @cluster_group.command("status")
@@ -63,6 +64,38 @@ def _exit_status(status: ClusterStatus) -> int:
     # After a forced recovery a set may have its quorum, and still too few drives to decode its objects.
     is_readable = status.tolerates.read_drives != -1 and not status.unreadable.objects
     return exits.OK if status.ready and is_readable else exits.FAILED
+
+
+@cluster_group.command("upgrade")
+@YES
+@STATE
+def cluster_upgrade(*, yes: bool, state: Path | None) -> None:
+    """Finish an upgrade by raising the feature level to the highest that all nodes support.
+
+    Run it when all nodes have the new version, and you are sure that you will keep it. It turns on the features that
+    need new formats, and cannot be undone: older versions then refuse to start. All nodes must be running.
+
+    The exit status is 1 if some nodes have yet to be upgraded, and 6 if a node does not answer.
+    """
+    plan = call_node(state, PlanUpgrade())
+    cells = [(node.node_name, node.version, node.supported_level) for node in plan.nodes]
+    table(("node", "version", "supports level"), cells)
+    levels, current = [node.supported_level for node in plan.nodes], plan.feature_level
+    stays = f"the feature level stays at {current}"
+    if plan.unreachable:
+        fail(f"{stays}: start {', '.join(plan.unreachable)} first", exits.UNAVAILABLE)
+    if max(levels) == current:
+        paragraph(f"{stays}, which is the highest that the nodes support")
+        return
+    if min(levels) == current:
+        fail(f"{stays}: upgrade the nodes that support no higher one first", exits.FAILED)
+    paragraph(
+        f"The feature level will rise from {current} to {min(levels)}. This cannot be undone: versions that do not "
+        "support the new level will refuse to start."
+    )
+    confirm(yes=yes)
+    raised = call_node(state, UpgradeCluster(min(levels)))
+    paragraph(f"the cluster is at feature level {raised.feature_level}")
 
 
 @click.group("object")

@@ -41,8 +41,17 @@ def print_cluster_status(status: ClusterStatus) -> None:
             "redundancy until then"
         )
     paragraph(describe_scrub_age(status.scrub))
+    paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)
+
+
+def _describe_versions(status: ClusterStatus) -> str:
+    versions = sorted({node.version for node in status.nodes if not node.is_excluded})
+    line = f"storectl {' and '.join(versions)} at feature level {status.feature_level}"
+    if status.supported_level > status.feature_level:
+        return f"{line}; `storectl cluster upgrade` raises it to {status.supported_level}"
+    return line
 
 
 def _reads(counts: FaultTolerance) -> str:

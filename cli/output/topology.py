@@ -20,13 +20,17 @@ def print_nodes(rows: list[NodeInfo]) -> None:
             row.drives if row.is_up else "-",
             "this node" if row.is_asked else _connections(row.connected_over),
             "-" if row.clock_ahead_ms is None else f"{row.clock_ahead_ms / 1000:+.2f} s",
+            row.version,
             *([row.machine or "-"] if has_machines else []),
             row.address or "-",
         )
         for row in rows
     ]
     machine = ["machine"] if has_machines else []
-    table(("node", "state", "drives", "connected over", "clock", *machine, "address"), cells)
+    table(
+        ("node", "state", "drives", "connected over", "clock", "version", *machine, "address"),
+        cells,
+    )
 
 
 def names_machines(rows: Sequence[NodeInfo | DriveInfo]) -> bool:

@@ -36,7 +36,7 @@ from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.rejoining import prepare_rejoin
-from cluster.node.preparation import open_state_directory, refuse_worker_store
+from cluster.node.preparation import open_state_directory
 from cluster.node.running import RETRY_SECONDS, NodeWaits, find_state_directory
 from cluster.state.config import Config, expand_drives, expand_range, load_config
 from cluster.state.directory import StateDirectory
@@ -72,7 +72,6 @@ def start_node(
         state = find_state_directory(config, drives)
         _wait_for_disks(config, drives)
         check_user(state, only_directories(drives), allow_root=config.allow_root)
-        refuse_worker_store(state, only_directories(drives))
         open_state_directory(state).lock()
         check_audit_settings(config)
         _warn_of_exposed_secrets(config, state, token_file, secret_file)

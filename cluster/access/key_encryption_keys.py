@@ -34,14 +34,14 @@ _MAX_KEYS = 1000
 _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
 
 
-class _Secret(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class _Secret(msgspec.Struct, frozen=True, array_like=True):
     """One secret of a key, encrypted by cluster.state.secrets.seal with its id in place of the access key."""
 
     secret_id: bytes
     sealed: bytes
 
 
-class KeyEncryptionKey(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class KeyEncryptionKey(msgspec.Struct, frozen=True, array_like=True):
     """A named key-encryption key with all of its secrets."""
 
     name: str

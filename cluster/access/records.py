@@ -36,7 +36,7 @@ class RecordError(ClusterError):
     """A register's content is not a valid record."""
 
 
-class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class _Record(msgspec.Struct, frozen=True, array_like=True):
     pass
 
 

@@ -24,7 +24,7 @@ Claims: TypeAlias = tuple[tuple[str, tuple[str, ...]], ...]
 SessionKind: TypeAlias = Literal["sign-in", "token", "derived"]
 
 
-class _Part(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class _Part(msgspec.Struct, frozen=True, array_like=True):
     pass
 
 

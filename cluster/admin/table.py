@@ -9,6 +9,7 @@ from cluster.admin.handlers.layout import LAYOUT_OPERATIONS
 from cluster.admin.handlers.nodes import NODE_OPERATIONS
 from cluster.admin.handlers.recovery import RECOVERY_OPERATIONS
 from cluster.admin.handlers.status import STATUS_OPERATIONS
+from cluster.admin.handlers.upgrades import UPGRADE_OPERATIONS
 from cluster.admin.handlers.vitals import VitalsHandler
 from cluster.admin.service import OperationTable
 
@@ -18,5 +19,5 @@ def built_in_operations(policies: PolicyHandlers) -> OperationTable:
     return OperationTable([
         *STATUS_OPERATIONS, *DRIVE_OPERATIONS, *NODE_OPERATIONS, *LAYOUT_OPERATIONS, *HEALING_OPERATIONS,
         *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *GROUP_OPERATIONS, *policies.operations(),
-        VitalsHandler().operation(),
+        *UPGRADE_OPERATIONS, VitalsHandler().operation(),
     ])  # fmt: skip

@@ -18,9 +18,7 @@ BALLOT_BYTES = _PACKED.size  # packed
 MAX_SKEW_MS = 30_000
 
 
-class Ballot(
-    msgspec.Struct, frozen=True, order=True, array_like=True, forbid_unknown_fields=True, gc=False
-):
+class Ballot(msgspec.Struct, frozen=True, order=True, array_like=True, gc=False):
     """A totally ordered proposal number. Ballots are unique (I1), because each process picks a random `proposer`."""
 
     hlc: int  # hybrid time in ms, 48 bits

@@ -33,8 +33,8 @@ class WireError(Exception):
     """A peer sent bytes that violate the protocol. This fails the RPC, but not the node."""
 
 
-class Wire(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The base class of all messages, which are encoded by field position and allow no unknown fields."""
+class Wire(msgspec.Struct, frozen=True, array_like=True):
+    """The base class of all messages, which are encoded by field position. docs/formats/changes.md has the rules."""
 
 
 class Header(Wire, frozen=True):

@@ -72,7 +72,7 @@ class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
     )
 
 
-class ScrubStatus(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
     """The progress of a drive's scrub. Times are milliseconds on its node's wall clock."""
 
     checked_ms: int | None  # all data was verified or written since then; None if unknown
@@ -82,7 +82,7 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     corruptions: int  # corrupt or missing shards and rows found
 
 
-class Backlog(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Backlog(msgspec.Struct, frozen=True, array_like=True):
     """The hybrid times in milliseconds of the oldest writes that a drive's hints and its repair queue concern.
 
     A time is 0 if there is no such write, or if there are too many to examine.

@@ -37,7 +37,7 @@ class Priority(enum.Enum):
     CLEANUP = (0.0, 1 / LEAST_SHARE - 1)  # removing garbage; operators cannot pause it
 
 
-class BackgroundSettings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class BackgroundSettings(msgspec.Struct, frozen=True, array_like=True):
     """The settings of background work that operators choose for the whole cluster."""
 
     is_paused: bool = False

@@ -10,9 +10,7 @@ from cluster.base.ids import BucketId
 from cluster.register.records import ChangeKind, PendingChange
 
 
-class ObjectChange(
-    msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True, gc=False
-):
+class ObjectChange(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     """One change of an object, as it is stored in the queue of a subscriber.
 
     Attributes:

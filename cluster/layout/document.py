@@ -2,8 +2,8 @@
 
 Every change raises its epoch by one (I18), except that a forced recovery raises it by more (ADR 21).
 
-It is stored and sent as `SCLY` ‖ version ‖ MessagePack (docs/formats/layout.md). The encoding is canonical: equal
-layouts have equal bytes, and decode_layout rejects bytes that encode_layout would not produce.
+It is stored and sent as `SCLY` ‖ feature level ‖ MessagePack (docs/formats/layout.md). Two versions of storectl may
+encode one layout differently, so layouts are compared after decoding.
 """
 
 from bisect import bisect_left
@@ -17,6 +17,7 @@ import msgspec
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.layout.levels import FIRST_LEVEL, check_supported
 from cluster.layout.names import node_names
 
 BLOCK_BYTES = 64 * 1024
@@ -25,7 +26,6 @@ MIN_BLOCK_BYTES = 8 * 1024
 CHUNK_BYTES = 4 * 1024 * 1024
 
 LAYOUT_MAGIC = b"SCLY"
-_VERSION = 1
 MAX_LAYOUT_BYTES = 4 << 20  # enough for 20 000 drives
 MAX_NODES = 1024
 MAX_SETS = 4096
@@ -59,7 +59,7 @@ class LayoutError(ClusterError):
     """A layout, or its encoded form, is invalid."""
 
 
-class _Document(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class _Document(msgspec.Struct, frozen=True, array_like=True):
     pass
 
 
@@ -154,6 +154,8 @@ class NodeEntry(_Document, frozen=True):
     machine: str = ""  # the failure domain; empty if the node is its own
     name: str = ""  # the setting node.name; it need not be unique (see cluster.layout.names)
     authority: bytes = b""  # SHA-256 of the CA certificate that signed the key
+    version: str = ""  # of the storectl that the node last ran
+    supported_level: int = FIRST_LEVEL  # the highest feature level of that version
 
     def pinned_key(self, authority: bytes) -> bytes:
         """Returns the fingerprint of the only key accepted for the node under this CA, or b"" if any key is.
@@ -218,6 +220,7 @@ class Layout(_Document, frozen=True, dict=True):
     system_forced: bool = False
     # An input to the key of join tokens. It is regenerated when a node is removed, so that node never learns it.
     token_salt: bytes = b""
+    feature_level: int = FIRST_LEVEL  # see cluster.layout.levels
 
     @property
     def n(self) -> int:
@@ -234,6 +237,12 @@ class Layout(_Document, frozen=True, dict=True):
         """The nodes that are not excluded, and so may connect to each other."""
         excluded = self.excluded
         return [entry.node for entry in self.nodes if entry.node not in excluded]
+
+    @property
+    def supported_level(self) -> int:
+        """The highest feature level that all members support."""
+        levels = (one.supported_level for one in self.nodes if one.node not in self.excluded)
+        return min(levels, default=self.feature_level)
 
     @property
     def is_gc_paused(self) -> bool:
@@ -318,28 +327,29 @@ def machines_of(nodes: Sequence[NodeEntry]) -> Machines:
 def encode_layout(layout: Layout) -> bytes:
     """Returns the stored form of a layout. Raises LayoutError if the layout is inconsistent or too large."""
     check_layout(layout)
-    data = LAYOUT_MAGIC + bytes([_VERSION]) + msgspec.msgpack.encode(layout)
+    data = LAYOUT_MAGIC + bytes([layout.feature_level]) + msgspec.msgpack.encode(layout)
     if len(data) > MAX_LAYOUT_BYTES:
         raise LayoutError(f"the layout is {len(data)} bytes long; {MAX_LAYOUT_BYTES} is the limit")
     return data
 
 
 def decode_layout(data: bytes) -> Layout:
-    """Decodes the result of encode_layout. Raises LayoutError for any other input."""
+    """Decodes the result of encode_layout.
+
+    Raises:
+        FeatureLevelError: This version of storectl is too old for the layout's feature level.
+        LayoutError: The data is not a valid layout.
+    """
     if len(data) > MAX_LAYOUT_BYTES:
         raise LayoutError(
             f"{len(data)} bytes are too long for a layout; {MAX_LAYOUT_BYTES} is the limit"
         )
-    if data[: len(LAYOUT_MAGIC)] != LAYOUT_MAGIC:
+    if data[: len(LAYOUT_MAGIC)] != LAYOUT_MAGIC or len(data) == len(LAYOUT_MAGIC):
         raise LayoutError("not a layout")
-    version = data[len(LAYOUT_MAGIC) : len(LAYOUT_MAGIC) + 1]
-    if version != bytes([_VERSION]):
-        raise LayoutError(
-            f"the layout has version {version.hex() or 'none'}, which this program does not know"
-        )
+    level = data[len(LAYOUT_MAGIC)]
+    check_supported(level)
     layout = _decode(data[len(LAYOUT_MAGIC) + 1 :])
-    if encode_layout(layout) != data:
-        raise LayoutError("the layout is not in canonical form")
+    _check(layout.feature_level == level, "it has two feature levels")
     return layout
 
 
@@ -358,6 +368,7 @@ def _decode(data: bytes) -> Layout:
 def check_layout(layout: Layout) -> None:
     """Raises LayoutError if the layout is inconsistent."""
     _check(1 <= layout.epoch <= MAX_EPOCH, f"epoch {layout.epoch}")
+    _check(layout.feature_level >= FIRST_LEVEL, f"feature level {layout.feature_level}")
     _check(len(layout.cluster) == 16, "the cluster's id is not 16 bytes long")
     _check(layout.k >= 1 and 0 <= layout.m <= layout.k, f"no code {layout.k}+{layout.m}")
     _check(0 < len(layout.codec) <= _MAX_TEXT, "the codec's name")
@@ -384,6 +395,7 @@ def _check_nodes(layout: Layout) -> None:
         _check(len(node.address) <= _MAX_TEXT, f"the address of node {node.node}")
         _check(len(node.machine) <= _MAX_TEXT, f"the machine of node {node.node}")
         _check(len(node.name) <= _MAX_TEXT, f"the name of node {node.node}")
+        _check(len(node.version) <= _MAX_TEXT, f"the version of node {node.node}")
         _check(len(node.fingerprint) in {0, FINGERPRINT_BYTES}, f"fingerprint of node {node.node}")
         _check(len(node.authority) in {0, FINGERPRINT_BYTES}, f"authority of node {node.node}")
     if ids:

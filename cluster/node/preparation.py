@@ -57,19 +57,6 @@ def open_state_directory(path: Path) -> StateDirectory:
     return StateDirectory(path)
 
 
-def refuse_worker_store(state: Path, drives: Sequence[Path]) -> None:
-    """Raises ConfigError for a store in which each worker process had drives of its own (ADR 13). Blocking."""
-    found = call_for_directories(
-        lambda path: os.access(path / "worker1", os.F_OK), [state, *drives]
-    )
-    if path := next((path for path, has_workers in found.items() if has_workers), None):
-        raise ConfigError(
-            f"this store was made with several workers by a development version of storectl ({path}/worker1), and "
-            "this version cannot open it. Nothing was changed. Start it with the version that made it, and copy its "
-            "objects into a new store with an S3 client"
-        )
-
-
 def are_drives_unused(paths: Sequence[DriveLocation]) -> bool:
     """Returns whether all these directories are empty or absent. Blocking."""
     unused = {DirectoryContent.EMPTY, DirectoryContent.ABSENT}

@@ -31,6 +31,7 @@ from cluster.erasure.profile import parse_profile
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout, NodeEntry as LayoutNode
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
 from cluster.metadata.write_locks import ProcessLocks
@@ -59,6 +60,7 @@ from cluster.state.secrets import KeyPair, read_root_key_pair
 from cluster.topology import agreement
 from cluster.topology.formation import form_sets
 from cluster.transport.base import NoTransport
+from storectl import __version__
 
 RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
 _FIRST_RETRY_SECONDS = 0.05
@@ -292,6 +294,7 @@ async def open_node(
         )  # fmt: skip
         await _open_core(core, state)
         nursery.start_soon(core.run)
+        nursery.start_soon(core.agreement.fail_when_too_old)
         shares = KeyShares(slots.find_open_directories, profile.k, runtime.rng)
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
@@ -456,15 +459,19 @@ def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, nam
 def _first_layout(plan: Plan, name: str) -> Layout:
     profile = parse_profile(plan.code)
     members = [slot.member for slot in plan.slots]
+    entry = LayoutNode(
+        node=plan.node, address="", name=name, version=__version__, supported_level=SUPPORTED_LEVEL
+    )
     return Layout(
         epoch=1,
         cluster=plan.cluster,
-        nodes=(LayoutNode(node=plan.node, address="", name=name),),
+        nodes=(entry,),
         sets=form_sets([(m.drive, plan.node, m.set_id, m.position) for m in members], profile),
         system_set=0,
         k=profile.k,
         m=profile.m,
         codec=CODEC,
+        feature_level=SUPPORTED_LEVEL,
     )
 
 

@@ -90,7 +90,7 @@ class Versioning(enum.Enum):
     SUSPENDED = "suspended"  # a PUT or a delete marker replaces the null version
 
 
-class Quota(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Quota(msgspec.Struct, frozen=True, array_like=True):
     """The storage limits of a bucket, an account or a user's buckets. Zero means no limit."""
 
     bytes: int = 0
@@ -100,7 +100,7 @@ class Quota(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
         return bool(self.bytes or self.objects)
 
 
-class Sharing(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Sharing(msgspec.Struct, frozen=True, array_like=True):
     """Where a bucket keeps shared bodies (ADR 50). A bucket that has it keeps it, because references may remain."""
 
     space: bytes  # random, and common to the buckets of one account

@@ -18,7 +18,7 @@ from cluster.register.anti_entropy import RowAt
 from cluster.register.records import ChangeKind, KeyState, PendingChange, Version, encode_state
 
 
-class Subscription(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Subscription(msgspec.Struct, frozen=True, array_like=True):
     """A subscriber's interest in some of the changes of a bucket. An empty filter matches everything.
 
     A change is delivered once for each distinct pair of subscriber and label among the subscriptions that it matches.

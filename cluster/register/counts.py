@@ -15,7 +15,7 @@ from cluster.register.records import KeyState
 RECORD_BYTES = 128  # the fixed part of the metadata; the key and the attributes are added to it
 
 
-class Counts(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class Counts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """What one register, or a whole bucket, holds."""
 
     objects: int = 0  # keys whose newest version is not a delete marker

@@ -254,7 +254,7 @@ class Body(msgspec.Struct, frozen=True):
     data: bytes | None
 
 
-class ScanRow(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class ScanRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One row of a page. It stays encoded, because the coordinator decodes only the newest of all copies.
 
     Each drive returns up to a thousand rows per page, so they are constructed and compared without running Python code.

@@ -28,7 +28,7 @@ PARTS_IN_RECORD = 16
 NO_SET = 0xFFFF_FFFF
 
 
-class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class _Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Base class of the stored structs, which are encoded by field position and are immutable.
 
     They cannot form reference cycles, so they are exempt from Python's garbage collector. That matters because a
@@ -95,7 +95,7 @@ class Tiered(_Record, frozen=True):
     )
 
 
-class VersionOutline(_Record, frozen=True, forbid_unknown_fields=False):
+class VersionOutline(_Record, frozen=True):
     """The leading fields of a version, which are all that an object listing needs to decode."""
 
     # The order key (see cluster.register.order), or None for S3's "null" version, of which a key has at most one.
@@ -110,7 +110,7 @@ class VersionOutline(_Record, frozen=True, forbid_unknown_fields=False):
     mtime_ms: int
 
 
-class Version(VersionOutline, frozen=True, forbid_unknown_fields=True):
+class Version(VersionOutline, frozen=True):
     """One version of a key, or a delete marker. It has either `body` or `parts`, or neither if it has no data."""
 
     body: BodyRef | None = None
@@ -280,7 +280,7 @@ def decode_state(data: bytes | memoryview) -> KeyState:
         raise msgspec.DecodeError(str(error)) from error
 
 
-class _Outline(_Record, frozen=True, forbid_unknown_fields=False):
+class _Outline(_Record, frozen=True):
     versions: tuple[VersionOutline, ...] = ()
 
 

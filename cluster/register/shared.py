@@ -41,7 +41,7 @@ class SpacePart(bytes, enum.Enum):
         return row.startswith(_PREFIX + self.value)
 
 
-class _Stored(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class _Stored(msgspec.Struct, frozen=True, array_like=True):
     pass
 
 

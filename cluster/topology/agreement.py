@@ -6,6 +6,7 @@ node makes a newer layout durable on its own drives before it sends requests und
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import NoReturn
 
 import trio
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from cluster.base.errors import (
 from cluster.drives.drive import DriveError
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.layout.document import Layout, LayoutError, decode_layout, encode_layout
+from cluster.layout.levels import FeatureLevelError
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
 from cluster.register.records import Version
@@ -59,6 +61,7 @@ class LayoutAgreement:
         self._copies = copies
         self._lock = trio.Lock()
         self._changed = trio.Event()
+        self._too_old, self._why_too_old = trio.Event(), ""
 
     async def open(self) -> Layout:
         """Loads the newest layout that any of the node's drives holds, and makes it durable on all of them.
@@ -85,8 +88,14 @@ class LayoutAgreement:
         Raises:
             LayoutError: The data is not a valid layout.
             LayoutConflictError: It contradicts the layout in force.
+            FeatureLevelError: This version is too old for it. See `fail_when_too_old`.
         """
-        layout = decode_layout(data)
+        try:
+            layout = decode_layout(data)
+        except FeatureLevelError as error:
+            self._why_too_old = str(error)
+            self._too_old.set()
+            raise
         async with self._lock:
             if not self._is_newer(layout):
                 return False
@@ -96,6 +105,11 @@ class LayoutAgreement:
                 await self._write_copies(layout, encode_layout(layout))
             self._put_in_force(layout)
         return True
+
+    async def fail_when_too_old(self) -> NoReturn:
+        """Raises FeatureLevelError once the cluster turns out to be at a level that this version does not support."""
+        await self._too_old.wait()
+        raise FeatureLevelError(self._why_too_old)
 
     async def update_copies(self) -> None:
         """Periodically updates drives that were offline while the layout changed. Runs until cancelled."""
@@ -219,7 +233,7 @@ class LayoutAgreement:
 
 
 def read_copy(data: bytes) -> Layout | None:
-    """Decodes a drive's copy of the layout. Returns None if it is empty or invalid."""
+    """Decodes a drive's copy of the layout. Returns None if it is empty or invalid. Raises FeatureLevelError."""
     try:
         return decode_layout(data) if data else None
     except LayoutError:

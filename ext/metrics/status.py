@@ -3,10 +3,8 @@
 Every node reports its own view of the cluster and its sets, but only its own drives.
 """
 
-import importlib.metadata
 import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cache
 from typing import TypeAlias, TypeVar
 
 from cryptography import x509
@@ -17,6 +15,7 @@ from cluster.admin.api.status import ClusterStatus, SetHealth
 from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.node.running import Node
+from storectl import __version__
 
 _T = TypeVar("_T")
 
@@ -60,6 +59,13 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
         "cluster_layout_epoch",
         "The version of the layout, which rises with each change of drives or nodes.",
     ): lambda status: status.epoch,
+    GaugeMeter(
+        "cluster_feature_level",
+        "The feature level in force, which `storectl cluster upgrade` raises.",
+    ): lambda status: status.feature_level,
+    GaugeMeter(
+        "cluster_supported_feature_level", "The highest feature level that all nodes support."
+    ): lambda status: status.supported_level,
     GaugeMeter(
         "cluster_tolerated_drive_failures",
         "How many more drives may fail. It is -1 if requests fail already, and absent while it is unknown.",
@@ -189,7 +195,7 @@ def measure(measures: Measures[_T], subject: _T, *labels: str) -> Iterator[Sampl
 
 def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     """Yields the gauges of the cluster, its sets, the other nodes, and this node's drives."""
-    yield _BUILD, (product_version(), platform.python_version(), status.cluster), 1
+    yield _BUILD, (__version__, platform.python_version(), status.cluster), 1
     yield from measure(_OF_CLUSTER, status)
     yield from measure(_OF_NODE, node)
     members = [member for member in status.nodes if not member.is_excluded]
@@ -212,12 +218,6 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     for peer in node.core.peers.known():
         if peer.is_up:
             yield _ROUND_TRIP, (peer.name,), peer.cost
-
-
-@cache
-def product_version() -> str:
-    """Returns the version of storectl."""
-    return importlib.metadata.version("storectl")
 
 
 def _count_up(meter: Meter, are_up: Iterable[bool]) -> Iterator[Sample]:

@@ -1,7 +1,6 @@
 """Handles `mc admin info` and `mc quota`."""
 
 from contextlib import suppress
-from importlib.metadata import version
 from typing import Annotated, Literal
 
 import msgspec
@@ -57,7 +56,7 @@ def _describe_node(node: NodeInfo, status: ClusterStatus) -> object:
     return {
         "state": "online" if node.is_up else "offline",
         "endpoint": node.name,
-        "version": f"storectl {version('storectl')}" if node.is_asked else "",
+        "version": f"storectl {node.version}",
         "network": {one.name: "online" if one.is_up else "offline" for one in status.nodes},
         "drives": [
             _describe_drive(one)

@@ -6,7 +6,7 @@ import socket
 
 from opentelemetry.sdk.resources import OTELResourceDetector, Resource
 
-from ext.metrics.status import product_version
+from storectl import __version__
 
 SCOPE_NAME = "storectl"
 
@@ -38,7 +38,7 @@ def describe_process(instance: str = "") -> Resource:
     host = socket.gethostname()
     own = {
         "service.name": "storectl",
-        "service.version": product_version(),
+        "service.version": __version__,
         "service.instance.id": instance or f"{host}/{os.getpid()}",
         "host.name": host,
     }

@@ -331,13 +331,3 @@ def test_a_mistake_ends_the_start_with_one_message(tmp_path, settings, says):
     assert node.process.wait(timeout=PATIENCE) == exits.CONFIG
     assert says in node.log.read_text()
     assert node.log.read_text().count("storectl:") == 1
-
-
-@pytest.mark.parametrize("directory", ["state", "drive2"])
-def test_a_store_whose_workers_had_drives_of_their_own_is_refused(tmp_path, directory):
-    node = NodeProcess(tmp_path, 2, "AKSOME", "some-secret-key")
-    (tmp_path / directory / "worker1").mkdir(parents=True)
-    node.start(wait=False)
-    assert node.process.wait(timeout=PATIENCE) == exits.CONFIG
-    assert "made with several workers" in node.log.read_text()
-    assert not list(tmp_path.glob("drive*/format.json"))

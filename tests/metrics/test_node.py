@@ -2,7 +2,6 @@
 
 import contextlib
 import http.client
-import importlib.metadata
 import os
 import platform
 import signal
@@ -21,6 +20,7 @@ from ext.api import connect_consumers
 from ext.metrics.extension import setup_metrics
 from ext.notifications.api import AddTarget, TargetSettings
 from s3.service import Failure
+from storectl import __version__
 from tests.admin.callers import signed_in
 from tests.e2e.client import Client
 from tests.e2e.node import NO_RESERVE, NodeProcess
@@ -89,7 +89,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
     started, metrics = time.time(), Scraper(node)
     node.start()
     try:
-        version = importlib.metadata.version("storectl")
+        version = __version__
         labels = {"python": platform.python_version(), "cluster_id": node.status()["cluster"]}
         metrics.has("build_info", 1, version=version, **labels)
         metrics.has(

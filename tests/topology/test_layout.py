@@ -1,5 +1,6 @@
-"""The layout document: canonical, versioned, bounded."""
+"""The layout document: consistent, versioned, bounded."""
 
+import msgspec
 import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
@@ -18,6 +19,7 @@ from cluster.layout.document import (
     decode_layout,
     encode_layout,
 )
+from cluster.layout.levels import FeatureLevelError
 from tests.topology.layouts import drive, drive_ref, make_layout
 
 LAYOUT = make_layout(3, 4, 2, 1, sets=2, system=3)
@@ -53,11 +55,11 @@ def test_what_is_written_is_read_back(layout):
 def test_the_stored_bytes_are_pinned():
     layout = make_layout(1, 1, 1, 0)
     assert encode_layout(layout) == (
-        b"SCLY\x01\xdc\x00\x15\x01\xc4\x10" + b"c" * 16
-        + b"\x91\x97\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00"
+        b"SCLY\x01\xdc\x00\x16\x01\xc4\x10" + b"c" * 16
+        + b"\x91\x99\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00\xa0\x01"
         + b"\x91\x94\x00\x91\x99\xc4\x10" + drive(1000) + b"\x01\xc3\xc3\x01\xc0\xc0\x01\xa0\xc0\xc3"
         + b"\x00\x01\x00\xb1isa_l_rs_cauchy/8\xce\x00\x01\x00\x00\xce\x00\x40\x00\x00"
-        + b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00"
+        + b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00\x01"
     )  # fmt: skip
 
 
@@ -70,27 +72,31 @@ def test_damaged_bytes_are_refused_or_mean_something_whole(data):
     cut = bytes(damaged[: data.draw(st.sampled_from([len(good), at]))])
     try:
         read = decode_layout(cut)
-    except LayoutError:
+    except (LayoutError, FeatureLevelError):
         return
-    assert encode_layout(read) == cut  # canonical: no two byte strings mean one layout
+    assert decode_layout(encode_layout(read)) == read
 
 
 @given(st.binary(max_size=64))
 def test_any_other_bytes_are_refused_by_name(junk):
     for prefix in (b"", LAYOUT_MAGIC, LAYOUT_MAGIC + b"\x01", LAYOUT_MAGIC + b"\x01\xdc\x00\x10"):
-        with pytest.raises(LayoutError):
+        with pytest.raises((LayoutError, FeatureLevelError)):
             decode_layout(prefix + junk)
 
 
-def test_unknown_versions_long_documents_and_loose_encodings_are_refused():
+def test_unknown_levels_and_long_documents_are_refused():
     good = encode_layout(LAYOUT)
-    with pytest.raises(LayoutError, match="version 02"):
-        decode_layout(LAYOUT_MAGIC + b"\x02" + good[5:])
+    with pytest.raises(FeatureLevelError, match="feature level 99"):
+        decode_layout(LAYOUT_MAGIC + bytes([99]) + b"whatever that level defines")
+    with pytest.raises(LayoutError, match="two feature levels"):
+        decode_layout(LAYOUT_MAGIC + b"\x00" + good[5:])
     with pytest.raises(LayoutError, match="limit"):
         decode_layout(bytes(MAX_LAYOUT_BYTES + 1))
-    assert good[8] == 1  # the epoch, as the shortest integer
-    with pytest.raises(LayoutError, match="canonical"):
-        decode_layout(good[:8] + b"\xcc\x01" + good[9:])
+
+
+def test_a_field_that_a_later_version_appends_is_skipped():
+    later = msgspec.msgpack.encode((*msgspec.structs.astuple(LAYOUT), None))
+    assert decode_layout(encode_layout(LAYOUT)[:5] + later) == LAYOUT
 
 
 TWICE = replace(

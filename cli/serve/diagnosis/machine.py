@@ -7,7 +7,6 @@ import resource
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
-from importlib.metadata import version
 from pathlib import Path
 
 from cryptography import x509
@@ -18,6 +17,7 @@ from cluster.state.backup import judge_last_backup
 from cluster.state.config import Config
 from cluster.state.directory import CERTIFICATE_FILE, StateDirectory
 from cluster.transport.quic.udp import BUFFER_BYTES, enlarge_buffers
+from storectl import __version__
 
 _SPARE_FILES = 1024  # for drives and peers, beside the connections of clients
 _UDP_BYTES = 2 << 20  # a smaller buffer drops datagrams of QUIC under load
@@ -29,7 +29,7 @@ def describe_system(node_name: str, state: Path) -> NodeSystem:
     """Describes the software and the machine."""
     return NodeSystem(
         node_name=node_name,
-        version=version("storectl"),
+        version=__version__,
         python=platform.python_version(),
         kernel=f"{platform.system()} {platform.release()} {platform.machine()}",
         cores=len(os.sched_getaffinity(0)),

@@ -3,7 +3,6 @@
 import functools
 import inspect
 from collections.abc import Sequence
-from importlib.metadata import version
 from typing import Any
 
 import msgspec
@@ -14,6 +13,7 @@ from starlette.routing import Route
 from cluster.admin.api.base import API_PREFIX, AdminRequest
 from cluster.admin.api.callers import CONSOLE_HEADER
 from cluster.admin.encoding import encode_admin_response
+from storectl import __version__
 
 _Json = dict[str, Any]
 
@@ -91,7 +91,7 @@ def describe_api(kinds: Sequence[type[AdminRequest[Any]]]) -> _Json:
         "openapi": "3.1.0",
         "info": {
             "title": "storectl admin API",
-            "version": version("storectl"),
+            "version": __version__,
             "description": "Any node answers for the whole cluster. Fields that end in `_ms` are milliseconds.",
         },
         "paths": paths,

@@ -21,6 +21,8 @@ class NodeInfo(AdminResponse, frozen=True):
     reason: str  # why it is down
     connected_over: dict[str, str]  # the protocol for each kind of traffic
     clock_ahead_ms: int | None  # the offset of its wall clock; null if it is unknown
+    version: str  # of the storectl that it runs, or last ran
+    supported_level: int  # the highest feature level of that version
 
 
 class ListNodes(AdminRequest[list[NodeInfo]], frozen=True):

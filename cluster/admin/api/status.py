@@ -48,6 +48,8 @@ class ClusterStatus(AdminResponse, frozen=True):
     epoch: int
     code: str
     codec: str
+    feature_level: int
+    supported_level: int  # the highest feature level that all nodes support
     ready: bool
     reason: str  # why the node is not ready
     has_quorum: bool

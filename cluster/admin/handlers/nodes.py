@@ -52,6 +52,8 @@ def _describe_node(node: Node, entry: NodeEntry, name: str) -> api.NodeInfo:
         reason="" if peer is None else with_node_names(node.layout, peer.reason),
         connected_over={kind.value: media[kind].value for kind in Traffic if kind in media},
         clock_ahead_ms=None if peer is None else node.core.clock_watch.ahead_ms(entry.node),
+        version=entry.version,
+        supported_level=entry.supported_level,
     )
 
 

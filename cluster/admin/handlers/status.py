@@ -49,6 +49,8 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         epoch=layout.epoch,
         code=", ".join(dict.fromkeys(one.code for one in sets)),
         codec=layout.codec,
+        feature_level=layout.feature_level,
+        supported_level=layout.supported_level,
         ready=is_ready,
         reason=reason,
         has_quorum=not node.core.describe_lost_quorum(),

@@ -8,7 +8,7 @@ dialect, from which ext/postgres derives its own tables.
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-SCHEMA_VERSION = 3
+SCHEMA_VERSION = 1
 INDEX_SCHEMA = """
 CREATE TABLE head(row BLOB PRIMARY KEY, ballot BLOB NOT NULL, flags INTEGER NOT NULL, state BLOB NOT NULL,
                   bodies BLOB NOT NULL, crc INTEGER NOT NULL,

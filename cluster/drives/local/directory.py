@@ -44,6 +44,7 @@ class DriveDirectory:
 
     Raises:
         ConfigError: Another process has locked the drive.
+        FeatureLevelError: The drive has been used at a feature level that this version does not support.
         IndexVersionError: The index has an unsupported schema version.
         OSError, apsw.Error: The directory or the index cannot be read or written.
     """

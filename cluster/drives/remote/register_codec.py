@@ -2,7 +2,7 @@
 
 Each message class has a numeric tag and a "twin", which is a strictly typed, positional struct that is sent in its
 place. The twins are generated from the fields of the classes, so no field can be left out. A test pins the encoding of
-one message of each class, because any change to the format requires a new frame version.
+one message of each class, because nodes of other versions rely on it.
 """
 
 from collections.abc import Mapping, Sequence

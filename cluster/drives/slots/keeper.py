@@ -209,7 +209,7 @@ class SlotKeeper:
                 self._slot = replace(self._slot, state=DriveState.MISSING, reason=reason)
 
     async def _serve(self) -> None:
-        """Does the work of `_attempt`. Raises ConfigError if another process has locked the drive."""
+        """Does the work of `_attempt`. Raises ConfigError if the drive is locked, or too new for this version."""
         begun = trio.current_time()
         drive, self._retry_seconds = None, 0.0
         try:

@@ -21,7 +21,7 @@ _SHARE = 0.9  # of the period is planned for a scan; the rest absorbs delays
 _LEAST_SHARE = 1 / 16  # of the period is the minimum time between the starts of two scans
 
 
-class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+class ScrubCheckpoint(msgspec.Struct, array_like=True):
     """The progress of the current scan, as stored in the drive's index.
 
     In all methods, `period_ms` is the time within which all data must be verified.

@@ -92,7 +92,7 @@ def first_layout(
     sets = form_pool(drives_of, profile, machines=machines, force=is_one_machine)
     return Layout(
         epoch=1, cluster=cluster, nodes=entries, sets=sets, system_set=0, k=profile.k, m=profile.m,
-        codec=CODEC,
+        codec=CODEC, feature_level=min(entry.supported_level for entry in entries),
     )  # fmt: skip
 
 

@@ -13,6 +13,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.join.address import listen_for_proof, peer_address
 from cluster.node.join.admission import (
     Admission,
@@ -56,6 +57,7 @@ from cluster.transport.tls.identity import (
     make_request,
     request_fingerprint,
 )
+from storectl import __version__
 
 
 class BootstrapWaits(msgspec.Struct, frozen=True):
@@ -178,6 +180,7 @@ async def bootstrap_cluster(
             node=name.node, address=peer_address(config, port), machine=config.machine,
             fingerprint=key_fingerprint(identity.credentials.certificate), name=config.node_name,
             authority=fingerprint(identity.authority.certificate),
+            version=__version__, supported_level=SUPPORTED_LEVEL,
         )  # fmt: skip
         drives = _drive_ids(identity.credentials.key, paths)
         bootstrap = ClusterBootstrap(
@@ -259,7 +262,7 @@ async def _open_request(
         yield JoinRequest(
             protocol=PROTOCOL, token="", signing_request=signing_request,
             address=peer_address(config, port), machine=config.machine, drives=drives, now_ms=0,
-            name=config.node_name,
+            name=config.node_name, version=__version__, supported_level=SUPPORTED_LEVEL,
         )  # fmt: skip
 
 

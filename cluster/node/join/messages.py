@@ -4,6 +4,8 @@ from typing import Final
 
 import msgspec
 
+from cluster.layout.levels import FIRST_LEVEL
+
 PROTOCOL: Final = 1
 MAX_DRIVES: Final = 1024
 _MAX_TEXT: Final = 255
@@ -13,9 +15,7 @@ class JoinError(Exception):
     """The node cannot join. The message says why, and what to do."""
 
 
-class _JoinMessage(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=True
-):
+class _JoinMessage(msgspec.Struct, frozen=True, array_like=True, tag=True):
     pass
 
 
@@ -30,6 +30,8 @@ class JoinRequest(_JoinMessage, frozen=True):
     drives: tuple[bytes, ...]  # ids of its drives, which hold nothing yet
     now_ms: int  # its clock
     name: str = ""  # the setting node.name
+    version: str = ""  # of its storectl
+    supported_level: int = FIRST_LEVEL  # the highest feature level of that version
 
 
 class JoinPending(_JoinMessage, frozen=True):
@@ -77,7 +79,7 @@ def decode_request(data_untrusted: bytes) -> JoinRequest:
             f"the seed speaks version {PROTOCOL} of the joining protocol and this node {request.protocol}: "
             "install the same version of storectl on both"
         )
-    texts = (request.token, request.address, request.machine, request.name)
+    texts = (request.token, request.address, request.machine, request.name, request.version)
     drives = request.drives
     if len(drives) > MAX_DRIVES or any(len(text) > _MAX_TEXT for text in texts):
         raise JoinError("the request to join is too long")

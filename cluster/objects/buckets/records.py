@@ -19,7 +19,7 @@ _PREFIX = b"bucket/"
 _ERA = b"bucket-era"  # holds the era as a decimal number; see cluster.register.eras
 
 
-class BucketRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     """The content of a bucket's register."""
 
     bucket_id: BucketId

@@ -13,16 +13,14 @@ from cluster.objects.model import Bucket, Quota
 from cluster.objects.quotas.usage import Usage
 
 
-class LedgerEntry(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False
-):
+class LedgerEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The facts about a bucket that are needed to read its usage. They never change."""
 
     creator: str  # the user who created the bucket, or "" for the account itself
     placement_sets: tuple[int, ...]
 
 
-class Ledger(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Ledger(msgspec.Struct, frozen=True, array_like=True):
     """The quotas of an account, and its buckets to which any quota applies."""
 
     quota: Quota = Quota()

@@ -23,7 +23,7 @@ from cluster.register.mutations import (
 from cluster.register.records import KeyState, Upload, Version
 
 
-class Usage(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Usage(msgspec.Struct, frozen=True, array_like=True):
     """A number of bytes and of objects, or a change of these numbers."""
 
     bytes: int = 0

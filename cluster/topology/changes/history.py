@@ -56,6 +56,8 @@ def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
         elif entry != before[node]:
             yield f"node {old_names[node]} {' and '.join(_describe_node(before[node], entry))}"
     yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
+    if new.feature_level != old.feature_level:
+        yield f"the feature level was raised to {new.feature_level}"
 
 
 def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
@@ -69,6 +71,8 @@ def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
         yield "has a new certificate authority"
     if new.machine != old.machine:
         yield f"is on machine {new.machine}" if new.machine else "is on a machine of its own"
+    if (new.version, new.supported_level) != (old.version, old.supported_level):
+        yield f"runs storectl {new.version}"
     if new.state != old.state:
         yield "is being retired" if new.state == "draining" else "is no longer being retired"
 

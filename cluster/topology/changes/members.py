@@ -1,4 +1,4 @@
-"""Layout changes that add, update and remove nodes, and that add pools of new drives."""
+"""Layout changes that add, update and remove nodes, that add pools of new drives, and that raise the feature level."""
 
 from collections.abc import Mapping, Sequence
 from typing import Literal
@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from cluster.base.ids import DriveId, NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.document import EXCLUDED, Code, DriveRef, Layout, NodeEntry, Pool
+from cluster.layout.levels import FeatureLevelError
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
     PositionRef,
@@ -37,7 +38,17 @@ def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "drain
 
 
 def add_node(layout: Layout, node: NodeEntry) -> Layout:
-    """Adds a node without drives. Raises DriveInUseError if its id is already a member or was excluded."""
+    """Adds a node without drives.
+
+    Raises:
+        DriveInUseError: Its id is already a member, or was excluded.
+        FeatureLevelError: Its version is too old for the cluster.
+    """
+    if node.supported_level < layout.feature_level:
+        raise FeatureLevelError(
+            f"the cluster is at feature level {layout.feature_level}, but storectl {node.version} supports only level "
+            f"{node.supported_level}: install the version that the other nodes run"
+        )
     if node.node in layout.excluded:
         raise DriveInUseError(EXCLUDED)
     if any(node.node == known.node for known in layout.nodes):
@@ -53,6 +64,21 @@ def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
         replace(known, **fields) if known.node == node else known for known in layout.nodes
     )
     return next_epoch(layout, nodes=nodes)
+
+
+def raise_feature_level(layout: Layout, level: int) -> Layout:
+    """Raises the feature level. Raises WrongStepError if `level` is not higher, or if a member does not support it."""
+    if level <= layout.feature_level:
+        raise WrongStepError(
+            f"the cluster is at feature level {layout.feature_level} already, and the level never falls"
+        )
+    for entry in layout.nodes:
+        if entry.supported_level < level and entry.node not in layout.excluded:
+            raise WrongStepError(
+                f"node {name_of(layout, entry.node)} runs storectl {entry.version}, which does not support feature "
+                f"level {level}: upgrade that node first"
+            )
+    return next_epoch(layout, feature_level=level)
 
 
 def remove_node(layout: Layout, node: NodeId) -> Layout:

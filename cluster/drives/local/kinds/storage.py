@@ -91,6 +91,9 @@ def resume_commits(
     """Returns the number of the last commit, and the description of a rollback or "". Blocking.
 
     A rollback is recorded in the index, where it stays until a forced recovery readmits the drive.
+
+    Call it before any other write, because it raises FeatureLevelError if this version is too old for the drive. A
+    drive stores a layout before it accepts a request under it, so its copy shows the highest level of its rows.
     """
     durable = int(index.value(COMMIT_SEQ) or 0)
     if (restart := restart_commits_at(index.value("layout") or b"", drive)) > durable:

@@ -49,6 +49,10 @@ export function nodeTable({ status }) {
     },
     { title: "Address", cell: (node) => h("span.mono", node.address || "–") },
     {
+      title: "Version",
+      cell: (node) => [node.version, h("span.hint", describeLevel(node, status))],
+    },
+    {
       title: "Connected over",
       cell: (node) =>
         [...new Set(Object.values(node.connected_over))].join(", ").toUpperCase() || "–",
@@ -71,6 +75,11 @@ export function nodeTable({ status }) {
     },
   ];
   return card({}, table({ label: "Nodes", columns, rows: status.nodes, key: (node) => node.node }));
+}
+
+function describeLevel(node, status) {
+  const more = node.supported_level > status.feature_level;
+  return `Feature level ${status.feature_level}${more ? `, supports ${node.supported_level}` : ""}`;
 }
 
 function usage(drive) {

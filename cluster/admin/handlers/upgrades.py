@@ -1,0 +1,51 @@
+"""Handles the operations that finish an upgrade by raising the feature level."""
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from cluster.admin.api import upgrades as api
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import UnavailableError
+from cluster.layout.levels import SUPPORTED_LEVEL, FeatureLevelError
+from cluster.layout.names import name_of
+from cluster.topology.changes.members import raise_feature_level
+from storectl import __version__
+
+
+async def _plan(context: AdminContext, request: api.PlanUpgrade) -> api.UpgradePlan:
+    core = context.node.core
+
+    async def answer_here() -> api.UpgradePlan:
+        own = api.NodeVersion(name_of(core.layout, core.me), __version__, SUPPORTED_LEVEL)
+        return api.UpgradePlan(core.layout.feature_level, [own], [])
+
+    answers, unreachable = await context.ask_nodes(request, answer_here)
+    nodes = [node for answer in answers.values() for node in answer.nodes]
+    level = max((answer.feature_level for answer in answers.values()), default=0)
+    return api.UpgradePlan(max(level, core.layout.feature_level), nodes, unreachable)
+
+
+async def _upgrade(context: AdminContext, request: api.UpgradeCluster) -> api.UpgradePlan:
+    # The layout only shows what a node has last run, and a node may have been downgraded since.
+    core, level = context.node.core, request.feature_level
+    plan = await _plan(context, api.PlanUpgrade())
+    if plan.unreachable:
+        raise UnavailableError(
+            f"the feature level stays at {plan.feature_level}, because these nodes do not answer: "
+            f"{', '.join(plan.unreachable)}. Start them, or retire and remove those that are lost"
+        )
+    if too_old := [node.node_name for node in plan.nodes if node.supported_level < level]:
+        raise FeatureLevelError(
+            f"these nodes do not support feature level {level}: {', '.join(too_old)}. Upgrade them first"
+        )
+    layout = await core.agreement.refresh(core.table)
+    if layout.feature_level != level:  # the request may be repeated
+        layout = await core.agreement.propose(core.table, partial(raise_feature_level, level=level))
+    return replace(plan, feature_level=layout.feature_level)
+
+
+UPGRADE_OPERATIONS = (
+    AdminOperation(api.PlanUpgrade, _plan),
+    AdminOperation(api.UpgradeCluster, _upgrade),
+)

@@ -1,0 +1,27 @@
+"""Feature levels, which let nodes of different versions work together (ADR 54).
+
+The layout holds the cluster's level. A node writes and sends only what every version with that level understands, so
+code that uses a new field, message or format first checks `layout.feature_level`. docs/formats/changes.md has the rules.
+"""
+
+from typing import Final
+
+from cluster.base.errors import ConfigError
+from storectl import __version__
+
+FIRST_LEVEL: Final = 1  # the formats of storectl 1.0
+SUPPORTED_LEVEL: Final = 1  # this version supports all levels up to this one
+
+
+class FeatureLevelError(ConfigError):
+    """A version of storectl is too old for a feature level."""
+
+
+def check_supported(level: int) -> None:
+    """Raises FeatureLevelError if this version of storectl cannot take part in a cluster at that level."""
+    if level > SUPPORTED_LEVEL:
+        raise FeatureLevelError(
+            f"the cluster is at feature level {level}, but storectl {__version__} supports only level "
+            f"{SUPPORTED_LEVEL}. A downgrade is not possible after `storectl cluster upgrade`: install the newer "
+            "version again. No data was changed"
+        )

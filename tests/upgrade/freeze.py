@@ -1,0 +1,49 @@
+"""Records the formats of the highest feature level, and a store that has them, in tests/upgrade/frozen.
+
+Run `python -m tests.upgrade.freeze`, but only while that level is not released (docs/formats/changes.md).
+"""
+
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+from cluster.layout.levels import SUPPORTED_LEVEL
+from tests.e2e.forking import ROOT
+from tests.upgrade.sample_store import make_sample_store
+
+FROZEN = Path(__file__).with_name("frozen")
+
+
+def read_formats(level: int) -> set[str]:
+    """Returns the lines that a level has added."""
+    return set((FROZEN / f"level-{level}.txt").read_text().splitlines())
+
+
+def find_current_formats() -> set[str]:
+    """Returns the lines that describe this checkout."""
+    command = [sys.executable, "-m", "tests.upgrade.formats"]
+    return set(subprocess.check_output(command, cwd=ROOT, text=True).splitlines())
+
+
+def _pack(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    if entry.name.endswith(("/ballast", "-shm")):
+        return None
+    entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
+    return entry
+
+
+def freeze() -> None:
+    added = find_current_formats().difference(*map(read_formats, range(1, SUPPORTED_LEVEL)))
+    name = f"level-{SUPPORTED_LEVEL}"
+    (FROZEN / f"{name}.txt").write_text("".join(f"{line}\n" for line in sorted(added)))
+    with tempfile.TemporaryDirectory(prefix="storectl-") as directory:
+        paths = make_sample_store(Path(directory))
+        with tarfile.open(FROZEN / f"{name}.tar.xz", "w:xz") as archive:
+            for path in paths:
+                archive.add(path, path.name, filter=_pack)
+
+
+if __name__ == "__main__":
+    freeze()

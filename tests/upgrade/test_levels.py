@@ -1,0 +1,112 @@
+"""The feature level rises only if all nodes support it, and then keeps older versions away from the store."""
+
+import hashlib
+
+import pytest
+from msgspec.structs import replace
+
+from cli import exits
+from cluster.layout.document import NodeEntry, Recovery
+from cluster.layout.levels import SUPPORTED_LEVEL, FeatureLevelError
+from cluster.topology.changes.members import add_node, change_node, raise_feature_level
+from cluster.topology.changes.refusals import WrongStepError
+from storectl import __version__
+from tests.e2e.cluster import Place, free_port
+from tests.e2e.forking import ForkedProcess
+from tests.e2e.node import running_node
+from tests.tier.processes import ask, run
+from tests.topology.layouts import make_layout
+from tests.upgrade.next_version import NEXT_LEVEL, NEXT_VERSION, make_next_version
+from tests.waiting import block_until
+
+
+def test_the_level_rises_when_the_last_member_supports_it():
+    layout = make_layout(3, 2, 4, 2)
+    for entry in layout.nodes:
+        assert layout.supported_level == 1
+        with pytest.raises(WrongStepError, match="upgrade that node first"):
+            raise_feature_level(layout, 2)
+        layout = change_node(layout, entry.node, supported_level=2)
+    assert (layout.feature_level, layout.supported_level) == (1, 2)
+    layout = raise_feature_level(layout, 2)
+    with pytest.raises(WrongStepError, match="never falls"):
+        raise_feature_level(layout, 1)
+    with pytest.raises(FeatureLevelError, match="supports only level 1"):
+        add_node(layout, NodeEntry(9, "host:1"))
+    assert add_node(layout, NodeEntry(9, "host:1", supported_level=3)).supported_level == 2
+
+
+def test_an_excluded_node_does_not_hold_the_level_back():
+    layout = make_layout(3, 2, 4, 2)
+    excluded, *others = layout.members
+    for node in others:
+        layout = change_node(layout, node, supported_level=2)
+    layout = replace(layout, recovery=Recovery(layout.epoch, 0, (excluded,)))
+    assert raise_feature_level(layout, layout.supported_level).feature_level == 2
+
+
+def hash_files(node):
+    """SQLite rebuilds its shared memory file whenever a database is opened, and NodeProcess removes the endpoint."""
+    paths = [path for path in node.root.glob("*/**/*") if path.is_file()]
+    return {
+        path: hashlib.sha256(path.read_bytes()).digest()
+        for path in paths
+        if not path.name.endswith(("-shm", "endpoint.json"))
+    }
+
+
+def start_refused(node):
+    node.start(wait=False)
+    status, node.process = node.process.wait(timeout=120), None
+    log = node.log.read_text()
+    assert status == exits.CONFIG, log
+    assert "Traceback" not in log
+    assert f"level {NEXT_LEVEL}, but storectl {__version__} supports only level" in log
+
+
+@pytest.mark.e2e
+def test_a_downgrade_works_until_the_level_rises(tmp_path):
+    newer, seed = make_next_version(tmp_path / "next"), f"127.0.0.1:{free_port()}"
+    arguments = ("--erasure=1+1", f"--peer-listen={seed}", "--bootstrap=1")
+    with running_node(tmp_path / "node", drives=2, arguments=arguments) as node:
+
+        def start(source, version):
+            node.source = source
+            node.start()
+            node.source = None  # the commands are those of this version
+            block_until(lambda: node.status()["nodes"][0]["version"] == version)
+
+        ask(node, "PUT", "/data")
+        node.stop()
+        start(newer, NEXT_VERSION)
+        ask(node, "PUT", "/data/key", b"before")
+        assert f"raises it to {NEXT_LEVEL}" in run(node, "cluster", "status")
+        node.stop()
+
+        start(None, __version__)
+        assert ask(node, "GET", "/data/key")[1] == b"before"
+        assert f"stays at {SUPPORTED_LEVEL}" in run(node, "cluster", "upgrade")
+        node.stop()
+
+        start(newer, NEXT_VERSION)
+        assert "nothing was changed" in run(node, "cluster", "upgrade", status=exits.USAGE)
+        assert f"at feature level {NEXT_LEVEL}" in run(node, "cluster", "upgrade", "--yes")
+        ask(node, "PUT", "/data/key", b"after")
+
+        token = tmp_path / "token"
+        token.write_text(node.storectl("node", "token").stdout)
+        keys, joining = (
+            (node.access_key, node.secret_key),
+            (f"--token-file={token}", f"--seed={seed}"),
+        )
+        start_refused(Place().node(tmp_path / "joining", 1, keys, free_port(), *joining))
+        assert len(node.status()["nodes"]) == 1
+
+        node.kill()
+        before = hash_files(node)
+        start_refused(node)
+        assert hash_files(node) == before
+        log, drives = tmp_path / "salvage.txt", f"--drives={node.root}/drive{{1...2}}"
+        salvage = ForkedProcess(("salvage", drives, f"--to={tmp_path}/out"), {}, log, log)
+        assert salvage.wait(120) == exits.CONFIG
+        assert f"feature level {NEXT_LEVEL}" in log.read_text()
