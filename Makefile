@@ -11,7 +11,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus nats-serve
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test quick check fmt lint types sim e2e postgres interop bench fuzz env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test quick check fmt lint types sim e2e postgres interop bench fuzz dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -157,6 +157,12 @@ SECONDS = 300
 fuzz: .venv/.fuzzer
 	@$(BIN)/python -m tests.fuzz --seconds $(SECONDS) $(TARGET)
 
+# Builds the wheel and the sdist in dist/. Then it installs each with each of PYTHONS, and stores an object in a node.
+PYTHONS ?= $(PYTHON)
+dist: $(STAMP)
+	@$(BIN)/python -m hatchling build
+	@$(BIN)/python -m tests.upgrade.packages $(PYTHONS)
+
 # Regenerates the pinned requirements. Needs uv on the PATH. The files name no index, so each machine uses its own.
 UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url --no-annotate
 lock:
@@ -166,4 +172,4 @@ lock:
 	@$(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
 
 clean:
-	@rm -rf .venv .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	@rm -rf dist .venv .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
