@@ -114,11 +114,12 @@ sim: $(STAMP)
 e2e: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -m e2e
 
-# The end-to-end tests of S3, with one drive in PostgreSQL for each node. Two of them need directories.
-S3_TESTS := $(addprefix tests/e2e/test_,clients.py access.py delegated_s3.py expiry.py hosts.py reverse_proxy.py)
+# The end-to-end tests of S3, with one drive in PostgreSQL for each node, except those that look into directories.
+S3_TESTS := $(patsubst %,tests/e2e/test_%.py,clients access change_feed dedup delegated_s3 expiry hosts reverse_proxy) \
+  tests/tier/test_node.py
 postgres: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -k postgres tests/contracts tests/postgres
-	@$(BIN)/pytest --quiet --postgres $(S3_TESTS) -k 'not on_a_drive and not too_few_drives'
+	@$(BIN)/pytest --quiet --postgres $(S3_TESTS) -k 'not (on_a_drive or too_few_drives or salvage or guide)'
 
 # Clients that are too large for `make test`. Needs micromamba on the PATH, which installs them from conda-forge.
 .cache/interop/bin/tofu:
