@@ -114,12 +114,12 @@ sim: $(STAMP)
 e2e: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -m e2e
 
-# The end-to-end tests of S3, with one drive in PostgreSQL for each node, except those that look into directories.
+# The end-to-end tests of S3, with the drives of all nodes in PostgreSQL, except those that look into directories.
 S3_TESTS := $(patsubst %,tests/e2e/test_%.py,clients access change_feed dedup delegated_s3 expiry hosts reverse_proxy) \
   tests/tier/test_node.py
 postgres: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -k postgres tests/contracts tests/postgres
-	@$(BIN)/pytest --quiet --postgres $(S3_TESTS) -k 'not (on_a_drive or too_few_drives or salvage or guide)'
+	@$(BIN)/pytest --quiet --postgres $(S3_TESTS) -k 'not (on_a_drive or too_few_drives or read_nothing or salvage or guide)'
 
 # Clients that are too large for `make test`. Needs micromamba on the PATH, which installs them from conda-forge.
 .cache/interop/bin/tofu:

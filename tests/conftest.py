@@ -38,7 +38,7 @@ def pytest_addoption(parser):
     parser.addoption(
         "--postgres",
         action="store_true",
-        help="give each node one drive in PostgreSQL instead of its directories (make postgres)",
+        help="give each node drives in PostgreSQL instead of its directories (make postgres)",
     )
 
 
@@ -48,7 +48,11 @@ def _drives_in_postgres(request):
         from tests.e2e import node
         from tests.postgres.server import new_schema, shared_postgres
 
-        node.usual_locations = lambda: (shared_postgres().url(new_schema()),)
+        def make_urls(one):
+            count = one.drives if "--erasure" in " ".join(one.arguments) else 1
+            return tuple(shared_postgres().url(new_schema()) for _ in range(count))
+
+        node.usual_locations = make_urls
 
 
 def pytest_configure():

@@ -24,7 +24,7 @@ READY_SECONDS = 120.0  # the machine may be very busy
 NO_RESERVE = {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
 
 
-def usual_locations() -> tuple[str, ...]:
+def usual_locations(node: "NodeProcess") -> tuple[str, ...]:
     """The drives of a new node. `pytest --postgres` replaces this function."""
     return ()
 
@@ -55,7 +55,7 @@ class NodeProcess:
     wrapper: tuple[str, ...] = ()  # a command that runs the rest of its line
     host: str = "127.0.0.1"
     # The values of --drives. Without any, the drives are directories below `root`.
-    locations: tuple[str, ...] = attrs.field(factory=lambda: usual_locations())  # noqa: PLW0108
+    locations: tuple[str, ...] = attrs.Factory(lambda self: usual_locations(self), takes_self=True)  # noqa: PLW0108
 
     @property
     def state(self) -> Path:
