@@ -95,6 +95,12 @@ AIMS: Mapping[str, Aim] = {
     "written-4k.put": {"disk_kib": 100},
     "written-64k.put": {},
     "written-16m.put": {},
+    **{
+        f"postgres.{kind}-{method}-{size}": {}
+        for size in ("4k", "64k", "1m", "16m")
+        for kind in ("directory", "postgresql")
+        for method in ("put", "get")
+    },
 }
 
 # The least rates that the project has promised, as ratios to those of its first version.
