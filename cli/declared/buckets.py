@@ -34,9 +34,10 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         plan.set_quota(
             subject, old.quota if old else None, new.quota, partial(SetBucketQuota, name)
         )
-        if new.dedup is not UNSET and new.dedup != (was := bool(old and old.dedup)):
+        was, dedup = bool(old and old.dedup), bool(new.dedup)
+        if new.dedup is not UNSET and dedup != was:
             plan.add(
-                "change", subject, SetBucketDedup(name, new.dedup), *diff("dedup", was, new.dedup)
+                "change", subject, SetBucketDedup(name, dedup), *diff("dedup", was, dedup)
             )
         settings = {} if old is None else current.read_settings(plan.state, name, wanted)
         for field, value in wanted.items():

@@ -101,7 +101,7 @@ class DeclaredBucket(_Declared, frozen=True):
 
     account: str | UnsetType = UNSET
     quota: DeclaredQuota | UnsetType | None = UNSET
-    dedup: bool | UnsetType = UNSET
+    dedup: bool | UnsetType | None = UNSET
     versioning: Literal["enabled", "suspended"] | UnsetType = UNSET
     object_lock: DeclaredLock | UnsetType = UNSET
     encryption: DeclaredEncryption | UnsetType | None = UNSET

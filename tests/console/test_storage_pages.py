@@ -358,7 +358,7 @@ def test_deduplication_is_turned_on_and_shows_its_savings(console, page, node):
     for key in "abc":
         send_s3(node.state, "PUT", "twins", key, body=bytes(10 << 10))
     console.visit("/buckets/twins/usage")
-    expect(page.get_by_text("of 30.0 KiB in account root")).to_be_visible()
+    expect(page.get_by_text("of 30 KiB in account root")).to_be_visible()
     console.save_picture("deduplication")
 
 
