@@ -71,7 +71,9 @@ def main():
         tempfile.TemporaryDirectory() as root,
         running_node(Path(root)) as node,
         contextlib.closing(
-            ClientConnection(node.endpoint, KeyPair(node.access_key, node.secret_key))
+            ClientConnection(
+                node.endpoint, KeyPair(access_key=node.access_key, secret_key=node.secret_key)
+            )
         ) as client,
     ):
         for bucket in "plain", "shared":

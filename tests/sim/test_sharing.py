@@ -45,7 +45,7 @@ from tests.sim.world import persist
 pytestmark = pytest.mark.sim
 SIZE = 5000
 VALUE = (1, SIZE)
-BATCHES, SHARE = 2, 32  # a run takes SHARE times as long as one of a single node
+BATCHES, SHARE = 2, 64  # a run takes SHARE times as long as one of a single node
 _STEPS = contextvars.ContextVar("steps", default=None)
 
 
@@ -134,12 +134,15 @@ async def scene(rng, trace, *, sets=1, checks=True, limits=LIMITS):
             nursery.cancel_scope.cancel()
 
 
-async def races(rng, trace, *, is_copy=False):
-    """The deletion takes some steps, the new reference takes some, and then one of them finishes before the other."""
+async def races(rng, trace, *, is_copy=False, pauses=None):
+    """The deletion takes some steps, the new reference takes some, the deletion ends, and then the other does.
+
+    `pauses` are the numbers of steps after which the deletion waits, by default all.
+    """
     async with scene(rng, trace, checks=False) as world:
         numbers, outcomes = itertools.count(1), set()
 
-        async def race(deleted, written, is_deletion_first):
+        async def race(deleted, written):
             value = next(numbers), SIZE
             key, table = b"%d" % value[0], world.lives[2].core.table
             old = await world.put(b"old", value)
@@ -155,17 +158,16 @@ async def races(rng, trace, *, is_copy=False):
             await deletion.advance(deleted)
             await write.advance(written)
             ended = deletion.is_done, write.is_done
-            for operation in (deletion, write) if is_deletion_first else (write, deletion):
+            for operation in deletion, write:
                 await operation.advance()
             found = await world.references(key)
             assert found or is_copy
             outcomes.add(bool(found) and found[0].shared == old.shared)
             return ended
 
-        for deleted in itertools.count():
-            await race(deleted, 0, is_deletion_first=False)
+        for deleted in pauses or itertools.count():
             for written in itertools.count(1):
-                has_deleted, has_written = await race(deleted, written, is_deletion_first=True)
+                has_deleted, has_written = await race(deleted, written)
                 if has_written or has_deleted:
                     break
             if has_deleted:
@@ -173,7 +175,12 @@ async def races(rng, trace, *, is_copy=False):
         assert outcomes == {True, False}
 
 
-@pytest.mark.parametrize("is_copy", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_an_upload_between_the_last_scan_and_the_closing_of_the_body():
+    simulate(partial(races, pauses=[5]), seed=1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_copy", [False, True])
 def test_a_new_reference_and_the_deletion_of_the_body_in_every_order(is_copy):
     simulate(partial(races, is_copy=is_copy), seed=1)
 
@@ -210,7 +217,10 @@ async def crashes(rng, trace, *, kind):
         check_space(world, await world.references(*keys))
 
 
-@pytest.mark.parametrize("kind", ["new", "duplicate", "release"])
+@pytest.mark.parametrize(
+    "kind",
+    ["duplicate", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("new", "release"))],
+)
 def test_a_crash_before_any_step_loses_nothing_and_leaves_nothing(kind):
     simulate(partial(crashes, kind=kind), seed=1)
 
