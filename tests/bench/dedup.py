@@ -1,8 +1,9 @@
-"""`python -m tests.bench.dedup`: the space that deduplication saves, and the CPU time that it costs, on one 4+2 node."""
+"""`python -m tests.bench.dedup [space]`: the CPU time that deduplication costs, or the space it saves, on one 4+2 node."""
 
 import contextlib
 import os
 import statistics
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -15,7 +16,7 @@ from cluster.state.secrets import KeyPair
 from tests.e2e.node import running_node
 
 MIB = 1 << 20
-REQUESTS = {64 << 10: 150, MIB: 60, 64 * MIB: 3}  # in each round, by size
+REQUESTS = {64 << 10: 40, MIB: 20, 64 * MIB: 1}  # in each round, by size
 ROUNDS = 3
 
 
@@ -24,8 +25,8 @@ def cpu_seconds(node):
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def used_mib(node):
-    return sum(path.stat().st_blocks for path in node.root.glob("drive*/**/*")) * 512 / MIB
+def used_mib(node, pattern):
+    return sum(path.stat().st_blocks for path in node.root.glob(f"drive*/{pattern}")) * 512 / MIB
 
 
 def send(client, method, path, body=b"", headers=None):
@@ -35,12 +36,14 @@ def send(client, method, path, body=b"", headers=None):
 
 
 def measure_space(node, client):
-    body, before = os.urandom(64 * MIB), used_mib(node)
+    body = os.urandom(64 * MIB)
     for number in range(100):
         send(client, "PUT", f"/shared/equal-{number}", body)
         if number in {0, 99}:
             time.sleep(1)
-            print(f"{number + 1} uploads of the same 64 MiB: {used_mib(node) - before:.1f} MiB")
+            places = {"shards": "*/*/*", "indexes": "meta.db", "their logs": "meta.db-log"}
+            sizes = (f"{name} {used_mib(node, where):.1f} MiB" for name, where in places.items())
+            print(f"{number + 1} uploads of the same 64 MiB: {', '.join(sizes)}")
 
 
 def measure_costs(node, client, size, count):
@@ -79,9 +82,11 @@ def main():
         for bucket in "plain", "shared":
             send(client, "PUT", f"/{bucket}")
         send_request(node.state, SetBucketDedup("shared", enabled=True))
-        measure_space(node, client)
-        for size, count in REQUESTS.items():
-            measure_costs(node, client, size, count)
+        if sys.argv[1:] == ["space"]:
+            measure_space(node, client)
+        else:
+            for size, count in REQUESTS.items():
+                measure_costs(node, client, size, count)
 
 
 if __name__ == "__main__":

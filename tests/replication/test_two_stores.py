@@ -15,6 +15,7 @@ from botocore.exceptions import ClientError
 from cli import exits
 from cli.client import call_node
 from cli.s3_client import send_s3
+from cluster.admin.api.buckets import ListBucketUsage, SetBucketDedup
 from cluster.admin.api.replication import ResyncReplication
 from tests.e2e.node import running_node
 from tests.migrate.stores import LATER, ODD_KEYS, connect, put_parts
@@ -142,6 +143,20 @@ def test_changes_wait_while_the_link_is_cut_and_a_lost_response_makes_no_duplica
     pair.here.delete_object(Bucket=pair.name, Key="a")
     pair.assert_equal()
     assert (pair.link.loses, len(contents(pair.there, pair.name)["a"])) == (b"", 3)
+
+
+def test_shared_bodies_are_sent_in_full_and_shared_again_on_the_target(pair):
+    for node in pair.east, pair.west:
+        call_node(node.state, SetBucketDedup(pair.name, enabled=True))
+    pair.set_rules()
+    for key in "ab":
+        pair.put(key, b"equal" * 2000)
+    put_parts(pair.here, pair.name, "parts", [7000], (1,))
+    for key in "a", "parts":
+        pair.here.copy_object(Bucket=pair.name, Key=f"{key} copy", CopySource=f"{pair.name}/{key}")
+    pair.assert_equal()
+    for node in pair.east, pair.west:
+        assert call_node(node.state, ListBucketUsage(pair.name))[0].account_saved_bytes == 27_000
 
 
 @BOTH_KINDS

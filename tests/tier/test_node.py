@@ -10,6 +10,8 @@ import subprocess
 import pytest
 
 from cli import exits
+from cli.client import call_node
+from cluster.admin.api.buckets import ListBucketUsage, SetBucketDedup
 from tests.e2e.cluster import free_port
 from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
@@ -112,6 +114,24 @@ def test_a_tiered_object_reads_as_before_and_its_copy_goes_with_it(node, remote)
     ask(node, "PUT", "/reads/plain", b"overwritten")
     ask(node, "DELETE", "/reads/parts")
     block_until(lambda: list_keys(remote, "cold") == ["of-someone-else"])
+
+
+def test_a_tiered_version_releases_its_shared_bodies_and_leaves_them_to_the_others(node, remote):
+    def shared_bytes():
+        return call_node(node.state, ListBucketUsage("twins"))[0].account_shared_bytes
+
+    add_tier(node, "TWINS", remote, "twins")
+    ask(node, "PUT", "/twins")
+    call_node(node.state, SetBucketDedup("twins", enabled=True))
+    ask(node, "PUT", "/twins/old/plain", SMALL)
+    upload(node, "/twins/old/parts", [SMALL], {})
+    ask(node, "PUT", "/twins/hot", SMALL)
+    ask(node, "PUT", "/twins", transition_rule("TWINS", "old/"), "lifecycle")
+    assert "moved 2 versions" in run(node, "tier", "run", "twins")
+    ask(node, "PUT", "/twins/copy", headers={"x-amz-copy-source": "twins/old/parts"})
+    block_until(lambda: shared_bytes() == 2 * len(SMALL))
+    for key in "old/plain", "old/parts", "hot", "copy":
+        assert ask(node, "GET", f"/twins/{key}")[1] == SMALL
 
 
 def copy_of(node, bucket, key):
