@@ -68,7 +68,7 @@ async def share_object(
     meta = replace(meta, checksum=old.checksum, checksum_type=old.checksum_type)
     attributes = encode(replace(meta, checksum_value=old.checksum_value))
     seal = Seal(etag=source.version.etag, attributes=attributes)
-    with suppress(NotShareableError):
+    with suppress(NotShareableError, NotFoundError):  # another client may abort the upload
         if source.version.upload_id is None:
             put = replace(_same_as(parts[0], seal, expect), cause=cause)
             return await context.objects.put(bucket, key, put)
@@ -78,11 +78,10 @@ async def share_object(
             return await context.objects.complete_upload(
                 bucket, key, upload, choices, lambda *_: seal, expect, cause=cause
             )
-        except BaseException as error:
+        except BaseException:
             with suppress(ClusterError), trio.move_on_after(_ABORT_SECONDS, shield=True):
                 await context.objects.abort_upload(bucket, key, upload)
-            if not isinstance(error, NotFoundError):  # another client may have aborted the upload
-                raise
+            raise
     return None
 
 
