@@ -36,9 +36,7 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         )
         was, dedup = bool(old and old.dedup), bool(new.dedup)
         if new.dedup is not UNSET and dedup != was:
-            plan.add(
-                "change", subject, SetBucketDedup(name, dedup), *diff("dedup", was, dedup)
-            )
+            plan.add("change", subject, SetBucketDedup(name, dedup), *diff("dedup", was, dedup))
         settings = {} if old is None else current.read_settings(plan.state, name, wanted)
         for field, value in wanted.items():
             if value != settings.get(field):
