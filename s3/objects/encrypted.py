@@ -227,7 +227,9 @@ def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) ->
     source = _EncryptingSource(context, put.source, put.digests, key)
 
     def seal(_stored: int) -> Seal:
-        return finish(put.seal(source.size), source.size)
+        sealed = put.seal(source.size)
+        assert put.source.size_hint in {None, source.size}, "the whole plaintext was encrypted"
+        return finish(sealed, source.size)
 
     return replace(put, source=source, digests=(), seal=seal, is_shareable=False)
 
@@ -254,7 +256,8 @@ class _EncryptingSource:
     async def readinto(self, buffer: memoryview) -> int:
         """See Source."""
         while not self._ready:
-            if self._ended:
+            # After a cancellation, the last batch may still wait for its encryption.
+            if self._ended and not self._filled:
                 return 0
             while self._filled < _BATCH_BYTES and not self._ended:
                 count = await self._plain.readinto(memoryview(self._buffer)[self._filled :])

@@ -29,6 +29,7 @@ from cluster.objects.model import (
     Quota,
     Seal,
     SealParts,
+    Source,
     Upload,
     UploadInfo,
     VersionEntry,
@@ -100,6 +101,13 @@ class FakeObject:
         return FakeReader(
             [data[at : at + step] for at in range(0, len(data), step)], store=self.store
         )
+
+
+async def _read_after_cancellation(source: Source, buffer: memoryview) -> int:
+    """The real store cancels reads that take too long, and then reads again."""
+    with trio.move_on_after(0):
+        return await source.readinto(buffer)
+    return await source.readinto(buffer)
 
 
 @attrs.define
@@ -235,7 +243,7 @@ class FakeObjects:
     async def _drain(self, request: PutRequest) -> tuple[bytes, Seal]:
         data = bytearray()
         buffer = memoryview(bytearray(100_000))
-        while count := await request.source.readinto(buffer):
+        while count := await _read_after_cancellation(request.source, buffer):
             for digest in request.digests:
                 digest.update(buffer[:count])
             data += buffer[:count]

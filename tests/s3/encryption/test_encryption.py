@@ -239,3 +239,11 @@ async def test_the_conditions_of_a_new_upload_hold_until_its_completion(client, 
     await race({"If-None-Match": "*"})
     stored = await client("PUT", "/bkt/k", body=b"there", headers=encryption)
     await race({"If-Match": f'"\xe9.", {stored.headers["etag"]}'})
+
+
+async def test_an_encrypted_copy_keeps_its_last_bytes_when_a_read_is_cancelled(client):
+    body = noise(2 * SEGMENT)
+    await client("PUT", "/bkt/plain", body=body)
+    await client("PUT", "/bkt/k", headers=AES | {"x-amz-copy-source": "bkt/plain"})
+    got = await client("GET", "/bkt/k")
+    assert (len(got.body), got.headers["etag"]) == (len(body), etag(body))
