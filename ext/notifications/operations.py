@@ -18,6 +18,7 @@ from cluster.base.errors import (
     SealedError,
     UnavailableError,
 )
+from cluster.base.ids import principal_name
 from cluster.base.meters import GaugeMeter
 from cluster.node.core import Core
 from cluster.objects.model import Bucket
@@ -83,9 +84,8 @@ async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget
     core, name, settings = context.node.core, request.target, request.settings
     secrets = TargetSecrets(request.token, request.signing_secret)
     await core.runtime.offload(partial(check_target, settings, secrets))
-    for account in settings.accounts:
-        if await core.directory.find_id(account, "") is None:
-            raise NotFoundError("account", account)
+    ids = [await _find_account_id(core, account) for account in settings.accounts]
+    settings = replace(settings, accounts=tuple(ids))
     old = (await core.registries.of(TARGETS).read()).get(name) if request.replace else None
     if old is not None:
         await _check_replacement(core, old, settings)
@@ -106,6 +106,13 @@ async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget
     return api.AddedTarget(api.target_arn(name, settings.kind), generated)
 
 
+async def _find_account_id(core: Core, account: str) -> str:
+    account_id = await core.directory.find_id(account, "")
+    if account_id is None:
+        raise NotFoundError("account", account)
+    return account_id
+
+
 async def _check_replacement(
     core: Core, old: RegistryEntry[api.TargetSettings], new: api.TargetSettings
 ) -> None:
@@ -114,7 +121,7 @@ async def _check_replacement(
             f"target {old.name} is of the kind {old.settings.kind}, which is part of its ARN: add another target"
         )
     for bucket in _users_of(old.name, await core.store.list_buckets()):
-        if not may_use(new, bucket.owner):
+        if not may_use(new, bucket):
             raise ConfigError(
                 f"bucket {bucket.name} uses target {old.name}: allow its account {bucket.owner}, or remove its rule"
             )
@@ -151,10 +158,11 @@ async def _list(
 
 def _describe(entry: RegistryEntry[api.TargetSettings]) -> api.TargetInfo:
     arn = api.target_arn(entry.name, entry.settings.kind)
+    accounts = tuple(map(principal_name, entry.settings.accounts))
     return api.TargetInfo(
         name=entry.name,
         arn=arn,
-        settings=entry.settings,
+        settings=replace(entry.settings, accounts=accounts),
         buckets=[],
         pending=0,
         oldest_seconds=0,

@@ -52,7 +52,7 @@ async def _put_configuration(context: Context, request: S3Request) -> Response:
     for rule in rules:
         target = targets.get(rule.target)
         # The same answer in each case, so that an account cannot find out which targets others have.
-        if target is None or target.kind != rule.kind or not may_use(target, bucket.owner):
+        if target is None or target.kind != rule.kind or not may_use(target, bucket):
             problem = (
                 f"There is no target {rule.arn} that the account of this bucket may use. An administrator adds one "
                 "with `storectl target add`."

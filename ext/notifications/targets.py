@@ -18,8 +18,10 @@ from cluster.access.registries import EntryKind, RegistryEntry
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.node.coordinator import Coordinator
+from cluster.objects.model import Bucket
 from ext.notifications.api import TargetKind, TargetSettings
 from ext.notifications.senders.base import Sender, TargetAccess, TargetDownError
+from s3.buckets.ownership import bucket_owner_id
 
 TARGETS = EntryKind("target", TargetSettings)
 SIGNING_PREFIX = "whsec_"
@@ -53,9 +55,12 @@ _TOPICS = {"nats": r"[^\s.*>]+(?:\.[^\s.*>]+)*", "redis": r"\S+", "kafka": r"[\w
 _secrets_decoder = msgspec.json.Decoder(TargetSecrets)
 
 
-def may_use(settings: TargetSettings, account: str) -> bool:
-    """Returns whether the buckets of an account may send events to a target."""
-    return account == DEFAULT_ACCOUNT or account in settings.accounts
+def may_use(stored: TargetSettings, bucket: Bucket) -> bool:
+    """Returns whether a bucket may send events to a target.
+
+    Stored settings have the ids of their accounts, so a later account with the same name does not inherit the target.
+    """
+    return bucket.owner == DEFAULT_ACCOUNT or bucket_owner_id(bucket) in stored.accounts
 
 
 def check_target(settings: TargetSettings, secrets: TargetSecrets) -> None:

@@ -22,7 +22,7 @@ from standardwebhooks import Webhook
 from cli.s3_client import send_s3
 from cluster.admin.api import iam
 from cluster.admin.api.base import AdminError
-from cluster.admin.api.buckets import CreateAccount
+from cluster.admin.api.buckets import CreateAccount, RemoveAccount
 from ext.notifications import api
 from tests.docs.test_docs import ROOT
 from tests.e2e.client import Client
@@ -227,6 +227,31 @@ def test_an_account_uses_only_the_targets_that_name_it(scene):
             scene.add_target(**settings)
         scene.admin(api.RemoveTarget(scene.name, force=True))
         assert b"Queue" not in ann.ask("GET", "/anns", b"", "notification")[2]
+
+
+def test_a_later_account_with_the_same_name_does_not_inherit_a_target(scene):
+    scene.admin(CreateAccount("twice"))
+    scene.add_target("webhook", "http://127.0.0.1:1", accounts=("twice",))
+    assert scene.info().settings.accounts == ("twice",)
+    scene.admin(RemoveAccount("twice"))
+    scene.admin(CreateAccount("twice"))
+    scene.admin(iam.AddUser("bob", account="twice", policies=("readwrite",)))
+    pair = scene.admin(iam.CreateAccessKey("bob"))
+    with contextlib.closing(Client(scene.node.endpoint, pair.access_key, pair.secret_key)) as bob:
+        bob.ask("PUT", "/bobs")
+        assert bob.ask("PUT", "/bobs", rules_xml(f"{scene.name}:webhook"), "notification")[0] == 400
+
+
+def test_the_expiry_of_an_unversioned_object_is_a_deletion(scene):
+    with Receiver() as hook:
+        scene.add_target("webhook", hook.url)
+        events = "s3:LifecycleExpiration:*", "s3:ObjectRemoved:*"
+        scene.s3("PUT", "", rules_xml(f"{scene.name}:webhook", events=events), "notification")
+        scene.s3("PUT", "tmp/key", b"hello")
+        scene.s3("PUT", "", EXPIRY, "lifecycle")
+        (record,) = hook.records(1)
+    assert record["eventName"] == "LifecycleExpiration:Delete"
+    assert record["s3"]["object"].keys() == {"key", "sequencer"}
 
 
 def test_redis_gets_the_events_of_its_outage(scene, tmp_path):
