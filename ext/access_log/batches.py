@@ -2,7 +2,7 @@
 
 from collections import Counter, deque
 
-import attrs
+import msgspec
 
 from cluster.objects.model import Bucket
 from ext.access_log.target import LogTarget
@@ -14,14 +14,13 @@ _BATCH_OVERHEAD_BYTES = 1024
 _DAY_SECONDS = 86400
 
 
-@attrs.define(eq=False)
-class LogBatch:
+class LogBatch(msgspec.Struct, eq=False):
     """The content of one log object. All its records are of one bucket, and of one day in UTC."""
 
     source: Bucket
     target: LogTarget
     event_time: float  # of the first record, in seconds since 1970
-    data: bytearray = attrs.field(factory=bytearray)
+    data: bytearray = msgspec.field(default_factory=bytearray)
     records: int = 0
     key: str = ""  # chosen at the first attempt, so that a retry does not make a second object
 

@@ -11,7 +11,7 @@ from urllib.parse import quote, unquote_plus
 
 from msgspec.structs import replace
 
-from ext.website.serving import WEBSITE_REQUEST
+from ext.website.hosts import WEBSITE_REQUEST
 from s3.answered import Answered, RequestDetails
 
 _MAX_FIELD_CHARACTERS = 2048

@@ -4,7 +4,6 @@ import math
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
-import attrs
 import msgspec
 import trio
 from msgspec.structs import replace
@@ -30,12 +29,11 @@ class _Refusal(msgspec.Struct, frozen=True, array_like=True):
 _decoder = msgspec.msgpack.Decoder(_Refusal)
 
 
-@attrs.frozen
 class DeadLetters:
     """The dead letters of one target. Every method raises UnavailableError."""
 
-    _core: Core
-    _target: str
+    def __init__(self, core: Core, target: str) -> None:
+        self._core, self._target = core, target
 
     async def add(self, refused: Sequence[tuple[ObjectChange, str]]) -> None:
         """Stores changes durably, each with the reason for its refusal."""

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-import attrs
 import msgspec
 import trio
 
@@ -76,26 +75,26 @@ class EventsDropped(msgspec.Struct, frozen=True):
     count: int
 
 
-@attrs.define
-class _Target:
+class _Target(msgspec.Struct):
     """This node's state for one version of a target's settings. The queues of all erasure sets share it."""
 
     entry: RegistryEntry[TargetSettings]
-    attempts: DeliveryAttempts = attrs.field(factory=DeliveryAttempts)
-    slots: trio.CapacityLimiter = attrs.field(factory=lambda: trio.CapacityLimiter(PARALLEL_SENDS))
-    opening: trio.Lock = attrs.field(factory=trio.Lock)
+    attempts: DeliveryAttempts = msgspec.field(default_factory=DeliveryAttempts)
+    slots: trio.CapacityLimiter = msgspec.field(
+        default_factory=lambda: trio.CapacityLimiter(PARALLEL_SENDS)
+    )
+    opening: trio.Lock = msgspec.field(default_factory=trio.Lock)
     sender: Sender | None = None
     users: int = 0  # batches that are being sent
     used: float = 0.0  # when the last one ended
     problem: str = ""
 
 
-@attrs.define
-class _Batch:
+class _Batch(msgspec.Struct):
     """What has become of the changes of a batch so far."""
 
-    finished: set[ObjectChange] = attrs.field(factory=set)
-    refused: list[tuple[ObjectChange, str]] = attrs.field(factory=list)
+    finished: set[ObjectChange] = msgspec.field(default_factory=set)
+    refused: list[tuple[ObjectChange, str]] = msgspec.field(default_factory=list)
     failure: str = ""  # the last error that is to be retried
     is_down: bool = False
 

@@ -10,7 +10,6 @@ from collections import deque
 from functools import partial
 from itertools import takewhile
 
-import attrs
 import msgspec
 import trio
 from msgspec.structs import replace
@@ -46,10 +45,11 @@ class FindChanges(ProcessQuery[FoundChanges], frozen=True):
     until_ms: int
 
 
-@attrs.define
-class _Watch:
+class _Watch(msgspec.Struct):
     ends_ms: int = 0
-    changes: deque[tuple[int, ObjectChange]] = attrs.field(factory=lambda: deque(maxlen=_KEPT))
+    changes: deque[tuple[int, ObjectChange]] = msgspec.field(
+        default_factory=lambda: deque(maxlen=_KEPT)
+    )
 
 
 class RecentChanges:
@@ -116,16 +116,14 @@ async def answer_watch(context: AdminContext, request: WatchBucket) -> WatchPage
     return WatchPage(events[-_MAX_PAGE:], format_cursor(context, positions), skipped, unreachable)
 
 
-@attrs.define
 class BucketWatch:
     """A watch from within any process of a node. It checks no permission, and needs no closing.
 
     `execute` is that of an S3PortSite, and `caller` is who appears in the audit log.
     """
 
-    _execute: AdminExecutor
-    _caller: AdminCaller
-    _request: WatchBucket
+    def __init__(self, execute: AdminExecutor, caller: AdminCaller, request: WatchBucket) -> None:
+        self._execute, self._caller, self._request = execute, caller, request
 
     async def next(self) -> WatchPage:
         """Begins the watch at the first call, and later waits half a second for events. Raises AdminError."""

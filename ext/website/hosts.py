@@ -4,6 +4,7 @@ import re
 
 import msgspec
 
+WEBSITE_REQUEST = "Website"  # the name of the operation in logs and metrics
 _DOMAIN = re.compile(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?")
 
 

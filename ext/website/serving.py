@@ -9,13 +9,14 @@ import string
 from http import HTTPStatus
 from urllib.parse import quote, unquote_to_bytes
 
-import attrs
+import msgspec
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
 from cluster.base.meters import CounterMeter
 from cluster.objects.model import Bucket
 from ext.website.configuration import WEBSITE
+from ext.website.hosts import WEBSITE_REQUEST
 from ext.website.rules import Website, WebsiteRedirect
 from s3.answered import RequestTrace
 from s3.authorization.access import RequestAccess
@@ -31,7 +32,6 @@ from s3.request import ANONYMOUS, Context, Need
 from s3.service import RunAnonymously
 from s3.signatures.sigv4 import UNSIGNED
 
-WEBSITE_REQUEST = "Website"  # the name of the operation in logs and metrics
 _FOR_POLICIES = frozenset({b"host", b"referer", b"user-agent"})
 _FOR_OBJECTS = _FOR_POLICIES | {
     b"if-match",
@@ -91,8 +91,7 @@ class WebsiteServer:
         return bucket, website
 
 
-@attrs.frozen
-class _WebsiteRequest:
+class _WebsiteRequest(msgspec.Struct, frozen=True):
     """One request to a bucket that has a website. Its coroutines raise S3Error."""
 
     context: Context

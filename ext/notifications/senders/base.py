@@ -4,7 +4,6 @@ import ssl
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
-import attrs
 import msgspec
 import trio
 
@@ -46,13 +45,11 @@ class MessageRefusedError(DeliveryError):
     """The target says that the message itself is unacceptable."""
 
 
-@attrs.frozen
 class TargetAccess:
     """The settings of a target with its decrypted secrets. See AddTarget."""
 
-    settings: TargetSettings = attrs.field(repr=False)
-    token: str = attrs.field(repr=False)
-    signing_secret: str = attrs.field(repr=False)
+    def __init__(self, settings: TargetSettings, token: str, signing_secret: str) -> None:
+        self.settings, self.token, self.signing_secret = settings, token, signing_secret
 
     @property
     def scheme(self) -> str:
