@@ -31,6 +31,10 @@ class SizedCache(Generic[_K, _V]):
         """Returns the value of a key, or None if it is not cached."""
         return self._values.get(key)
 
+    def values(self) -> list[_V]:
+        """Returns all cached values."""
+        return list(self._values.values())
+
     def put(self, key: _K, value: _V, size: int) -> None:
         """Stores a value that takes `size` bytes together with its key. A value above the budget is not stored."""
         self.discard(key)

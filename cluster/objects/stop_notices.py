@@ -6,7 +6,7 @@ Times are in seconds on a monotonic clock.
 """
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 import attrs
 
@@ -37,9 +37,13 @@ class NoticeCopy:
 
 
 class StopNotices:
-    """The notices in force in one process, by sender."""
+    """The notices in force in one process, by sender.
+
+    `observers` are called just before a new notice takes effect, so its sender waits for the uploads that they begin.
+    """
 
     def __init__(self) -> None:
+        self.observers: list[Callable[[], None]] = []
         self._notices: dict[NodeId, _Notice] = {}
         self._number = 0  # of the last notice
         self._uploads = Counter[int]()  # in flight, by the number that was current when they began
@@ -51,6 +55,8 @@ class StopNotices:
         """Adds a notice, or renews it for NOTICE_SECONDS."""
         notice = self._notices.get(sender)
         if notice is None or notice.expires_at <= now or not set(nodes) <= set(notice.nodes):
+            for observer in self.observers:
+                observer()
             self._number += 1
             notice = self._notices[sender] = _Notice(nodes, self._number, self._settled_at)
         notice.in_maintenance, notice.expires_at = in_maintenance, now + NOTICE_SECONDS

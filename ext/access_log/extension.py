@@ -7,6 +7,7 @@ import trio
 
 from cluster.admin.api.web import AccessLogInfo, ListAccessLogs
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.objects.model import Bucket
 from ext.access_log.configuration import LOGGING, LOGGING_OPERATIONS
 from ext.access_log.logger import AccessLogger
 from ext.api import Extension
@@ -23,18 +24,25 @@ class AccessLogSettings(msgspec.Struct, frozen=True):
 def setup_access_log(settings: AccessLogSettings) -> Extension:
     """Returns the extension."""
     logger: AccessLogger | None = None
+    is_used = False  # whether this process has seen a bucket with a log
+
+    def note_bucket(bucket: Bucket) -> None:
+        nonlocal is_used
+        is_used = is_used or LOGGING.of(bucket) is not None
 
     def record(event: Answered) -> None:
-        if logger is not None:
+        if is_used and logger is not None:
             logger.record(event)
 
     async def deliver(site: S3PortSite, has_stopped: trio.Event) -> None:
         nonlocal logger
+        context = site.core.store.context
         if logger is None:  # a restarted task keeps the records
             logger = AccessLogger(
                 site.context, site.find_s3(), site.emit, site.rng, settings.interval_seconds
             )
-        await logger.run(has_stopped)
+            context.buckets.observe(note_bucket)
+        await logger.run(has_stopped, context.stop_notices)
 
     return Extension(
         s3_operations=LOGGING_OPERATIONS,

@@ -4,7 +4,7 @@ Records wait in memory, so logging never delays or fails a request, and a proces
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from random import Random
 
 import msgspec
@@ -14,6 +14,7 @@ from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import Emit
 from cluster.objects.model import Bucket
+from cluster.objects.stop_notices import StopNotices
 from ext.access_log.batches import LogBatch, LogBatches
 from ext.access_log.configuration import LOG_ACL, LOG_WRITER, LOGGING, log_partition, log_writer
 from ext.access_log.lines import copy_source_line, read_by_copy, request_lines
@@ -28,6 +29,7 @@ from s3.request import Context, Identity
 
 _RETRY_SECONDS, _LAST_RETRY_SECONDS = 5.0, 0.5  # the latter while the process stops
 _CONCURRENT_WRITES = 4
+_FLUSH_SECONDS = 5.0  # for which the records of a process may delay the stop of any node
 _RECORDS = CounterMeter(
     "access_log_records_total",
     'Records of server access logs. The result is "delivered" or "lost".',
@@ -56,7 +58,7 @@ class AccessLogger:
         self._rng, self._interval_seconds = rng, interval_seconds
         self._batches = LogBatches()
         self._overflowed: Counter[str] = Counter()  # records by bucket, since the last report
-        self._wake = trio.Event()
+        self._wake, self._delivering = trio.Event(), trio.Lock()
 
     def record(self, event: Answered) -> None:
         """Adds a request to the log of its bucket, if that has one. The writes of logs are not logged themselves."""
@@ -71,27 +73,52 @@ class AccessLogger:
         ):
             self._add(*found, event.started, [copy_source_line(read, found[0].owner)])
 
-    async def run(self, has_stopped: trio.Event) -> None:
-        """Delivers batches until `has_stopped` is set and nothing is left. Reports what is left if it is cancelled."""
+    async def run(self, has_stopped: trio.Event, notices: StopNotices) -> None:
+        """Delivers batches until `has_stopped` is set and nothing is left. Reports what is left if it is cancelled.
 
-        async def wake_at_stop() -> None:
-            await has_stopped.wait()
-            self._wake.set()
+        Whenever a node announces its stop, it waits for one attempt to deliver all records, because the cluster may
+        have no quorum afterwards.
+        """
+
+        def flush() -> None:
+            if self._batches.buffered_bytes:
+                flushes.start_soon(self._flush, notices, notices.begin_upload())
 
         try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(wake_at_stop)
-                while not has_stopped.is_set():
-                    await self._deliver_for_one_interval(has_stopped)
-            self._batches.close_all()
-            while not await self._deliver_ready():  # noqa: ASYNC110 - retries
-                await trio.sleep(_LAST_RETRY_SECONDS)
+            async with trio.open_nursery() as flushes:
+                notices.observers.append(flush)
+                try:
+                    await self._deliver_until(has_stopped)
+                finally:
+                    notices.observers.remove(flush)
         finally:
             if has_stopped.is_set():
                 self._batches.close_all()
                 for batch in list(self._batches.ready):
                     self._drop(batch, "the node has stopped before they could be written")
                 self._report_overflows()
+
+    async def _flush(self, notices: StopNotices, ticket: int) -> None:
+        try:
+            with trio.move_on_after(_FLUSH_SECONDS):
+                self._batches.close_all()
+                await self._deliver_ready()
+        finally:
+            notices.end_upload(ticket, trio.current_time(), lacks_shards=False)
+            self._wake.set()  # to retry what is left
+
+    async def _deliver_until(self, has_stopped: trio.Event) -> None:
+        async def wake_at_stop() -> None:
+            await has_stopped.wait()
+            self._wake.set()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(wake_at_stop)
+            while not has_stopped.is_set():
+                await self._deliver_for_one_interval(has_stopped)
+        self._batches.close_all()
+        while not await self._deliver_ready():  # noqa: ASYNC110 - retries
+            await trio.sleep(_LAST_RETRY_SECONDS)
 
     def _find_log(self, name: str | None) -> tuple[Bucket, LogTarget] | None:
         """Reads nothing: a request that got past authentication has just looked its bucket up."""
@@ -133,16 +160,17 @@ class AccessLogger:
 
     async def _deliver_ready(self) -> bool:
         """Tries each ready batch once. Returns False if one of them must be tried again."""
-        waiting, failed = iter(list(self._batches.ready)), set[str]()
+        failed = set[str]()
 
-        async def write_some() -> None:
+        async def write_some(waiting: Iterator[LogBatch]) -> None:
             for batch in waiting:
                 if batch.target.bucket not in failed and not await self._deliver(batch):
                     failed.add(batch.target.bucket)
 
-        async with trio.open_nursery() as nursery:
+        async with self._delivering, trio.open_nursery() as nursery:
+            ready = iter(list(self._batches.ready))
             for _ in range(_CONCURRENT_WRITES):
-                nursery.start_soon(write_some)
+                nursery.start_soon(write_some, ready)
         return not failed
 
     async def _deliver(self, batch: LogBatch) -> bool:

@@ -143,6 +143,11 @@ class NodeProcess:
         """SIGTERM, and the exit status of the graceful stop."""
         assert self.process is not None
         self.process.send_signal(signal.SIGTERM)
+        return self.wait_stopped()
+
+    def wait_stopped(self) -> int:
+        """Waits until the node has exited, and returns its exit status."""
+        assert self.process is not None
         status = self.process.wait(timeout=120)
         self.process = None
         return status

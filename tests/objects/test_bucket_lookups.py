@@ -39,6 +39,26 @@ class Counting:
         await until(lambda: not any(drive.unanswered for drive in self._drives))
 
 
+def test_a_bucket_stays_known_while_it_is_changed_and_observers_see_each_record(tmp_path):
+    """Otherwise the requests that end meanwhile would be missing from its access log."""
+
+    async def main():
+        async with open_store(tmp_path) as local, trio.open_nursery() as nursery:
+            store, seen = local.store, []
+            await store.create_bucket("b", "me", b"old")
+            bucket = await store.get_bucket("b")
+            store.context.buckets.observe(lambda one: seen.append(one.attributes))
+            assert seen == [b"old"]
+            nursery.start_soon(store.change_bucket, bucket, lambda _: b"new")
+            while nursery.child_tasks:
+                assert store.known_bucket("b") is not None
+                await trio.lowlevel.checkpoint()
+            await store.get_bucket("b")
+            assert seen[-1] == b"new"
+
+    trio.run(main)
+
+
 def test_a_known_bucket_is_found_without_asking_drives(tmp_path):
     async def main():
         counting = Counting()

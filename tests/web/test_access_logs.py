@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from cluster.access.records import is_key_id
+from cluster.objects.stop_notices import StopNotices
 from ext.access_log.batches import BATCH_BYTES, MAX_BUCKET_BYTES
 from ext.access_log.configuration import LOG_WRITER
 from ext.access_log.logger import AccessLogger, AccessLogRecordsLost
@@ -35,8 +36,8 @@ async def store(nursery):
     await store.put("/site?logging", logging_to("logs"))
     logger = AccessLogger(store.context, store.delegated, store.emit, random.Random(1), INTERVAL)
     store.consume = lambda event: isinstance(event, Answered) and logger.record(event)
-    store.has_stopped = trio.Event()
-    nursery.start_soon(logger.run, store.has_stopped)
+    store.has_stopped, store.notices = trio.Event(), StopNotices()
+    nursery.start_soon(logger.run, store.has_stopped, store.notices)
     return store
 
 
@@ -197,4 +198,17 @@ async def test_a_stop_delivers_at_once_and_outlasts_a_short_outage(store, autoju
     await trio.sleep(1)
     store.objects.down = set()
     await trio.sleep(1)
+    assert len(await read_logs(store)) == 1
+
+
+@pytest.mark.parametrize("down", [set(), {"logs"}])
+async def test_the_stop_of_any_node_waits_for_one_attempt(store, autojump_clock, down):
+    await store.send("HEAD", "/site")
+    store.objects.down = down
+    store.notices.add("peer", ["peer"], trio.current_time(), in_maintenance=False)
+    assert store.notices.count_earlier_uploads("peer") == 1
+    await trio.sleep(1)
+    assert store.notices.count_earlier_uploads("peer") == 0
+    store.objects.down = set()
+    await trio.sleep(6 if down else 0)
     assert len(await read_logs(store)) == 1

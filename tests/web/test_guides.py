@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import shlex
+import signal
 import subprocess
 from pathlib import Path
 
@@ -88,7 +89,14 @@ def test_the_guides(tmp_path):
 
         third.start()
         cluster.wait_ready()
-        assert second.stop() == 0  # long before the interval has passed
+        for node in cluster.nodes:  # all at once, and long before the interval has passed
+            node.process.send_signal(signal.SIGTERM)
+        assert [node.wait_stopped() for node in cluster.nodes] == [0, 0, 0]
+        for node in first, third:
+            node.start(wait=False)
+        for node in first, third:
+            node.wait_ready()
+        cluster.wait_ready(0, 2)
         lines = run(read)[-1].splitlines()
         assert sorted(int(line.split()[8]) for line in lines) == list(range(20))
         assert all(" SigV4 - AuthHeader " in line for line in lines)

@@ -20,7 +20,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.cache import MIB, SizedCache
-from cluster.base.clock import Ballot
+from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import (
     BucketDeletedError,
     ExistsError,
@@ -91,6 +91,7 @@ class Buckets:
         self._use_sets, self._records = use_sets, records or RecordCache(table.read)
         self._deletions = Deletions(table)
         self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
+        self._observers: list[Callable[[Bucket], None]] = []
         self._era = 0  # an era that began before any later read of a record
 
     async def retry_after_fence(
@@ -172,6 +173,10 @@ class Buckets:
                 if known.cached is None and trio.current_time() > known.since + _ABANDONED_SECONDS:
                     await self._cancel_change(known)
                 return known.bucket
+        return await self._read(name, layout_epoch)
+
+    async def _read(self, name: str, layout_epoch: int) -> Bucket:
+        """Reads a bucket's record into the cache. `layout_epoch` is from before the lookup."""
         for _ in range(_MAX_TRIES):
             era = self._era
             record, version_ballot = await self._find(name)
@@ -182,6 +187,8 @@ class Buckets:
                     version_ballot, bucket, ref, None if record.changing else cached, layout_epoch, trio.current_time()
                 )  # fmt: skip
                 self._known.put(name, known, _BUCKET_BYTES + len(bucket.attributes))
+                for observer in self._observers:
+                    observer(bucket)
                 return bucket
             if await self._deletions.finish(name, record, version_ballot):
                 raise BucketDeletedError(name)
@@ -215,11 +222,19 @@ class Buckets:
         known = self._known.get(name)
         return None if known is None else known.bucket
 
+    def observe(self, observer: Callable[[Bucket], None]) -> None:
+        """Calls `observer` with every record that `find_known` can return, now and later. It must not raise."""
+        self._observers.append(observer)
+        for known in self._known.values():
+            observer(known.bucket)
+
     async def renew(self, bucket: Bucket) -> Bucket:
         """Looks a bucket up again after a drive refused its epoch or era. Raises NotFoundError("bucket")."""
         self._era = max(self._era, await read_era(self._table))
-        self._known.discard(bucket.name)
-        found = await self.get(bucket.name)
+        if (known := self._known.get(bucket.name)) is not None:
+            # It matches no record now. It is not discarded, because requests that end meanwhile need `find_known`.
+            known.version_ballot, known.cached = BALLOT_ZERO, None
+        found = await self._read(bucket.name, self._layout().epoch)
         if found.bucket_id != bucket.bucket_id:
             raise NotFoundError("bucket", bucket.name)
         return found
