@@ -137,10 +137,15 @@ postgres: $(STAMP) clients debian-packages
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge \
 	  minio-server=2025.01.20.14.49.07
 
+.cache/stores/bin/garage:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/stores --override-channels --channel conda-forge \
+	  garage=2.2.0 seaweedfs=4.18
+
 application-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="docker-registry skopeo pgbackrest postgresql"
 
-INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio
+INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio \
+  .cache/stores/bin/garage
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 

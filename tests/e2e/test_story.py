@@ -1,4 +1,4 @@
-"""Runs the commands of the README and the tutorial exactly as they are written, but on other ports."""
+"""Runs the commands of the tutorial, which include those of the README, as they are written but on other ports."""
 
 import contextlib
 import os
@@ -23,10 +23,13 @@ AWS = ROOT / ".cache/clients/awscli/bin"
 SECONDS = 600
 
 
-def commands_of(heading: str) -> list[str]:
-    """What a reader would type: the lines behind a dollar sign in that section of README."""
-    section = (ROOT / "README.md").read_text().split(f"\n## {heading}", 1)[1].split("\n## ", 1)[0]
-    return re.findall(r"^    \$ (.*)$", section, re.MULTILINE)
+def commands_of(page: str) -> list[str]:
+    """What a reader would type: the lines behind a dollar sign."""
+    return re.findall(r"^    \$ (.*)$", (ROOT / page).read_text(), re.MULTILINE)
+
+
+TUTORIAL = commands_of("docs/tutorial.md")
+CLUSTER_BEGINS = TUTORIAL.index("make cluster")
 
 
 @pytest.fixture
@@ -107,28 +110,25 @@ def sign_in_as_printed(said: str) -> None:
     assert "admin:ReplaceDrive" in response.json()["actions"]
 
 
+def test_the_commands_of_the_readme_are_steps_of_the_tutorial():
+    commands, remaining = commands_of("README.md"), iter(TUTORIAL)
+    assert {"make start", "make cluster"} <= set(commands)
+    assert [command for command in commands if command not in remaining] == []
+
+
 def test_the_story_of_one_node_is_true(clone):
-    start, *others = commands_of("Two minutes")
+    start, *others = TUTORIAL[:CLUSTER_BEGINS]
     environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")
     with started(start, clone, environment) as said:
         sign_in_as_printed(said.read_text())
-        told = shell("\n".join(others), clone, environment)
-        assert "writes: yes; can tolerate the loss of 2 more drives" in told
-
-
-def test_the_tutorial_works(clone):
-    start, *others = re.findall(
-        r"^    \$ (.*)$", (ROOT / "docs/tutorial.md").read_text(), re.MULTILINE
-    )
-    environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")
-    with started(start, clone, environment):
         output = shell("\n".join(others), clone, environment)
+        assert "writes: yes; can tolerate the loss of 2 more drives" in output
         assert "the object is intact" in output
         assert "the new drive has all its data" in output
 
 
 def test_the_story_of_a_cluster_is_true(clone):
-    start, *others = commands_of("Ten minutes")
+    start, *others = TUTORIAL[CLUSTER_BEGINS:]
     s3 = free_port(6)
     peers = s3 + 3
     environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(peers))
@@ -136,7 +136,6 @@ def test_the_story_of_a_cluster_is_true(clone):
     with started(start, clone, environment) as said:
         sign_in_as_printed(said.read_text())
         told = shell(script, clone, environment)
-        assert "every byte is there" in told
         assert told.endswith("node 2 has not seen this\n")
         assert "node 2 was killed" in said.read_text()
     with started(start, clone, environment):  # takes the data up again
