@@ -8,7 +8,7 @@ import pytest
 from tests.docs.generate import REFERENCE, render_pages
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*.md")])
 
 
 def read_prose(page: Path) -> str:
@@ -44,11 +44,30 @@ def test_relative_links_and_anchors_resolve():
     assert broken == []
 
 
-@pytest.mark.parametrize("directory", ["how-to", "reference", "design"])
+@pytest.mark.parametrize("directory", ["how-to", "reference", "design", "internals"])
 def test_the_index_lists_every_page(directory):
     docs = ROOT / "docs"
     pages = {str(page.relative_to(docs)) for page in (docs / directory).glob("*.md")}
     assert pages - set(find_links(docs / "README.md")) == set()
+
+
+def find_code_paths(page: Path) -> set[str]:
+    return set(re.findall(r"`((?:cli|cluster|ext|s3|storectl)/[\w/.]*)`", page.read_text()))
+
+
+def test_the_map_names_every_package():
+    packages = {
+        f"{module.parent.relative_to(ROOT)}/"
+        for name in ("cli", "cluster", "ext", "s3")
+        for module in (ROOT / name).glob("*/__init__.py")
+    }
+    assert packages - find_code_paths(ROOT / "docs/ARCHITECTURE.md") == set()
+
+
+def test_the_map_and_its_pages_name_only_code_that_exists():
+    pages = [ROOT / "docs/ARCHITECTURE.md", *ROOT.glob("docs/internals/*.md")]
+    paths = {path for page in pages for path in find_code_paths(page)}
+    assert {path for path in paths if not (ROOT / path).exists()} == set()
 
 
 def test_the_generated_pages_are_current():
