@@ -4,6 +4,8 @@ from collections.abc import Sequence
 
 from ext.remotes.listing import ListedVersion
 
+NEEDLESS_MARKER = ListedVersion(version_id="", mtime_ms=0, is_marker=True)
+
 
 def match_versions(
     wanted: Sequence[tuple[bool, str]], listed: Sequence[ListedVersion]
@@ -11,7 +13,8 @@ def match_versions(
     """Returns the replica of each wanted version, or None if there is none.
 
     A delete marker has no metadata. If its id is not listed, it is matched with an unclaimed marker that directly
-    follows the replica of its predecessor.
+    follows the replica of its predecessor. MinIO adds no marker that would hide nothing, so such a one is matched with
+    NEEDLESS_MARKER.
 
     Args:
         wanted: For each version, oldest first, whether it is a delete marker, and the id of its replica as far as that
@@ -21,13 +24,17 @@ def match_versions(
     positions = {one.version_id: position for position, one in enumerate(listed)}
     claimed = {version_id for _, version_id in wanted}
     found: list[ListedVersion | None] = []
-    following = 0
+    following, is_hidden = 0, not listed or listed[0].version_id in claimed
     for is_marker, version_id in wanted:
         position = positions.get(version_id)
         if position is None and is_marker and following < len(listed):
             candidate = listed[following]
             is_free = candidate.is_marker and candidate.version_id not in claimed
             position = following if is_free else None
-        found.append(None if position is None else listed[position])
-        following = following if position is None else position + 1
+        if position is not None:
+            found.append(listed[position])
+            following = position + 1
+        else:
+            found.append(NEEDLESS_MARKER if is_marker and is_hidden else None)
+        is_hidden = is_marker and found[-1] is not None
     return found

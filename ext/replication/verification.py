@@ -29,10 +29,10 @@ async def verify_key(
         if replica is None:
             is_customers = source.meta.encryption.algorithm == CUSTOMER
             problem = "cannot be replicated, because of SSE-C" if is_customers else "is missing"
-        elif positions[replica.version_id] < last:
+        elif positions.get(replica.version_id, last) < last:
             problem = "is out of order"
         else:
-            last = positions[replica.version_id]
+            last = positions.get(replica.version_id, last)
             problem = await _compare(source, replica, destination)
         found.append((source, problem))
     return found

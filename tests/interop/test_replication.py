@@ -88,8 +88,12 @@ def cause_faults(acknowledged, links, clusters):
         cluster.nodes[0].start()
         cluster.wait_ready()
         after_writes(acknowledged)
-        cluster.nodes[1].kill()
+        cluster.nodes[1].kill()  # before the first is repaired, so some objects cannot be read
     after_writes(acknowledged)
+    for cluster in clusters:
+        cluster.nodes[1].start(wait=False)
+    for cluster in clusters:
+        cluster.wait_ready()
 
 
 def test_two_clusters_become_equal_and_one_is_restored_from_the_other(tmp_path):
@@ -125,6 +129,13 @@ def test_two_clusters_become_equal_and_one_is_restored_from_the_other(tmp_path):
             urls = {"https://s3.east.example.com": new.endpoint}
             Guide(tmp_path, {"west": west.nodes[2], "new": new}, urls).run(RESTORE)
             assert contents(s3, BUCKET) == original
+
+
+def kept_by_minio(s3):
+    """Returns the objects of each key. MinIO drops a delete marker that hides nothing, so only a current one counts."""
+    found = contents(s3, BUCKET, is_exact=False).items()
+    objects = {key: [one for one in versions if "data" in one] for key, versions in found}
+    return {key: versions for key, versions in objects.items() if versions}
 
 
 def test_minio_becomes_equal_and_the_cluster_is_restored_from_it(tmp_path):
@@ -165,8 +176,8 @@ def test_minio_becomes_equal_and_the_cluster_is_restored_from_it(tmp_path):
                 **where, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": LATER}
             )
             catch_up(node, BUCKET, 400)
-            original = contents(here, BUCKET, is_exact=False)
-            assert contents(there, BUCKET, is_exact=False) == original
+            original = kept_by_minio(here)
+            assert kept_by_minio(there) == original
             assert differences(node, BUCKET) == []
 
             lost = there.head_object(Bucket=BUCKET, Key=ODD_KEYS[0])["VersionId"]
@@ -174,7 +185,7 @@ def test_minio_becomes_equal_and_the_cluster_is_restored_from_it(tmp_path):
             assert differences(node, BUCKET) == [(ODD_KEYS[0], "is missing")]
             call_node(node.state, ResyncReplication(BUCKET))
             catch_up(node, BUCKET, 400)
-            assert contents(there, BUCKET, is_exact=False) == original
+            assert kept_by_minio(there) == original
 
         with running_node(tmp_path / "new") as new, contextlib.closing(connect(new)) as s3:
             assert new.storectl("encryption-key", "create", KMS_KEY).returncode == 0
@@ -187,4 +198,4 @@ def test_minio_becomes_equal_and_the_cluster_is_restored_from_it(tmp_path):
                 "EAST_KEY": new.access_key,
             }
             Guide(tmp_path, {"new": new}, names).run(RESTORE_FROM_OTHER)
-            assert contents(s3, BUCKET, is_exact=False) == original
+            assert kept_by_minio(s3) == original

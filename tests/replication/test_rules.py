@@ -141,19 +141,21 @@ def test_the_status_of_a_version(rules, written, meta, expected):
     [
         ("a M b", "a M b", "a M b"),
         ("a ? b", "a M b", "a M b"),
-        ("a ? ?", "a M", "a M -"),
+        ("a ? ?", "a M", "a M _"),
+        ("a ? ?", "", "- - -"),
+        ("?", "other", "-"),
         ("a ? N", "a N", "a - N"),
-        ("? a", "a M", "- a"),
+        ("? a", "a M", "_ a"),
         ("a b", "other b", "- b"),
     ],
 )
 def test_replicas_are_matched_by_their_ids_and_markers_also_by_position(wanted, listed, expected):
-    """Capitals are delete markers, and ? is one whose id is not known."""
+    """Capitals are delete markers, and ? is one whose id is not known. _ is a marker that is not needed."""
     there = [
         ListedVersion(version_id=one, mtime_ms=0, is_marker=one.isupper()) for one in listed.split()
     ]
     found = match_versions([(not one.islower(), one) for one in wanted.split()], there)
-    assert " ".join(one.version_id if one else "-" for one in found) == expected
+    assert " ".join(one.version_id or "_" if one else "-" for one in found) == expected
 
 
 async def test_transfers_share_the_bandwidth(autojump_clock):
