@@ -112,14 +112,15 @@ class ClusterDestination:
             headers["x-amz-checksum-type"] = meta.checksum_type
         elif meta.checksum and (value := await source.checksum()):
             headers[ALGORITHMS[meta.checksum].header.decode()] = value
-        if revives:  # an upload that was begun without it could not be completed
-            await transfer.abort()
-        try:
-            await transfer.run(headers)
-        except RemoteError as error:
-            if error.code != "ReplicaDeleted":
-                raise
-            await transfer.abort()
+        # An upload that was begun without `revives` cannot be completed, so a second one follows it.
+        for _ in range(2 if revives else 1):
+            try:
+                await transfer.run(headers)
+                break
+            except RemoteError as error:
+                if error.code != "ReplicaDeleted":
+                    raise
+                await transfer.abort()
         return ""
 
     async def update(self, source: SourceVersion) -> None:

@@ -10,11 +10,12 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
+import yaml
 from botocore.exceptions import ClientError
 
 from cli import exits
 from cli.client import call_node
-from cli.s3_client import send_s3
+from cli.s3_client import S3Refusal, send_s3
 from cluster.admin.api.buckets import ListBucketUsage, SetBucketDedup
 from cluster.admin.api.replication import ResyncReplication
 from tests.e2e.node import running_node
@@ -32,6 +33,7 @@ from tests.replication.sites import (
     set_rules,
     status,
 )
+from tests.tier.processes import add_tier, ask, run, transition_rule
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -281,6 +283,33 @@ def test_an_object_with_a_customer_key_is_reported_and_holds_nothing_back(pair):
     ]
 
 
+def test_tiered_and_shared_data_arrives_as_ordinary_objects(pair):
+    east, name = pair.east, pair.name
+    add_tier(east, "STANDARD_IA", pair.west, "cold")
+    run(east, "bucket", "dedup", name, "on")
+    pair.put("cold/a", random.randbytes(200_000), ServerSideEncryption="AES256")
+    pair.put("original", random.randbytes(1 << 20))
+    pair.here.copy_object(Bucket=name, Key="shared", CopySource=f"{name}/original")
+    ask(east, "PUT", f"/{name}", transition_rule("STANDARD_IA", "cold/"), "lifecycle")
+    run(east, "tier", "run", name)
+    assert pair.here.head_object(Bucket=name, Key="cold/a")["StorageClass"] == "STANDARD_IA"
+    pair.set_rules(rule(name, ExistingObjectReplication=ON))
+    pair.assert_equal()
+    assert "StorageClass" not in pair.there.head_object(Bucket=name, Key="cold/a")
+
+
+def test_rules_are_declared_and_exported(pair, tmp_path):
+    one = rule(pair.name, ID="all", Priority=1)
+    replication = {"Role": f"arn:storectl:remote:::{pair.name}", "Rules": [one]}
+    file = tmp_path / "declared.json"
+    file.write_text(json.dumps({"buckets": {pair.name: {"replication": replication}}}))
+    run(pair.east, "replication", "status", pair.name, "--wait", status=exits.NOT_FOUND)
+    run(pair.east, "apply", str(file))
+    stored = pair.here.get_bucket_replication(Bucket=pair.name)["ReplicationConfiguration"]
+    exported = yaml.safe_load(pair.east.storectl("export").stdout)["buckets"][pair.name]
+    assert stored == exported["replication"] == replication
+
+
 def test_the_bandwidth_is_limited(pair):
     add_remote(pair.east, pair.name, pair.link.endpoint, pair.west, bandwidth=200_000)
     pair.set_rules()
@@ -313,13 +342,13 @@ def test_who_may_use_a_remote_and_what_rules_prevent(pair):
     ).encode()
     for settings in {}, {"accounts": ("sales",), "buckets": ("other-*",)}:
         add_remote(east, name, pair.link.endpoint, pair.west, **settings)
-        with pytest.raises(Exception, match="No remote of this name lets"):
+        with pytest.raises(S3Refusal, match="No remote of this name lets"):
             send_s3(east.state, "PUT", "sales", query={"replication": ""}, body=body)
     add_remote(east, name, pair.link.endpoint, pair.west, accounts=("sales",), buckets=("sal*",))
     send_s3(east.state, "PUT", "sales", query={"replication": ""}, body=body)
 
     suspend = b"<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>"
-    with pytest.raises(Exception, match="InvalidBucketState"):
+    with pytest.raises(S3Refusal, match="InvalidBucketState"):
         send_s3(east.state, "PUT", "sales", query={"versioning": ""}, body=suspend)
     send_s3(east.state, "PUT", "sales", "key", body=b"data")
     block_until(lambda: "NoSuchBucket" in (status(east, "sales")[0].problem or ""))

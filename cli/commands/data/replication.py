@@ -9,6 +9,7 @@ import click
 from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, NO_WAIT, STATE
+from cli.exits import fail
 from cli.output.console import (
     WorkLeft,
     follow_progress,
@@ -54,7 +55,10 @@ def replication_show_status(*, bucket: str, wait: bool, state: Path | None, as_j
     request = api.GetReplicationStatus(bucket)
     if wait:
         _wait(state, request, quiet=as_json)
-    show(call_node(state, request), _print_status, as_json=as_json)
+    found = call_node(state, request)
+    if bucket and not found:
+        fail(f"the bucket {bucket} has no enabled replication rule", exits.NOT_FOUND)
+    show(found, _print_status, as_json=as_json)
 
 
 @replication.command("resync")
@@ -114,6 +118,8 @@ def _wait(
     """Waits until the high-water marks have passed the present. Ends the command at Ctrl-C."""
     ask = partial(call_node, state, request)
     now_ms = max((one.as_of_ms for one in ask()), default=0)
+    if not now_ms:
+        return
 
     def poll() -> WorkLeft | None:
         found = [one for one in ask() if not only or one.destination in only]

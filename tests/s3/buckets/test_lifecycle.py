@@ -17,6 +17,8 @@ from s3.buckets.lifecycle import (
     lifecycle_xml,
     parse_lifecycle,
 )
+from s3.buckets.replication import REPLICATION, Replication, ReplicationRule
+from s3.buckets.settings import change_settings
 from s3.errors import S3Error
 from tests.s3.client import Client
 from tests.s3.fake_objects import START_MS, FakeObjects
@@ -373,3 +375,18 @@ async def test_a_round_that_cannot_list_the_buckets_is_repeated_soon(autojump_cl
         await expirer(Refusing(), NOON, events).run()
     assert events == [ExpiryFailed(bucket="", reason="no quorum")]
     assert len(began) == 2
+
+
+async def test_a_version_that_waits_for_replication_does_not_expire(autojump_clock):
+    client, events = Client(), []
+    await client("PUT", "/bkt")
+    await client("PUT", "/bkt", "versioning", body=configuration("Enabled"))
+    await client("PUT", "/bkt", "lifecycle", body=document(rule(OLD.format(""))))
+    for key in "waits", "waits", "other", "other":
+        await client("PUT", f"/bkt/{key}")
+    sends = ReplicationRule(rule_id="", enabled=True, bucket="there", prefix="w", existing=True)
+    change = change_settings(REPLICATION.set_to(Replication(remote="west", rules=(sends,))))
+    await client.objects.change_bucket(await client.objects.get_bucket("bkt"), change)
+    await expirer(client.objects, START_MS / 1000 + 99 * DAY_SECONDS, events).run_once()
+    kept = (await client("GET", "/bkt", "versions")).texts("Version/Key")
+    assert kept == ["other", "waits", "waits"]
