@@ -54,7 +54,8 @@ class Transfer:
         if version.delete_marker:
             stored, _ = await self._target.server.call(self.request("DELETE", {}, headers))
         elif version.upload_id is None:
-            stored = await self._put(headers)
+            (piece,) = await self._source.pieces()
+            stored = await self._put(piece, {}, headers)
         else:
             stored = await self._upload(headers)
         return stored.get("x-amz-version-id", "")
@@ -65,15 +66,16 @@ class Transfer:
             with suppress(RemoteError):  # the destination's lifecycle rules remove what is left
                 await self._target.server.call(self.request("DELETE", {"uploadId": upload_id}))
 
-    async def _put(self, headers: Mapping[str, str]) -> Mapping[str, str]:
-        (piece,) = await self._source.pieces()
+    async def _put(
+        self, piece: ObjectRange, query: Mapping[str, str], headers: Mapping[str, str]
+    ) -> Mapping[str, str]:
         try:
-            return await self._send(piece, {}, headers)
+            return await self._send(piece, query, headers)
         except RemoteError as error:
             if error.code != "BadDigest" or not piece.md5:
                 raise
-        # The copy of an imported object can have an ETag that only looks like its MD5.
-        return await self._send(attrs.evolve(piece, md5=""), {}, headers)
+        # An object or a part that shares the data of an import can have an ETag that only looks like its MD5.
+        return await self._send(attrs.evolve(piece, md5=""), query, headers)
 
     async def _send(
         self, piece: ObjectRange, query: Mapping[str, str], headers: Mapping[str, str]
@@ -130,7 +132,7 @@ class Transfer:
         async def work() -> None:
             for piece in waiting:
                 query = {"partNumber": str(piece.number), "uploadId": upload_id}
-                stored = await self._send(piece, query, {})
+                stored = await self._put(piece, query, {})
                 etags[piece.number] = stored.get("etag", "")
 
         await run_together(*[work] * _PARTS_AT_ONCE)

@@ -174,6 +174,20 @@ def test_an_upload_continues_with_its_missing_parts(pair):
     assert "Uploads" not in pair.there.list_multipart_uploads(Bucket=pair.name)
 
 
+def test_a_shared_part_arrives_although_its_etag_is_not_its_md5(pair):
+    here, where = pair.here, {"Bucket": pair.name, "Key": "copy"}
+    assert pair.east.storectl("bucket", "dedup", pair.name, "on").returncode == 0
+    imported = {"x-amz-storectl-last-modified": "2020-01-01T00:00:00.000Z"}
+    imported["x-amz-storectl-etag"] = "ab" * 16
+    send_s3(pair.east.state, "PUT", pair.name, "import", headers=imported, body=bytes(9000))
+    where["UploadId"] = here.create_multipart_upload(**where)["UploadId"]
+    copied = here.upload_part_copy(**where, PartNumber=1, CopySource=f"{pair.name}/import")
+    parts = [{"PartNumber": 1, "ETag": copied["CopyPartResult"]["ETag"]}]
+    here.complete_multipart_upload(**where, MultipartUpload={"Parts": parts})
+    pair.set_rules(rule(pair.name, ExistingObjectReplication=ON))
+    pair.assert_equal()
+
+
 @BOTH_KINDS
 def test_a_refused_object_blocks_no_other_and_arrives_when_it_is_allowed(pair):
     denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject"}
