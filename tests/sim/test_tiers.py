@@ -309,7 +309,7 @@ def test_a_download_continues_on_the_tier_when_the_shards_are_gone():
     simulate(run, seed=1)
 
 
-def test_a_restored_version_is_read_without_its_tier_and_its_shards_go_when_it_expires():
+def test_a_restored_version_is_read_without_its_tier_and_expires_only_if_its_copy_is_there():
     async def run(rng, trace):
         async with tier_world(rng, trace) as (world, bucket):
             world.is_worker = lambda node, _: node == world.nodes[0]  # or others would leave shards
@@ -327,6 +327,12 @@ def test_a_restored_version_is_read_without_its_tier_and_its_shards_go_when_it_e
             world.tiers.is_down = True
             await world.read(world.store, *place)
             assert (await world.restore(world.store, *place))[0] is RestoreOutcome.EXTENDED
+            await trio.sleep(10)  # it has expired, but may be all that is left
+            await world.read(world.store, *place)
+            copies, world.tiers.copies, world.tiers.is_down = world.tiers.copies, {}, False
+            await trio.sleep(10)
+            await world.read(world.store, *place)
+            world.tiers.copies = copies
             await until_state(world, *place, is_cold=True)
             await trio.sleep(5)  # the grace period, and no search for unreferenced shards yet
             assert not any(drive.disk.index.shards for drive in world.drives())

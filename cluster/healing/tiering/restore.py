@@ -22,6 +22,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Cause, Object, PutRequest, Seal
 from cluster.objects.read.get import StoredObject, choose_version
 from cluster.objects.read.source import object_source
+from cluster.objects.read.tiered import open_copy
 from cluster.objects.spill.registers import change_version, locate_version
 from cluster.objects.tier_format import pack_outlines
 from cluster.objects.tier_storage import TIER_OPERATIONS
@@ -183,6 +184,9 @@ class Restorer:
         return part
 
     async def _drop(self, task: TierTask, stored: StoredObject, tiered: Tiered) -> bool:
+        """Drops the expired shards, unless the tier is down or has lost the copy, whose last frame is read first."""
+        size = stored.version.size
+        await (await open_copy(self._context, stored.version, size - 1, size, None)).aclose()
         body_id = BodyId(self._context.draw_data_id())
         outlines, body, bodies = pack_outlines(stored.version, await stored.parts(), body_id)
         cold = replace(tiered, parts=outlines, restored_until_ms=0)

@@ -26,7 +26,7 @@ _AT_ONCE = {TaskQueue.CLEANUP: 16, TaskQueue.RESTORE: 2}
 
 
 class TierTaskFailed(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: a copy on a tier could not be deleted or restored. Unless it is corrupt, this is tried again."""
+    """Event: a copy on a tier could not be deleted or read. This is tried again, except to restore a corrupt one."""
 
     tier: str
     queue: str
