@@ -6,13 +6,13 @@ kernel lock.
 """
 
 import fcntl
-import os
 from collections import OrderedDict
 
 import trio
 import xxhash
 
 from cluster.base.ids import RowKey
+from cluster.base.memory_files import create_memory_file
 
 # Poll intervals for the process that is next in line, and for the others.
 _NEXT_POLL_SECONDS, _LATER_POLL_SECONDS = 0.001, 0.005
@@ -27,7 +27,7 @@ class ProcessLocks:
     """
 
     def __init__(self) -> None:
-        self._file = os.memfd_create("storectl-write-locks")
+        self._file = create_memory_file("storectl-write-locks")
 
     def try_acquire(self, row: RowKey) -> bool:
         """Takes the lock if no other process holds it or waits for it. Returns whether it did."""

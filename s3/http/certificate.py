@@ -12,8 +12,8 @@ import trio
 from cryptography import x509
 
 from cluster.base.errors import ConfigError
+from cluster.base.memory_files import memory_file
 from cluster.base.meters import GaugeMeter
-from cluster.transport.tls.contexts import memory_file
 
 _POLL_SECONDS = 10.0  # between checks of the certificate files
 _WARN_DAYS = 14

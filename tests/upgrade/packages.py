@@ -1,5 +1,6 @@
 """Installs each package in dist/ with each given Python, as a user would, and runs a node from it. See `make dist`."""
 
+import os
 import subprocess
 import sys
 import tempfile
@@ -7,44 +8,44 @@ from pathlib import Path
 
 from storectl import __version__
 from tests.e2e.forking import ROOT
-
-# This runs in the new environment, which has only storectl and its dependencies.
-_USE = """
-import os, subprocess, sys, urllib.request
-from storectl.testing import running_store
-
-with running_store() as store:
-    state = os.path.join(store.process.args[-2], "state")
-
-    def run(*arguments):
-        command = [os.path.join(os.path.dirname(sys.executable), "storectl"), *arguments, "--state", state]
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
-
-    run("bucket", "create", "data")
-    body = os.urandom(1_000_000)
-    headers = {"Content-Type": "application/octet-stream"}
-    urllib.request.urlopen(urllib.request.Request(run("share", "--upload", "data", "key"), body, headers, method="PUT"))
-    assert urllib.request.urlopen(run("share", "data", "key")).read() == body
-"""
+from tests.e2e.node import NO_RESERVE, NodeProcess
+from tests.tier.processes import ask
 
 
-def try_package(python: str, package: Path) -> None:
-    """Raises CalledProcessError if the package cannot be installed, or does not work."""
-    with tempfile.TemporaryDirectory() as directory:
+def try_package(python: str, package: Path, root: Path) -> None:
+    """Installs the package below `root`, and stores an object in a node that has a gateway and a peer port."""
 
-        def run(*command):
-            done = subprocess.run(command, cwd=directory, check=True, stdout=subprocess.PIPE)
-            return done.stdout.decode().strip()
+    def run(*command):
+        return subprocess.check_output(command, cwd=root, text=True).strip()
 
-        run(python, "-m", "venv", "--without-pip", "venv")
-        installed = f"{directory}/venv/bin/python"
-        run(sys.executable, "-m", "pip", "--python", installed, "install", "--no-compile", package)
-        assert run("venv/bin/storectl", "--version").endswith(f" {__version__}")
-        run(installed, "-c", _USE)
-        print(f"{package.name} works with {run(installed, '--version')}", flush=True)
+    installed, storectl = root / "venv/bin/python", root / "venv/bin/storectl"
+    run(python, "-m", "venv", "--without-pip", "venv")
+    run(sys.executable, "-m", "pip", "--python", installed, "install", "--no-compile", package)
+    assert run(storectl, "--version").endswith(f" {__version__}")
+
+    node = NodeProcess(root, 3, "", "")
+    start = [storectl, "node", "start", f"--drives={root}/drive{{1...3}}", f"--state={node.state}", "--workers=2"]  # fmt: skip
+    start += [f"--{listener}=127.0.0.1:0" for listener in ("listen", "peer-listen", "admin-listen")]
+    with node.log.open("wb") as log:
+        node.process = subprocess.Popen(
+            start, cwd=root, env=os.environ | NO_RESERVE, stdout=log, stderr=log
+        )
+    try:
+        node.wait_ready()
+        node.learn_keys()
+        run(storectl, "bucket", "create", "data", f"--state={node.state}")
+        body = os.urandom(1_000_000)
+        ask(node, "PUT", "/data/key", body)
+        assert ask(node, "GET", "/data/key")[1] == body
+    finally:
+        status = node.stop()
+    assert status == 0, node.log.read_text()
+    assert "Traceback" not in node.log.read_text(), node.log.read_text()
+    print(f"{package.name} works with {run(installed, '--version')}", flush=True)
 
 
 if __name__ == "__main__":
     for python in sys.argv[1:]:
         for name in f"storectl-{__version__}-py3-none-any.whl", f"storectl-{__version__}.tar.gz":
-            try_package(python, ROOT / "dist" / name)
+            with tempfile.TemporaryDirectory() as directory:
+                try_package(python, ROOT / "dist" / name, Path(directory))

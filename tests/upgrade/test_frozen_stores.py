@@ -36,8 +36,8 @@ def running_frozen_store(root, level, *, without_drive=None):
     node = sample_node(root)
     if without_drive is not None:
         shutil.rmtree(node.drive(without_drive))
-    node.start()
     try:
+        node.start()
         point_at_itself(node)
         yield node
     finally:

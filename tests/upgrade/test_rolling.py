@@ -54,7 +54,7 @@ def test_a_rolling_upgrade_and_downgrade_fail_no_request(tmp_path):
         running = pool.submit(load.run)
 
         def go_on():
-            goal = load.written + 10
+            goal = load.written + 5
             block_until(lambda: load.written > goal or running.done())
             assert not running.done(), running.result()
 

@@ -1,11 +1,9 @@
 """Creates TLS 1.3 contexts from in-memory credentials."""
 
-import os
 import ssl
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Final
 
+from cluster.base.memory_files import memory_file
 from cluster.transport.tls.identity import PeerCredentials
 
 # X509_V_FLAG_NO_CHECK_TIME. PeerCredentials.verify_peer checks the validity period instead.
@@ -50,14 +48,3 @@ def _load(context: ssl.SSLContext, credentials: PeerCredentials) -> None:
     context.load_verify_locations(cadata=b"".join(credentials.authorities).decode())
     with memory_file(credentials.certificate + credentials.key) as path:
         context.load_cert_chain(path)
-
-
-@contextmanager
-def memory_file(content: bytes) -> Iterator[str]:
-    """Yields the path of an anonymous in-memory file, because Python's ssl reads keys only from files."""
-    handle = os.memfd_create("credentials")
-    try:
-        os.write(handle, content)
-        yield f"/proc/self/fd/{handle}"
-    finally:
-        os.close(handle)

@@ -21,7 +21,11 @@ _OPEN_HOW = struct.Struct("QQQ")  # flags, mode, resolve
 _FOR_READING = _OPEN_HOW.pack(os.O_RDONLY | os.O_CLOEXEC | os.O_NOATIME, 0, _RESOLVE_CACHED)
 _FOR_LOOKUP = _OPEN_HOW.pack(os.O_PATH | os.O_CLOEXEC, 0, _RESOLVE_CACHED)
 # The flags of a read, by file system. tmpfs has no disk, and refuses RWF_NOWAIT.
-_READ_FLAGS = dict.fromkeys(("ext4", "xfs", "btrfs", "f2fs"), os.RWF_NOWAIT) | {"tmpfs": 0}
+_READ_FLAGS = {"tmpfs": 0}
+if hasattr(
+    os, "RWF_NOWAIT"
+):  # a Python that was built for an old C library, as conda's is, lacks it
+    _READ_FLAGS |= dict.fromkeys(("ext4", "xfs", "btrfs", "f2fs"), os.RWF_NOWAIT)
 
 _syscall = ctypes.PyDLL(None, use_errno=True)["syscall"]  # keeps the GIL, since it does not wait
 _syscall.argtypes = ctypes.c_long, ctypes.c_long, ctypes.c_char_p, ctypes.c_char_p, ctypes.c_size_t
@@ -37,7 +41,7 @@ class CachedFileOps(FileOps):
         """See FileOps."""
         if self._file_system is None:
             self._file_system = _find_file_system(path)
-            self._read_flags = _READ_FLAGS.get(self._file_system, os.RWF_NOWAIT)
+            self._read_flags = _READ_FLAGS.get(self._file_system, 0)
         if self._file_system not in _READ_FLAGS:
             raise OSError(errno.EOPNOTSUPP, "opening a file may block")
         return _open_cached(path, _FOR_READING)
