@@ -12,6 +12,7 @@ import pytest
 from cli.chaos import faults
 from cli.client import call_node
 from cluster.admin.api.traffic import GetTraffic
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.transport.tls.identity import NODE_DAYS
 from storectl.__main__ import STORECTL_COMMAND
 from tests.e2e.cluster import Place, running_cluster
@@ -190,6 +191,8 @@ def replace_a_dead_drive(nodes, metrics, prometheus):
         1
     ]
     remote = {"STORECTL_ACCESS_KEY": node.access_key, "STORECTL_SECRET_KEY": node.secret_key}
+    for family in "cluster_feature_level", "cluster_supported_feature_level":
+        metrics.has(family, SUPPORTED_LEVEL)  # tests/upgrade/test_levels.py sees them change
     with metrics.expecting(rises("cluster_layout_epoch"), becomes("drive_up", 1, path=path)):
         node.drive(2).mkdir()
         subprocess.run(

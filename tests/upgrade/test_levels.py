@@ -14,6 +14,7 @@ from storectl import __version__
 from tests.e2e.cluster import Place, free_port
 from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import running_node
+from tests.metrics.scraping import Scraper, becomes
 from tests.tier.processes import ask, run
 from tests.topology.layouts import make_layout
 from tests.upgrade.next_version import NEXT_LEVEL, NEXT_VERSION, make_next_version
@@ -67,7 +68,12 @@ def start_refused(node):
 @pytest.mark.e2e
 def test_a_downgrade_works_until_the_level_rises(tmp_path):
     newer, seed = make_next_version(tmp_path / "next"), f"127.0.0.1:{free_port()}"
-    arguments = ("--erasure=1+1", f"--peer-listen={seed}", "--bootstrap=1")
+    arguments = (
+        "--erasure=1+1",
+        f"--peer-listen={seed}",
+        "--bootstrap=1",
+        "--admin-listen=127.0.0.1:0",
+    )
     with running_node(tmp_path / "node", drives=2, arguments=arguments) as node:
 
         def start(source, version):
@@ -90,7 +96,10 @@ def test_a_downgrade_works_until_the_level_rises(tmp_path):
 
         start(newer, NEXT_VERSION)
         assert "nothing was changed" in run(node, "cluster", "upgrade", status=exits.USAGE)
-        assert f"at feature level {NEXT_LEVEL}" in run(node, "cluster", "upgrade", "--yes")
+        metrics = Scraper(node)
+        metrics.has("cluster_supported_feature_level", NEXT_LEVEL)
+        with metrics.expecting(becomes("cluster_feature_level", NEXT_LEVEL)):
+            assert f"at feature level {NEXT_LEVEL}" in run(node, "cluster", "upgrade", "--yes")
         ask(node, "PUT", "/data/key", b"after")
 
         token = tmp_path / "token"
