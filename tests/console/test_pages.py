@@ -11,6 +11,7 @@ from cli.client import send_request
 from cluster.admin.api import iam
 from ext.console.files import STATIC_DIRECTORY
 from ext.notifications.api import AddTarget, ListDeadLetters, TargetSettings
+from storectl import __version__
 from tests.console.driver import ADMIN_LISTENER, PHONE
 from tests.e2e.client import Client, connect_to
 from tests.e2e.node import running_node
@@ -177,6 +178,12 @@ def test_a_scrub_shows_a_damaged_shard_among_the_errors_of_its_drive(console, no
     expect(console.page.get_by_role("dialog")).to_contain_text("There is none in the recent log")
     console.press("Scrub now")
     expect(console.page.get_by_role("dialog")).to_contain_text("ShardDamaged")
+
+
+def test_the_table_of_nodes_shows_versions(console, node):
+    console.sign_in(node)
+    console.visit("/nodes?view=nodes")
+    expect(console.page.get_by_role("row", name=__version__)).to_contain_text("Feature level")
 
 
 def test_the_keyboard_is_enough_and_updates_keep_the_focus(console, node):

@@ -27,7 +27,8 @@ CONTENTS = "contents.json"  # the result of `describe_store` when the store was 
 NOWHERE = "http://127.0.0.1:1"
 _SETTINGS = ("versioning", "policy", "cors", "tagging", "encryption", "lifecycle_configuration", "website",
              "notification_configuration", "replication", "logging", "acl")  # fmt: skip
-_HEADERS = ("content-", "cache-control", "etag", "last-modified", "x-amz-meta-", "x-amz-checksum-", "x-amz-object-lock-",
+# The time is taken from the listing, because the header Last-Modified is never later than the server's clock.
+_HEADERS = ("content-", "cache-control", "etag", "x-amz-meta-", "x-amz-checksum-", "x-amz-object-lock-",
             "x-amz-server-side-", "x-amz-storage-class", "x-amz-version-id")  # fmt: skip
 
 
