@@ -34,7 +34,7 @@ _HEADERS = ("content-", "cache-control", "etag", "x-amz-meta-", "x-amz-checksum-
 
 def sample_node(root: Path) -> NodeProcess:
     """Returns the node of a sample store, which is not started."""
-    settings = NO_RESERVE | {"STORECTL_NODE_NAME": "sample"}
+    settings = NO_RESERVE | {"STORECTL_NODE_NAME": "sample", "STORECTL_S3_UPLOAD_DAYS": "0"}
     return NodeProcess(root, 3, *ROOT_KEYS, ("--erasure=2+1",), settings, locations=())
 
 

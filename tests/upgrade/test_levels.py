@@ -66,7 +66,8 @@ def start_refused(node):
 
 
 @pytest.mark.e2e
-def test_a_downgrade_works_until_the_level_rises(tmp_path):
+def test_a_downgrade_works_until_the_level_rises(tmp_path, monkeypatch):
+    monkeypatch.setenv("STORECTL_ADMIN_METRICS_PUBLIC", "true")
     newer, seed = make_next_version(tmp_path / "next"), f"127.0.0.1:{free_port()}"
     arguments = (
         "--erasure=1+1",
