@@ -39,8 +39,8 @@ DriveLocation: TypeAlias = Path | DriveUrl
 
 
 def is_url(text: str) -> bool:
-    """Returns whether the text begins like a URL."""
-    return re.match(_SCHEME, text) is not None
+    """Returns whether the text is meant as a URL. A malformed one must not be used, and shown, as a path."""
+    return "://" in text
 
 
 def parse_location(text: str) -> DriveLocation:

@@ -258,3 +258,10 @@ def test_the_command_line_shows_and_checks_settings(tmp_path):
         exits.UNREACHABLE,
     }
     assert runner.invoke(main, ["node", "start", "--nope"]).exit_code == exits.USAGE
+
+
+@pytest.mark.parametrize("before", [" ", '"', "jdbc:"])
+def test_a_mistyped_url_does_not_become_a_directory_with_a_password_in_its_name(before):
+    with pytest.raises(ConfigError, match="must have the form") as raised:
+        expand_drives((f"{before}postgresql://user:s3cret@host/database",))
+    assert "s3cret" not in str(raised.value)
