@@ -166,12 +166,21 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         by_ballot_ms = now * 1000 - (self.hybrid_ms() - hybrid_ms)
         return (by_ballot_ms if by_ballot_ms > mtime_ms + MAX_SKEW_MS else mtime_ms) / 1000
 
-    def _facts_of(self, version: Version, now: float) -> StoredVersion:
-        """Returns what the rules need to know of a version. An imported version is older than its ballot."""
-        if version.is_imported:
-            return facts_of(version)
-        modified = self._date_of(version.mtime_ms, version.version_ballot.hlc, now)
-        return replace(facts_of(version), modified=modified)
+    def _facts_of(self, versions: Sequence[Version], now: float) -> list[StoredVersion]:
+        """Returns what the rules need to know of the versions of a key, which are ordered newest first.
+
+        An imported version is older than its ballot. Its sender has chosen its date, so its predecessor is noncurrent
+        only from its arrival. The exception is a migrated predecessor, whose history is taken over as it was.
+        """
+        found, successor_arrived = [], 0.0
+        for version in versions:
+            arrived = self._date_of(version.mtime_ms, version.version_ballot.hlc, now)
+            modified = version.mtime_ms / 1000 if version.is_imported else arrived
+            is_migrated = version.is_imported and not version.is_replica
+            kept_from = 0 if is_migrated else successor_arrived
+            found.append(replace(facts_of(version), modified=modified, kept_from=kept_from))
+            successor_arrived = arrived
+        return found
 
     async def _expire_versions(self, bucket: Bucket, rules: Sequence[LifecycleRule]) -> int:
         """Removes expired versions page by page, and returns their number."""
@@ -196,7 +205,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         """Returns (key, version, whether it is current) for each expired version of these keys."""
         found = []
         for key, versions in keys:
-            stored = [self._facts_of(one, now) for one in versions]
+            stored = self._facts_of(versions, now)
             positions = expired_versions(
                 rules, key.decode(), stored, now, self.settings.day_seconds
             )

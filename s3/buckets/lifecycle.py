@@ -82,6 +82,7 @@ class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
     size: int
     tags: Mapping[str, str]
     is_marker: bool
+    kept_from: float = 0  # its days as a noncurrent version do not count before this time
 
 
 def facts_of(version: Version) -> StoredVersion:
@@ -135,7 +136,7 @@ def expired_versions(
         if due is not None and due[0] <= now:
             found.append(0)
     for index, version in enumerate(versions[1:], 1):
-        replaced = versions[index - 1].modified
+        replaced = max(versions[index - 1].modified, version.kept_from)
         if any(
             rule.enabled
             and rule.old_days is not None

@@ -7,13 +7,16 @@ import pytest
 from hypothesis import given, strategies as st
 
 from cluster.register.changes import Resubscribe, Subscription
+from s3.buckets.lifecycle import DAY_SECONDS
 from s3.objects.imports import ChangeTimes, replica_headers
 from s3.objects.lock import COMPLIANCE, GOVERNANCE, Lock
 from s3.objects.merging import merge_changes
 from s3.objects.metadata import ObjectMeta
 from s3.policies.language import Grants, parse_policy
 from tests.objects.local_store import open_store
+from tests.s3.buckets import test_lifecycle as lifecycle
 from tests.s3.client import Client
+from tests.s3.fake_objects import START_MS
 from tests.s3.test_imports import (
     THEN,
     WRITES,
@@ -217,3 +220,16 @@ def test_merges_end_alike_in_any_order_and_number(states, rng, now_ms):
         return reduce(lambda own, sent: merge_changes(own, sent, now_ms / 1000), states)
 
     assert merged(states) == merged(rng.sample(states * 2, 2 * len(states)))
+
+
+@pytest.mark.parametrize("forged", [replica(FUTURE), THEN], ids=["replica", "migrated"])
+async def test_a_backdated_version_does_not_make_its_predecessor_expire_early(
+    client, forged, autojump_clock
+):
+    three_days = lifecycle.document(lifecycle.rule(lifecycle.OLD.format("")))
+    await client("PUT", "/bkt", "lifecycle", body=three_days)
+    await client("PUT", "/bkt/k", headers=replica(OLD))
+    await client("PUT", "/bkt/k", headers=forged)
+    for days, kept in (2, 2), (5, 1):
+        await lifecycle.expirer(client.objects, START_MS / 1000 + days * DAY_SECONDS, []).run_once()
+        assert len(await listed(client)) == kept
