@@ -14,6 +14,7 @@ from cluster.node.coordinator import Coordinator
 from cluster.node.running import Node
 from cluster.state.config import Config
 from s3.answered import RequestTrace
+from s3.buckets.replication import USE_REMOTE
 from s3.delegation import ACT_AS_ACCOUNT, DelegatedS3
 from s3.http.certificate import Certificate
 from s3.http.health import Health
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 _R = TypeVar("_R")
 
-ROUTE_ACTIONS = (ACT_AS_ACCOUNT,)  # the admin actions that belong to no operation
+ROUTE_ACTIONS = (ACT_AS_ACCOUNT, USE_REMOTE)  # the admin actions that belong to no operation
 
 
 def outage_actions(operations: OperationTable) -> list[str]:

@@ -19,6 +19,7 @@ from s3.authorization.reauthorization import Identify
 from s3.browsers.inert import PREVIEW_TYPES, inert_headers
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import bucket_owner_id
+from s3.buckets.replication import USE_REMOTE
 from s3.errors import S3Error, invalid_argument
 from s3.policies.language import EVERYTHING, Grants, Statements, allow_everywhere, parse_policy
 from s3.protocol.messages import NO_BODY, Headers, RequestBody, RequestHead, Response
@@ -162,7 +163,7 @@ class DelegatedS3:
 def _keep_restrictions(own: Grants) -> Grants:
     """Returns the grants of a root user, less what the caller's policies deny, and what its key or session excludes."""
     denials = own.statements.denials()
-    but_denied = Statements((*parse_policy(allow_everywhere("s3:*")), *denials))
+    but_denied = Statements((*parse_policy(allow_everywhere("s3:*", USE_REMOTE)), *denials))
     return Grants(everything=True, limits=(*own.limits, but_denied) if denials else own.limits)
 
 

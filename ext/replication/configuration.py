@@ -16,13 +16,13 @@ from ext.replication.queues import (
     subscribe_to_writes,
     write_queue,
 )
-from s3.buckets.replication import REPLICATION, Replication, ReplicationRule
+from s3.buckets.replication import REPLICATION, USE_REMOTE, Replication, ReplicationRule
 from s3.buckets.settings import BucketSettings, change_settings
 from s3.errors import S3Error, invalid_argument
 from s3.operations import BUCKET, S3Operation
 from s3.protocol.messages import Response
 from s3.protocol.xml import xml_response
-from s3.request import Context, S3Request, find_bucket, parse_large_body
+from s3.request import Context, Need, S3Request, find_bucket, parse_large_body
 
 _MAX_BYTES = 256 * 1024
 # Enqueues a scan for existing objects in each of these queues, and returns the hybrid time.
@@ -47,6 +47,8 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
     rule counts as new, so a client that repeats a failed request also repeats the scan for existing objects.
     """
     body = await request.body().read_all(_MAX_BYTES)
+    if not await request.access.may(Need(USE_REMOTE, request.bucket)):
+        raise S3Error("AccessDenied", f"Replicating with the key of a remote needs {USE_REMOTE}.")
     new = await parse_large_body(context, parse_replication, body)
     bucket = await find_bucket(request)
     if not bucket.names_versions:

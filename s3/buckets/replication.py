@@ -16,6 +16,8 @@ from s3.encryption.segments import CUSTOMER, KMS
 from s3.objects.metadata import ObjectMeta, ReplicaState, decode
 
 PENDING, COMPLETED, FAILED = "PENDING", "COMPLETED", "FAILED"
+# Rules write with the key of a remote, so setting them needs this action, as it needs iam:PassRole in AWS.
+USE_REMOTE = "admin:UseRemote"
 
 
 class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -9,6 +9,7 @@ import time
 from itertools import count
 from types import SimpleNamespace
 
+import attrs
 import pytest
 import yaml
 from botocore.exceptions import ClientError
@@ -370,3 +371,21 @@ def test_who_may_use_a_remote_and_what_rules_prevent(pair):
     assert (refused.returncode != 0, "bucket sales" in refused.stderr) == (True, True)
     send_s3(east.state, "DELETE", "sales", query={"replication": ""})
     assert east.storectl("remote", "remove", name).returncode == 0
+
+
+def test_all_s3_permissions_are_not_enough_to_write_with_the_key_of_a_remote(pair, tmp_path):
+    east, statement = pair.east, {"Effect": "Allow", "Action": ["s3:*", "admin:UseRemote"]}
+    (tmp_path / "policy").write_text(json.dumps({"Statement": statement | {"Resource": "*"}}))
+    (tmp_path / "secret").write_text(east.secret_key)
+    assert east.storectl("policy", "set", "replicates", f"{tmp_path}/policy").stderr == ""
+
+    def set_rules_as(policy):
+        east.storectl("user", "add", policy, f"--policy={policy}")
+        keys = f"--access-key={policy}", f"--secret-file={tmp_path}/secret"
+        assert east.storectl("key", "create", policy, *keys).returncode == 0
+        with contextlib.closing(connect(attrs.evolve(east, access_key=policy))) as s3:
+            set_rules(s3, pair.name, pair.name)
+
+    with pytest.raises(ClientError, match="admin:UseRemote"):
+        set_rules_as("readwrite")
+    set_rules_as("replicates")
