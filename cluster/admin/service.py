@@ -5,6 +5,7 @@ passes both to `AdminService.execute`.
 """
 
 import json
+import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Generic, TypeVar, cast
@@ -40,6 +41,8 @@ _FORWARD_SECONDS = 80.0  # longer than any operation takes, and shorter than a c
 _LAYOUT_SECONDS = 5.0  # to receive a layout that the other node of a forwarded request has
 _ASK_SECONDS = 5.0  # for a node's share of an answer about the whole cluster
 _MAX_LOGGED = 1024  # characters of a text in a request, and of a whole request that has failed
+# Within a JSON string. Other programs take keys in the URL of a server, so people try that here.
+_URL_CREDENTIALS = re.compile(r'://(?:[^"\\]|\\.)*@')
 _STATUSES = (
     (NotFoundError, 404),
     (ConfigError, 400),
@@ -301,4 +304,4 @@ def _describe_request(request: AdminRequest[Any], *, is_accepted: bool) -> str:
         if name not in request.unlogged
     }
     text = msgspec.json.encode(logged).decode()
-    return text if is_accepted else text[:_MAX_LOGGED]
+    return text if is_accepted else _URL_CREDENTIALS.sub("://…@", text[:_MAX_LOGGED])

@@ -20,6 +20,7 @@ def test_remotes_are_added_checked_replaced_and_removed(tmp_path):
             return node.storectl("remote", "add", "west", url, *keys, *more)
 
         assert add("right", url=f"{node.endpoint}/path").returncode == exits.CONFIG
+        assert add("right", url="http://key:not-the-secret-key@host").returncode == exits.CONFIG
         assert add("right", f"--trust={tmp_path / 'wrong'}").returncode == exits.CONFIG
         assert "SignatureDoesNotMatch" in add("wrong").stderr
         assert "exists" in add("right").stderr
