@@ -16,8 +16,8 @@ import attrs
 import trio
 
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
-from cluster.drives.local import directory as drive_directory
 from cluster.drives.local.drive import open_local_drive
+from cluster.drives.local.kinds import storage
 from cluster.drives.local.shards.files import verify_unknown_shard
 from tests.powercut.engine import SETTINGS, Runtime, format_drive, verify, workload
 from tests.powercut.recorder import Log, RecordingFiles, RecordingVFS, SyncFault, materialise
@@ -92,7 +92,7 @@ def main(directory, mutant=None):
         RecordingFiles.evict = lambda self, path: None
         faults = FAULTS[1:]  # even on a disk that keeps what it has synced
     elif mutant == "commit-number-ignored":
-        drive_directory.describe_rollback = lambda **_: ""
+        storage.describe_rollback = lambda **_: ""
     else:
         assert mutant is None, mutant
     vfs = RecordingVFS(Log())
