@@ -11,7 +11,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus nats-serve
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test quick check fmt lint types sim e2e postgres interop bench fuzz dist env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test quick check fmt lint types long sim e2e postgres interop bench fuzz dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -64,7 +64,7 @@ debian-packages:
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
 # would recompile all its modules.
-test quick sim e2e postgres interop bench: export PYTHONDONTWRITEBYTECODE =
+test quick long sim e2e postgres interop bench: export PYTHONDONTWRITEBYTECODE =
 
 # Run more tests at once than there are cores, because tests with real nodes are idle more than half of the time.
 test: $(STAMP)
@@ -107,9 +107,13 @@ docs: $(STAMP) .cache/zensical/.installed
 	@$(BIN)/python -m tests.grpc_api.schema
 	@.cache/zensical/bin/python -m tests.docs.site
 
+# The tests that take too long for `make test`: searches for planted bugs, and whole scenarios with real clusters.
+long: $(STAMP) clients debian-packages
+	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) --dist worksteal -m "long and not interop" -o faulthandler_timeout=1200
+
 SEEDS ?= 2000
 sim: $(STAMP)
-	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) -m "sim or long" --seeds $(SEEDS)
+	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) -m sim --seeds $(SEEDS) -o faulthandler_timeout=0
 
 e2e: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -m e2e

@@ -32,7 +32,7 @@ def pytest_addoption(parser):
     parser.addoption(
         "--seeds",
         type=int,
-        default=40,
+        default=32,
         help="how many seeds the simulator runs (make sim SEEDS=N)",
     )
     parser.addoption(

@@ -195,6 +195,7 @@ def git(*arguments):
     subprocess.run(["git", "-c", "user.name=a", "-c", "user.email=a@b", *arguments], check=True)
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
     root = Path(cli.__file__).parents[1]
@@ -236,6 +237,7 @@ def disk_directory():
         yield Path(directory)
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 def test_filled_keys_are_normal_objects_and_streams_come_back(disk_directory):
     count = 1500  # more than one batch of the loader

@@ -32,6 +32,7 @@ def cluster(tmp_path):
         yield cluster
 
 
+@pytest.mark.long
 def test_an_operator_repairs_a_drive_and_follows_an_outage(console, cluster):
     console.sign_in(cluster.nodes[0])
     expect(verdict(console)).to_have_text("All drives work, and the store can lose any 2 of them.")

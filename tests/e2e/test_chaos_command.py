@@ -10,6 +10,7 @@ import pytest
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
+@pytest.mark.long
 def test_a_short_run_finds_a_whole_store_and_leaves_nothing_behind(tmp_path):
     done = subprocess.run(
         [sys.executable, "-m", "cli.main", "chaos", "--minutes", "0.1", "--seed", "1", "--fault", "corrupt drive", "--json"],

@@ -36,6 +36,7 @@ def check_refusal(cluster, node, method):
         assert time.monotonic() - begun < REFUSED_SECONDS
 
 
+@pytest.mark.long
 def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path):
     with running_cluster(tmp_path, place_of=lan.place) as cluster:
         with RecordedLoad(cluster) as load:

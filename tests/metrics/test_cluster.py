@@ -35,6 +35,7 @@ DAY_SECONDS = 86_400
 SMALL_RESERVE = {"STORECTL_DRIVE_MIN_FREE_MIB": "1"}  # without one, no drive counts as full
 
 
+@pytest.mark.long
 def test_an_operator_sees_and_repairs_faults_with_prometheus(tmp_path):
     place = Place(settings=NO_RESERVE | ADMIN_LISTENER | SMALL_RESERVE)
     with running_cluster(tmp_path, place_of=lambda _: place) as cluster:

@@ -52,6 +52,7 @@ def test_a_hint_that_is_forgotten_before_it_is_delivered_is_noticed(monkeypatch)
     find_violation(scenario, range(TRIES), "nobody owes the shard")
 
 
+@pytest.mark.long
 def test_a_drive_that_collects_without_asking_is_noticed(monkeypatch):
     async def guess(_, checks):
         return [BodyVerdict.COLLECT] * len(checks)

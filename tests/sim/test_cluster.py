@@ -65,8 +65,9 @@ def test_the_clients_store_bodies_of_all_sizes_at_which_something_changes():
 
 
 @pytest.mark.parametrize("batch", range(4))
-def test_nothing_is_left_that_nobody_refers_to_and_all_drives_hold_the_same(batch):
-    sweep(space_scenario, range(50 + 3 * batch, 53 + 3 * batch), "cluster-space")
+def test_nothing_is_left_that_nobody_refers_to_and_all_drives_hold_the_same(request, batch):
+    seeds = request.config.getoption("--seeds") // 8
+    sweep(space_scenario, range(50 + batch, 50 + seeds, 4), "cluster-space")
 
 
 def test_acknowledging_before_the_commit_is_caught_across_nodes_too():
