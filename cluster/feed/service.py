@@ -94,6 +94,8 @@ class ChangeFeed(SubscriberQueues):
         The ranks begin at another position in each set, which spreads the sets over the nodes.
         """
         members, own = self._table.members_of(set_id), self._own()
+        if not members.readers:  # a forced recovery has replaced all drives of the set
+            return {}
         first = set_id % len(members.readers)
         drives = [members.drives[at] for at in (*members.readers[first:], *members.readers[:first])]
         voting = (own.get(drive.drive_id) for drive in drives if drive.state in VOTING)

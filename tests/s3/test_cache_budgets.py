@@ -14,6 +14,7 @@ ROOT = Path(__file__).parents[2]
 # Caches that count entries although their arguments are not numbers, each with the reason why that is enough.
 BOUNDED_OTHERWISE = {
     "_decoder_for": "its arguments are the classes of queries",
+    "_load": "it keeps only the kinds of drives that are installed",
     "codec_for": "the name of a codec comes from the layout",
     "decode_parts": "two part lists of at most 10,000 parts each",
 }
