@@ -84,7 +84,7 @@ def test_the_example_works_in_every_process_beside_a_consumer_that_fails(tmp_pat
 @pytest.mark.parametrize(
     ("names", "settings", "message"),
     [
-        (["unknown"], {}, "'unknown' is not installed .installed: absent, limited"),
+        (["unknown"], {}, "'unknown' is not installed .installed: absent, .*limited"),
         (["absent"], {}, "'absent' cannot be loaded: AttributeError"),
         (["nothing"], {}, "does not return an Extension"),
         (["limited"], {"limited": {"most": "many"}}, "Expected `int`, got `str` - at `..most`"),

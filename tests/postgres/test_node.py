@@ -80,6 +80,7 @@ def test_a_node_with_gateways_outlasts_its_database_and_never_shows_the_password
     server.start()
     block_until(lambda: ask(node, "PUT", "/photos/late", b"late")[0] == 200)
     block_until(lambda: has_objects(node))
+    block_until(lambda: node.storectl("cluster", "status").returncode == 0)
 
     url, name = server.url(schema), f"postgresql://{server.address}/shop/{schema}"
     for command, status in {

@@ -122,6 +122,8 @@ def _sample(operation):
     query |= {"list-type": "2"} if name == "ListObjectsV2" else {}
     headers = {"x-amz-copy-source": "bkt/a%20b"} if "Copy" in name else {}
     headers |= {"x-amz-object-attributes": "ETag"} if name == "GetObjectAttributes" else {}
+    if name == "PutReplicaAttributes":
+        headers |= {"x-amz-storectl-version": "{version}", "x-amz-storectl-changed": "1,1,1"}
     return Sample(operation.method, path, tuple(query.items()), headers, _BODIES.get(name, ""))
 
 

@@ -104,10 +104,6 @@ class Store:
         )  # fmt: skip
 
 
-async def _find_registered(kind, settings):
-    return {"GLACIER": settings()} if kind == "tier" else {}
-
-
 def _signed_head(request) -> RequestHead:
     path, _, query = request["url_path"].partition("?")
     query = "&".join(filter(None, [query, percent_encode_sequence(request["query_string"])]))
@@ -136,6 +132,8 @@ def _signed_head(request) -> RequestHead:
 
 
 async def _find_registered(kind, settings):
+    if kind == "tier":
+        return {"GLACIER": settings()}
     if kind == "remote":
         return {"west": settings(url="https://west", access_key="key")}
     return {"hook": settings(kind="webhook", url="http://hook")} if kind == "target" else {}
