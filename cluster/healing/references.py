@@ -10,11 +10,10 @@ from cluster.healing.settings import healing_ref
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.age_rule import Limits
-from cluster.register.keys import bucket_of, part_row, spills_from
+from cluster.register.keys import MAX_PART_NUMBER, bucket_of, part_row, spills_from
 from cluster.register.records import KeyState, Part, Register, decode_parts
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck, decide_body
 
-_MAX_NUMBER = 10_000  # the highest part number
 _SPILLS_AT_A_TIME = 64
 _LONG_PUT_MS = 3_600_000  # few bodies are committed longer than this after their upload began
 
@@ -74,10 +73,10 @@ async def read_open_parts(table: Table, ref: RegisterRef, state: KeyState) -> li
     bucket = bucket_of(ref.row)
     for upload in state.uploads:
         cursor: RowKey | None = part_row(bucket, upload.upload_id, 0)
-        stop = part_row(bucket, upload.upload_id, _MAX_NUMBER + 1)
+        stop = part_row(bucket, upload.upload_id, MAX_PART_NUMBER + 1)
         while cursor is not None:
             span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch)
-            rows, cursor = await Scanner(table).scan([ref.set_id], span, _MAX_NUMBER)
+            rows, cursor = await Scanner(table).scan([ref.set_id], span, MAX_PART_NUMBER)
             states = [row.state for row in rows if row.state is not None]
             found += [part for state in states for v in state.versions for part in v.parts]
     return found

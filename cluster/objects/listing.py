@@ -14,7 +14,7 @@ from cluster.objects.model import (
     VersionPosition,
 )
 from cluster.objects.spill.listing import read_versions, versions_after
-from cluster.register.keys import object_key, object_row, successor
+from cluster.register.keys import MAX_OBJECT_KEY, object_key, object_row, successor
 from cluster.register.records import KeyState, Version, decode_outline
 
 _PAGE_ROWS = 128  # keys per scan, each with all its versions
@@ -30,6 +30,8 @@ async def list_objects(
     limit: int,
 ) -> Listing:
     """Lists a page of live keys. The drives roll keys up into common prefixes."""
+    if len(delimiter) > MAX_OBJECT_KEY:  # no key contains it, and it does not fit into an RPC
+        delimiter = b""
     low = object_row(bucket.bucket_id, max(start, prefix))
     stop = successor(object_row(bucket.bucket_id, prefix))
     span = Span(

@@ -30,7 +30,7 @@ from cluster.objects.write.imported import (
 )
 from cluster.objects.write.put import put_body
 from cluster.register.changes import Cause
-from cluster.register.keys import object_key, part_row
+from cluster.register.keys import MAX_PART_NUMBER, object_key, part_row
 from cluster.register.mutations import (
     AbortUpload,
     BelowUploadLimit,
@@ -51,7 +51,6 @@ from cluster.register.records import (
     make_part_list,
 )
 
-MAX_NUMBER = 10_000
 _BATCH_PARTS = 500  # parts that are processed without yielding to other tasks
 
 
@@ -104,7 +103,8 @@ async def list_stored_parts(
 ) -> tuple[Sequence[PartInfo], bool]:
     """Returns the parts numbered above `after`, and whether more follow."""
     await get_upload(context, bucket, key, upload)
-    found, cursor = await _scan_parts(context, bucket, key, upload, after + 1, limit + 1)
+    first = min(after, MAX_PART_NUMBER) + 1
+    found, cursor = await _scan_parts(context, bucket, key, upload, first, limit + 1)
     infos = [
         PartInfo(part=version.parts[0], mtime_ms=version.mtime_ms)
         for version in (_live(item) for item in found)
@@ -219,7 +219,7 @@ async def _scan_parts(
     home: RegisterRef = context.key_ref(bucket, key)
     span = Span(
         start=part_row(bucket.bucket_id, upload, first),
-        stop=part_row(bucket.bucket_id, upload, MAX_NUMBER + 1),
+        stop=part_row(bucket.bucket_id, upload, MAX_PART_NUMBER + 1),
         bucket_epoch=bucket.epoch,
     )
     return await Scanner(context.table).scan([home.set_id], span, limit)
@@ -229,7 +229,7 @@ async def _stored_parts(
     context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId
 ) -> Sequence[Part]:
     """Returns all parts of an upload. They are decoded in batches, so that other requests are not held up."""
-    found, _ = await _scan_parts(context, bucket, key, upload, 1, MAX_NUMBER)
+    found, _ = await _scan_parts(context, bucket, key, upload, 1, MAX_PART_NUMBER)
     parts: list[Part] = []
     for start in range(0, len(found), _BATCH_PARTS):
         parts += [_live(item).parts[0] for item in found[start : start + _BATCH_PARTS]]

@@ -16,6 +16,8 @@ from cluster.base.clock import BALLOT_BYTES, Ballot
 from cluster.base.ids import SYSTEM_BUCKET, BucketId, RowKey, UploadId
 
 BUCKET_ID_BYTES = 16
+MAX_OBJECT_KEY = 1024  # bytes
+MAX_PART_NUMBER = 10_000
 _OBJECT, _PART, _SYSTEM, _SPILL = b"o", b"p", b"s", b"v"
 _SEGMENT = b"q"
 KINDS = frozenset({_OBJECT, _PART, _SYSTEM, _SPILL, _SEGMENT})

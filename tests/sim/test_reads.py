@@ -187,3 +187,26 @@ def test_a_set_without_parity_has_nothing_to_hedge_with():
         assert await timed(store, await store.get_bucket("sim")) > 0.2
 
     run(work, Plan(profile=Profile(3, 0)))
+
+
+def test_the_arguments_of_a_listing_may_be_longer_than_any_key():
+    async def work(world):
+        store, long = world.lives[world.nodes[0]].store, b"k" * 2000
+        bucket = await store.create_bucket("sim", "me", b"")
+        for key in (long[:1024], b"z"):
+            await store.put(bucket, key, put_request((1, 10), Random(1)))
+
+        async def keys(prefix=b"", delimiter=b"", start=b""):
+            page = await store.list(
+                bucket, prefix=prefix, delimiter=delimiter, start=start, limit=9
+            )
+            return [entry.key for entry in page.entries]
+
+        assert await keys(prefix=long) == []
+        assert await keys(start=long) == [b"z"]
+        assert await keys(delimiter=long) == [long[:1024], b"z"]
+        assert await store.list_uploads(bucket, prefix=long, start=b"", limit=9) == ([], False)
+        upload = await store.create_upload(bucket, b"z", b"")
+        assert await store.list_parts(bucket, b"z", upload, after=70_000, limit=9) == ([], False)
+
+    run(work)

@@ -38,7 +38,14 @@ from cluster.register.anti_entropy import (
     SyncRow,
 )
 from cluster.register.changes import DropChanges
-from cluster.register.keys import KINDS, SPILL_ROW_BYTES, is_part, is_spill
+from cluster.register.keys import (
+    KINDS,
+    MAX_OBJECT_KEY,
+    SPILL_ROW_BYTES,
+    is_part,
+    is_spill,
+    successor,
+)
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -61,7 +68,7 @@ from cluster.register.remote_bodies import ReferenceCheck
 _OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)
 _SMALL = (Query, Prepare, Learn, ReadBody, Accepted, Done)
 _NAMING_ROWS = (GetBallots, Purge, DropHints, DropUnneeded, DropChanges)
-MAX_ROW = SPILL_ROW_BYTES + 1024  # the longest row prefix plus the longest object key
+MAX_ROW = SPILL_ROW_BYTES + MAX_OBJECT_KEY  # spill rows have the longest prefix
 MAX_PAGE_ROWS = 10_000
 MAX_POSITIONS = 32  # drives that take part in a register
 MAX_NAMED_ROWS = 1024  # rows per message of _NAMING_ROWS
@@ -174,9 +181,11 @@ class _Fields:
         # These are tuples on the wire.
         self.lists = [name for name, hint in fields.items() if get_origin(hint) is Sequence]
         self.ballots = [name for name in self.names if name in _BALLOTS]
+        self.bounds = [name for name in self.names if name in _BOUNDS]
 
 
 _BALLOTS = {"ballot", "base", "low", "floor", "gc_floor"}
+_BOUNDS = {"start", "stop", "next"}
 _fields: dict[Any, _Fields] = {}
 for _twins in (_request_twins, _reply_twins):
     for _kind, _twin in _twins.items():
@@ -250,7 +259,18 @@ def _pack(message: Any) -> Any:
     values = {name: getattr(message, name) for name in fields.names}
     for name in fields.lists:
         values[name] = tuple(values[name])
+    for name in fields.bounds:
+        values[name] = _fit_bound(values[name])
     return fields.twin(**values)
+
+
+def _fit_bound(bound: bytes | None) -> bytes | None:
+    """Returns a bound of at most MAX_ROW bytes that divides the rows exactly as the given one does.
+
+    A client's prefix or marker can be longer, and so is the position after a row of the maximum length. A peer would
+    refuse such a message, and with it all other operations on the same stream.
+    """
+    return bound if bound is None or len(bound) <= MAX_ROW else successor(bound[:MAX_ROW])
 
 
 def _unpack(twin: Any) -> Any:

@@ -383,3 +383,14 @@ def test_a_page_that_is_too_large_says_less():
     assert list(cut.rows) == rows[:3]
     assert cut.next == rows[3].row
     assert len(fit_page(page, 1).rows) == 1
+
+
+@given(st.binary(max_size=3), st.binary(min_size=1, max_size=3), st.binary(max_size=2))
+def test_a_bound_that_is_longer_than_any_row_is_sent_as_an_equivalent_one(middle, tail, other):
+    stem = ROW.ljust(MAX_ROW - 2, b"k")
+    bound = RowKey((stem + middle).ljust(MAX_ROW, b"\xff") + tail)
+    scan = there_and_back(Scan(start=bound, stop=bound, limit=1, epoch=1, bucket_epoch=1))
+    page = there_and_back(SyncPage([], bound, LOW, 9, []))
+    assert scan.start == scan.stop == page.next
+    for row in (stem + other, bound[:MAX_ROW]):
+        assert (row < scan.start) == (row < bound)
