@@ -11,7 +11,7 @@ from cluster.drives.drive import Drive
 from cluster.objects.model import PutRequest, Seal
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive
-from tests.objects.local_store import noise, open_store, put_request, read_all
+from tests.objects.local_store import Bytes, noise, open_store, put_request, read_all
 
 MI = 1 << 20
 STRIPE = 4 * 65536
@@ -122,3 +122,30 @@ async def test_more_puts_than_buffers_wait_for_each_other(tmp_path: Path) -> Non
             for number in range(8):
                 found = await read_all(local.store, bucket, b"%d" % number)
                 assert found == bytes(5 * MI + number)
+
+
+@attrs.define
+class Stalling(Bytes):
+    """A body whose second read lasts until it is cancelled."""
+
+    reads: int = 0
+
+    async def readinto(self, buffer: memoryview) -> int:
+        self.reads += 1
+        if self.reads == 2:
+            await trio.sleep_forever()
+        return await super().readinto(buffer)
+
+
+@pytest.mark.parametrize("size", [2 * STRIPE, 3 * STRIPE])
+async def test_a_slow_body_is_coded_again_with_smaller_stripes(tmp_path: Path, size: int) -> None:
+    def wrap(position: int, drive: Drive) -> Drive:
+        return FaultyDrive(drive, "filling" if position == 0 else "fine")
+
+    settings = ObjectSettings(client_seconds=0.05)
+    async with open_store(tmp_path, settings=settings, wrap=wrap) as local:
+        bucket, data = await local.store.create_bucket("bucket", "me", b""), noise(size)
+        source = Stalling(data, step=2 * STRIPE - 5000, reads=-1)  # the first read is for the head
+        version = await local.store.put(bucket, b"key", request_of(source))
+        assert version.parts[0].k == 3
+        assert await read_all(local.store, bucket, b"key") == data

@@ -56,7 +56,7 @@ class Intake:
                 lease.release()
                 raise
             if filled or self._is_ended:
-                return Received(lease, filled, self._is_ended)
+                return Received(lease, filled, self._is_ended and not self._rest)
             lease.release()
 
     async def _lease(self, stripe: int, parity: int, stripes: int) -> Lease:
@@ -75,9 +75,10 @@ class Intake:
 
         Returns the number of bytes, rounded down to whole stripes unless the body has ended.
         """
-        filled = len(self._rest)
-        buffer[:filled] = self._rest
-        self._rest.clear()
+        # If the stripes have become smaller since the last call, more may be waiting than the buffer holds.
+        filled = min(len(self._rest), len(buffer))
+        buffer[:filled] = self._rest[:filled]
+        del self._rest[:filled]
         began = trio.current_time() - spent
         with trio.move_on_at(began + window.seconds):
             while filled < len(buffer) and not self._is_ended:
