@@ -18,7 +18,13 @@ import xxhash
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock
-from cluster.base.errors import CorruptError, OutcomeUnknownError, QuorumError, StaleBucketError
+from cluster.base.errors import (
+    CorruptError,
+    OutcomeUnknownError,
+    QuorumError,
+    StaleBucketError,
+    UnavailableError,
+)
 from cluster.base.ids import OpId, RowKey
 from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
@@ -423,8 +429,13 @@ class Table:
         return RegisterRef(system_row(name), SYSTEM)
 
     async def read_document(self, name: bytes) -> tuple[bytes, Version] | None:
-        """Returns a system document and the version that holds it, or None if there is none."""
-        ref = self.system_ref(name)
+        """Returns a system document and the version that holds it, or None if there is none.
+
+        Raises:
+            UnavailableError: There is no read quorum, or no drive returns the content.
+            CorruptError: No copy of the content matches its digest.
+        """
+        ref, unreadable = self.system_ref(name), None
         while True:
             reading = await self.read(ref, bodies=True)
             live = reading.state.live
@@ -436,6 +447,12 @@ class Table:
                 data = await self.read_body(ref, live.body)
             if data is not None:
                 return data, live
+            if live.body == unreadable:  # otherwise a write may just have replaced it
+                label = name.decode(errors="replace")
+                raise UnavailableError(
+                    f"no reachable drive has the content of the document {label}"
+                )
+            unreadable = live.body
 
     async def write_document(
         self, name: bytes, data: bytes, *, expect: tuple[Precondition, ...] = ()

@@ -10,6 +10,7 @@ from pathlib import Path
 import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import (
     CorruptError,
@@ -23,8 +24,16 @@ from cluster.erasure.shard_format import block_crc, block_offset
 from cluster.objects.buckets import catalog
 from cluster.objects.model import Bucket, Versioning, VersionPosition
 from cluster.objects.settings import ObjectSettings
+from cluster.register.messages import Body, Query, ReadBody
 from tests.objects.faulty_drive import FaultyDrive, Mode
-from tests.objects.local_store import LocalStore, noise, open_store, put_request, read_all
+from tests.objects.local_store import (
+    LocalStore,
+    noise,
+    open_store,
+    put_request,
+    read_all,
+    read_range,
+)
 from tests.s3.client import Client
 
 MI = 1 << 20
@@ -325,3 +334,35 @@ async def test_a_change_of_mode_that_was_not_fenced_is_completed_by_its_repetiti
             old, prefix=b"", delimiter=b"", start=VersionPosition(b""), limit=10
         )
         assert len(page.entries) == 2
+
+
+async def test_a_document_whose_content_no_drive_has_is_an_error(tmp_path: Path) -> None:
+    @attrs.define(eq=False)
+    class WithoutBodies(FaultyDrive):
+        requests: int = 0
+
+        def submit(self, request, reply) -> None:
+            self.requests += 1
+            assert self.requests < 20, "the read does not end"
+            if isinstance(request, ReadBody):
+                reply(Body(None))
+            elif isinstance(request, Query):
+                super().submit(replace(request, bodies=False), reply)
+            else:
+                super().submit(request, reply)
+
+    async with open_store(tmp_path, wrap=lambda _, drive: WithoutBodies(drive)) as local:
+        await local.table.write_document(b"name", b"content")
+        with pytest.raises(UnavailableError, match="content of the document name"):
+            await local.table.read_document(b"name")
+
+
+async def test_a_reader_does_not_list_all_chunks_in_advance(tmp_path: Path) -> None:
+    async with open_faulty(tmp_path) as faulty:
+        store, data = faulty.local.store, noise(9 * MI)
+        await store.put(faulty.bucket, b"key", put_request(data))
+        found = await store.get(faulty.bucket, b"key")
+        huge = replace(found.version.parts[0], size=5 << 30)
+        reader = await found._make_reader([(huge, 0, huge.size)])
+        assert len(reader._pieces) == 1
+        assert await read_range(found, MI + 1, 9 * MI - 1) == data[MI + 1 : -1]

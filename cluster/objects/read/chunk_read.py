@@ -42,7 +42,7 @@ Plain = list[list[memoryview]]
 
 
 class Piece(msgspec.Struct, frozen=True):
-    """A run of stripes of one part, at most a chunk long, and the requested byte range [low, high) of that part."""
+    """A run of stripes of one part, and the requested byte range [low, high) of that part."""
 
     part: Part
     shape: Geometry
@@ -67,7 +67,9 @@ class Piece(msgspec.Struct, frozen=True):
         return self.shape.stripe_range(self.run[-1])[1]
 
     def split(self, stripes: int) -> "tuple[Piece, Piece | None]":
-        """Returns the first `stripes` stripes, and the remainder or None."""
+        """Returns up to `stripes` stripes from the first chunk of the piece, and the remainder or None."""
+        per_chunk = self.shape.stripes_per_chunk
+        stripes = min(stripes, per_chunk - self.run.start % per_chunk)
         if len(self.run) <= stripes:
             return self, None
         return replace(self, run=self.run[:stripes]), replace(self, run=self.run[stripes:])
@@ -96,7 +98,7 @@ class Piece(msgspec.Struct, frozen=True):
 
 
 class ChunkRead:
-    """One read of a piece. Further shards are read if one of the first k is missing, corrupt or slow."""
+    """One read of a piece of at most a chunk. It reads further shards if one is missing, corrupt or slow."""
 
     def __init__(
         self, context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int] = ()

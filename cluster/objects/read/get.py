@@ -151,7 +151,7 @@ class StoredObject:
             shape = Geometry(
                 size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk
             )
-            pieces += [Piece(part, shape, run, low, high) for run in shape.chunks_for(low, high)]
+            pieces.append(Piece(part, shape, shape.stripes_for(low, high), low, high))
         owners = {part.data_id: body_ref(body) for body, part in shared.items()}
         return PartsReader(context, self._ref, self.version.version_id, pieces, owners)
 
@@ -320,9 +320,11 @@ class PartsReader:
         """Reserves memory for the next run, whose length is limited by the client's speed."""
         piece, rest = self._pieces[-1].split(self._window.stripes)
         await self._context.buffers.reserve(piece.held_bytes)
-        self._pieces.pop()
-        if rest is not None:
-            self._pieces.append(rest)
+        return self._add_run(piece, rest)
+
+    def _add_run(self, piece: Piece, rest: Piece | None) -> "_Run":
+        """Takes the result of splitting the next piece, for whose first half memory has been reserved."""
+        self._pieces[-1:] = [] if rest is None else [rest]
         self._ahead.append(_Run(piece, self._load))
         return self._ahead[-1]
 
@@ -337,10 +339,10 @@ class PartsReader:
     def _read_ahead(self) -> None:
         pool = self._context.buffers
         while self._pieces and self._window.is_full and self._wants_more(self._pieces[-1].part):
-            if not pool.try_reserve(self._pieces[-1].held_bytes):
+            piece, rest = self._pieces[-1].split(self._pieces[-1].shape.stripes_per_chunk)
+            if not pool.try_reserve(piece.held_bytes):
                 break
-            self._ahead.append(_Run(self._pieces.pop(), self._load))
-            self._context.nursery.start_soon(self._ahead[-1].load)
+            self._context.nursery.start_soon(self._add_run(piece, rest).load)
         if self._ahead:
             self._offer()
 
