@@ -32,9 +32,8 @@ from cluster.base.supervision import Background
 from cluster.metadata.table import Table
 from cluster.state.secrets import KeyPair, Vault
 
-_MAX_ROUNDS = (
-    8  # rounds of reads: key, user, groups, policies, and retries after concurrent changes
-)
+# Rounds of reads: key, user, groups, policies, and retries after concurrent changes.
+_MAX_ROUNDS = 8
 _ANSWERS_BYTES = 16 * MIB
 _ANSWER_BYTES = 1024  # an estimate, without the content of a session
 MAX_UNKNOWN = 32  # limit on concurrent reads for key ids that are probably forged
@@ -188,9 +187,8 @@ class AccessKeyLookup:
             what = name.decode() if name.startswith(REGISTRIES) else "the access key"
             read.error = f"{what} cannot be looked up: {error}"
             if isinstance(error, SealedError) or not isinstance(error, UnavailableError):
-                self.leases.invalidate(
-                    [name]
-                )  # a quorum has answered, but its answer cannot be used
+                # A quorum has answered, but its answer cannot be used.
+                self.leases.invalidate([name])
         finally:
             self._unknown -= is_unknown
             if self._reads.get(name) is read:

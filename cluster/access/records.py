@@ -237,7 +237,8 @@ def check_account_name(name: str) -> str:
     """Returns the name of a new account unchanged. Raises ConfigError if it is invalid or all digits."""
     if name.isdecimal():
         raise ConfigError(
-            f"account {name!r}: a name needs at least one letter, because in policies a number means the account {DEFAULT_ACCOUNT}"
+            f"account {name!r}: a name needs at least one letter, because in policies a number means "
+            f"the account {DEFAULT_ACCOUNT}"
         )
     return check_name("account", name)
 

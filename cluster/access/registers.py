@@ -8,7 +8,7 @@ from cluster.base.ids import RowKey
 from cluster.layout.document import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Table
-from cluster.register.keys import successor, system_row
+from cluster.register.keys import end_of, system_row
 from cluster.register.mutations import Absent, DeleteVersion, HeadIs
 
 _PAGE = 1000
@@ -51,12 +51,11 @@ async def list_names(table: Table, prefix: bytes, *, below: bytes = b"") -> list
     With `below`, the list ends before that name.
     """
     low = system_row(prefix)
-    high = system_row(below) if below else successor(low)
-    assert high is not None
+    high = system_row(below) if below else end_of(low)
     names: list[bytes] = []
     cursor: RowKey | None = low
     while cursor is not None:
-        span = Span(start=cursor, stop=RowKey(high), bucket_epoch=0)
+        span = Span(start=cursor, stop=high, bucket_epoch=0)
         rows, cursor = await Scanner(table).scan([SYSTEM], span, _PAGE)
         names += [prefix + row.row[len(low) :] for row in rows]
     return names

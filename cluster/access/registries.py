@@ -4,7 +4,7 @@ An extension declares a kind of entry once, and opens its registry in any proces
 
     TARGETS = EntryKind("target", TargetSettings)
 
-    await core.registries.of(TARGETS).put("audit", TargetSettings(url=url), secret=token)
+    await core.registries.of(TARGETS).put("audit", TargetSettings(url=url), token, may_replace=True)
     entry = await core.registries.of(TARGETS).find("audit")
 
 Lookups are cached like those of access keys (ADR 9). Every process sees a change at once if it is reachable, and after

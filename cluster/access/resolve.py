@@ -74,16 +74,16 @@ def resolve_key(
     Expired entries are still followed to find the registers that depend on them, so that all can be refreshed in one
     round.
     """
-    walk = _Walk(leases)
-    holder = walk.follow(access_key)
+    resolver = _Resolver(leases)
+    holder = resolver.follow(access_key)
     names = tuple(
         name
-        for name, kept in walk.found.items()
+        for name, kept in resolver.found.items()
         if kept is None or not leases.is_usable(kept, now=now, since=since)
     )
     if names:
         return ReadFirst(names)
-    return Resolved(holder, min(kept.began for kept in walk.found.values() if kept is not None))
+    return Resolved(holder, min(kept.began for kept in resolver.found.values() if kept is not None))
 
 
 def resolve_last_known(
@@ -97,14 +97,14 @@ def resolve_last_known(
     Raises:
         UnavailableError: A record that the answer depends on is not cached.
     """
-    walk = _Walk(leases, root)
+    resolver = _Resolver(leases, root)
     if isinstance(access_key, Session):
-        if walk.has_ended(access_key):
+        if resolver.has_ended(access_key):
             return None
-        walk.found.clear()
-    holder = walk.follow(access_key)
+        resolver.found.clear()
+    holder = resolver.follow(access_key)
     optional = (SIGN_OUTS, TOKENS) if root is None else (SIGN_OUTS, TOKENS, ROOT)
-    if any(kept is None and not name.startswith(optional) for name, kept in walk.found.items()):
+    if any(kept is None and not name.startswith(optional) for name, kept in resolver.found.items()):
         raise UnavailableError("this node cannot verify the credential while there is no quorum")
     return holder
 
@@ -120,7 +120,7 @@ def _fingerprint(data: bytes) -> bytes:
 
 
 @attrs.define
-class _Walk:
+class _Resolver:
     """Follows references through the cache, and notes the entries of all registers that it consults."""
 
     _leases: Leases

@@ -122,11 +122,16 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         used_bytes=usage.total - usage.free if usage is not None else None,
         free_bytes=usage.free if usage is not None and usage.total else None,
         missing_shards=status.missing_shards,
-        scrub=ScrubProgress() if scrub is None else ScrubProgress(
-            checked_ms=scrub.checked_ms, begun_ms=scrub.begun_ms, progress=scrub.share, end_ms=scrub.end_ms,
+        scrub=ScrubProgress()
+        if scrub is None
+        else ScrubProgress(
+            checked_ms=scrub.checked_ms,
+            begun_ms=scrub.begun_ms,
+            progress=scrub.share,
+            end_ms=scrub.end_ms,
             corruptions=scrub.corruptions,
         ),
-    )  # fmt: skip
+    )
 
 
 def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> KnownDrive:
@@ -153,7 +158,8 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
             one.node_name for one in drives if "/" not in one.status.path and one.ref.node != me
         }
         if silent:
-            hint += f"; the paths and spare drives of nodes that do not answer are unknown: {', '.join(sorted(silent))}"
+            hint += "; the paths and spare drives of nodes that do not answer are unknown: "
+            hint += ", ".join(sorted(silent))
         raise NotFoundError("drive", f"{name} ({hint})")
     if len(matches) > 1:
         listed = ", ".join(f"{one.ref.drive.hex()[:8]} of node {one.node_name}" for one in matches)

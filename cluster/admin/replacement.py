@@ -83,8 +83,12 @@ async def plan_replacement(
     candidates = [one for one in drives if one.ref.drive.hex() not in reserved]
     directory, spare = await _choose_new(node, candidates, failed, new)
     change = partial(
-        _assign_position, at=at, old=failed.ref.drive, force=force, accept_data_loss=accept_data_loss
-    )  # fmt: skip
+        _assign_position,
+        at=at,
+        old=failed.ref.drive,
+        force=force,
+        accept_data_loss=accept_data_loss,
+    )
     ref = spare.ref if spare is not None else DriveRef(_ANY_DRIVE, node.core.me)
     changed = change(node.layout, ref)
     renews_index = False
@@ -133,7 +137,9 @@ async def _choose_new(
         spare = find_known_drive(spares, new, me)
         await _check_unused(node, spare)
         return None, spare
-    why = f"its node {failed.node_name} " + ("has no path for it" if failed.ref.node == me else "is down")  # fmt: skip
+    why = f"its node {failed.node_name} " + (
+        "has no path for it" if failed.ref.node == me else "is down"
+    )
     if new or (failed.ref.node == me and failed.status.path.startswith("/")):
         directory = Path(new or failed.status.path)
         for one in spares:

@@ -168,8 +168,12 @@ class AdminContext:
                 "the network, and try again"
             )
         message = rpc.Forward(
-            request.route, msgspec.json.encode(request), self.caller.kind, self.caller.name, core.layout.epoch
-        )  # fmt: skip
+            request.route,
+            msgspec.json.encode(request),
+            self.caller.kind,
+            self.caller.name,
+            core.layout.epoch,
+        )
         reply, problem = None, "it did not answer in time"
         try:
             with trio.move_on_after(_FORWARD_SECONDS), peer.while_up():
@@ -208,9 +212,8 @@ class AdminService:
                 AdminContext(self.node, caller, credential, self.operations), request
             )
             if request.is_change():
-                await (
-                    self.node.core.gateways.sync()
-                )  # the operator's next S3 request must see the change
+                # The operator's next S3 request must see the change.
+                await self.node.core.gateways.sync()
             return cast("_R", response)
 
     async def answer_gateway(self, message: ExecuteAdmin) -> StorageReply:

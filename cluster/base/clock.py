@@ -32,8 +32,8 @@ class Ballot(msgspec.Struct, frozen=True, order=True, array_like=True, gc=False)
     @classmethod
     def unpack(cls, packed: bytes) -> "Ballot":
         """Decodes the result of `pack`."""
-        version_ballot, proposer = _PACKED.unpack(packed)
-        return cls(version_ballot >> 16, version_ballot & MAX_LOGICAL, proposer)
+        time, proposer = _PACKED.unpack(packed)
+        return cls(time >> 16, time & MAX_LOGICAL, proposer)
 
 
 BALLOT_ZERO = Ballot(0, 0, 0)

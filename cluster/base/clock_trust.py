@@ -20,10 +20,8 @@ class ClockReading(msgspec.Struct, frozen=True):
     """An observation of one node's wall clock."""
 
     offset_ms: int  # from this process's steady clock
-    jumped_ms: int = (
-        # How far it has jumped since it was last trusted. The value is negative for a backward jump.
-        0
-    )
+    # How far it has jumped since it was last trusted. The value is negative for a backward jump.
+    jumped_ms: int = 0
 
     def agrees_with(self, other: "ClockReading") -> bool:
         """Returns whether both clocks show the same time, within MAX_SKEW_MS."""

@@ -21,6 +21,7 @@ ClusterError
   ReplicaDeletedError     the replica was permanently deleted here
   TooManyUploadsError     the key has reached the limit on open uploads
   TooManyVersionsError    the key has reached the limit on versions
+  NotShareableError       a copy cannot refer to the data of its source
   CorruptError            stored bytes fail their checksum and cannot be reconstructed
   ConfigError             the operator's input is invalid; the message says what to do
 """
@@ -79,8 +80,7 @@ class StorageFullError(ClusterError):
 class NotFoundError(ClusterError):
     """A named resource does not exist.
 
-    `kind` is "bucket", "key", "version", "upload", "part", "account", "user", "access key", "policy", "encryption key"
-    or "node".
+    `kind` says what it is, such as "bucket", "key", "version", "upload", "part", "user" or "node".
     """
 
     def __init__(self, kind: str, name: str = "") -> None:
@@ -108,11 +108,11 @@ class DisabledError(ClusterError):
 
 
 class ExistsError(ClusterError):
-    """A bucket, account, user or key with that name already exists."""
+    """A bucket, or another named resource, with that name already exists."""
 
 
 class NotEmptyError(ClusterError):
-    """The bucket holds versions or delete markers."""
+    """The bucket holds versions or delete markers, or the entry of a registry is still in use."""
 
 
 class PreconditionError(ClusterError):

@@ -1,7 +1,7 @@
 """Delivers the events of one process to their consumers: the log, and extensions such as metrics or an audit log.
 
 An event is a frozen `msgspec.Struct`, defined in the module where it happens. Events are not stored. A consumer that
-must not miss a change in a crash needs something durable instead.
+must not miss a change in a crash needs the change feed instead (cluster.feed).
 """
 
 from collections.abc import Callable

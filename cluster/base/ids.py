@@ -19,6 +19,7 @@ DEFAULT_ACCOUNT = "root"
 
 # The namespace of the system registers: layout, buckets, root keys.
 SYSTEM_BUCKET = BucketId(bytes(16))
+NO_DATA_ID = DataId(bytes(16))  # no body has it, and it sorts before the ids of all bodies
 
 
 def principal_id(name: str, unique: bytes) -> str:

@@ -62,14 +62,13 @@ class ShardCorruptError(DriveError):
 
 
 class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
-    """The size of the drive's file system in bytes. If it reports no size, `total` is 0 and `available` is UNLIMITED."""
+    """The size of a drive's file system in bytes. If it reports no size, `total` is 0 and `available` is UNLIMITED."""
 
     total: int
     free: int
     available: int  # bytes available for new shards: `free` minus the reserve
-    file_system: int = (
-        0  # equal for drives that share their space, on any nodes; 0 if it is unknown
-    )
+    # Equal for drives that share their space, on any nodes; 0 if it is unknown.
+    file_system: int = 0
 
 
 class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
@@ -90,9 +89,8 @@ class Backlog(msgspec.Struct, frozen=True, array_like=True):
 
     hints: Uint63 = 0  # how many were examined
     oldest_hint_ms: Uint63 = 0
-    oldest_repair_ms: Uint63 = (
-        0  # also 0 if a shard was found corrupt or missing, and is not just late
-    )
+    # Also 0 if a shard was found corrupt or missing, and is not just late.
+    oldest_repair_ms: Uint63 = 0
 
 
 class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -199,8 +197,8 @@ class Drive(Protocol):
         Args:
             header: Identifies the shard.
             size_hint: The expected size in bytes, for which space is reserved.
-            for_repair: Whether this is the repair of a missing shard. A full local drive gives up part of its reserve for
-                repairs, because a full store could otherwise never be repaired.
+            for_repair: Whether this is the repair of a missing shard. A full local drive gives up part of its reserve
+                for repairs, because a full store could otherwise never be repaired.
 
         Raises:
             DriveFullError: The drive has no space for the shard.

@@ -121,7 +121,13 @@ class LayoutDrives:
         if drive is not None:
             return drive
         status = DriveStatus(
-            drive=ref.drive, path="-", set_id=set_id, position=position, usage=None, missing_shards=None,
-            state=DriveState.MISSING, reason="the layout names a drive of this node that it does not have",
-        )  # fmt: skip
+            drive=ref.drive,
+            path="-",
+            set_id=set_id,
+            position=position,
+            usage=None,
+            missing_shards=None,
+            state=DriveState.MISSING,
+            reason="the layout names a drive of this node that it does not have",
+        )
         return AbsentDrive(status)

@@ -16,9 +16,8 @@ class ErrorClass(enum.Enum):
     """What an error says about the drive."""
 
     FULL = "full"
-    TRANSIENT = (
-        "passing"  # a resource shortage, or a changed directory, which DirectoryGuard detects
-    )
+    # A resource shortage, or a changed directory, which DirectoryGuard detects.
+    TRANSIENT = "passing"
     BROKEN = "broken"
 
 

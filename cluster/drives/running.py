@@ -31,10 +31,8 @@ class DiskFaultInjector:
     """A fault injector that delays or fails the system calls of a drive."""
 
     def __init__(self) -> None:
-        self._delay = (
-            0.0,
-            threading.Event(),
-        )  # the delay and the event that ends it, in one tuple so that threads read both atomically
+        # The delay and the event that ends it, in one tuple so that threads read both atomically.
+        self._delay = (0.0, threading.Event())
         self.fails_writes = False
 
     def set(self, seconds: float) -> None:
@@ -63,8 +61,8 @@ class DiskFaultInjector:
 class RunningCalls:
     """The calls in progress on one drive. Threads call `begin` and `end`, and a single task polls `oldest`."""
 
-    def __init__(self, brake: DiskFaultInjector | None = None) -> None:
-        self.brake = brake or DiskFaultInjector()
+    def __init__(self, injector: DiskFaultInjector | None = None) -> None:
+        self.injector = injector or DiskFaultInjector()
         self.drive = ""  # the label of DRIVE_CALL_SECONDS; calls are not timed without one
         self._numbers = itertools.count()
         self._calls: dict[int, tuple[str, float]] = {}  # changed by threads: iterate over a copy
@@ -75,7 +73,7 @@ class RunningCalls:
         """Records the start of a call, and returns the number to pass to `end`. `what` is used in error messages."""
         number = next(self._numbers)
         self._calls[number] = what, time.perf_counter()  # noqa: TID251 - threads have no Trio clock
-        self.brake.hold()
+        self.injector.hold()
         return number
 
     def end(self, number: int) -> None:
@@ -115,8 +113,8 @@ class InjectedDiskFault(enum.Enum):
     ERRORS = "errors"  # every commit fails with EIO, and so does opening the drive
 
 
-def inject_disk_fault(brake: DiskFaultInjector, fault: InjectedDiskFault) -> None:
+def inject_disk_fault(injector: DiskFaultInjector, fault: InjectedDiskFault) -> None:
     """Configures the delay and the errors that are injected into a drive's system calls."""
     delays = {InjectedDiskFault.HANG: math.inf, InjectedDiskFault.SLOW: _SLOW_SECONDS}
-    brake.fails_writes = fault is InjectedDiskFault.ERRORS
-    brake.set(delays.get(fault, 0.0))
+    injector.fails_writes = fault is InjectedDiskFault.ERRORS
+    injector.set(delays.get(fault, 0.0))

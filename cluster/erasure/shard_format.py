@@ -51,10 +51,8 @@ class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
     m: int
     block: int
     codec: str
-    home: int | None = (
-        # The set of the owner's register, or None if it is the shard's own set. Known when the shard is written.
-        None
-    )
+    # The set of the owner's register, or None if it is the shard's own set. Known when the shard is written.
+    home: int | None = None
 
 
 def pack_header(header: ShardHeader, cluster: ClusterId) -> bytes:
@@ -62,8 +60,18 @@ def pack_header(header: ShardHeader, cluster: ClusterId) -> bytes:
     codec = header.codec.encode()
     owner = blake2b(header.owner, digest_size=16).digest()
     packed = _HEADER.pack(
-        _MAGIC, _VERSION, header.k, header.m, header.position, len(codec), header.block, codec, header.data_id, cluster, owner,
-    )  # fmt: skip
+        _MAGIC,
+        _VERSION,
+        header.k,
+        header.m,
+        header.position,
+        len(codec),
+        header.block,
+        codec,
+        header.data_id,
+        cluster,
+        owner,
+    )
     padded = packed.ljust(SHARD_HEADER_BYTES - CRC_BYTES, b"\0")
     return padded + _CRC.pack(crc32c.crc32c(padded))
 
@@ -112,10 +120,8 @@ def block_crcs(
     header: ShardHeader, first: int, blocks: Sequence[bytes | bytearray | memoryview]
 ) -> bytes:
     """Returns the concatenated checksums of consecutive blocks, starting at block number `first`. See `block_crc`."""
-    crc, shard = (
-        crc32c.crc32c,
-        crc32c.crc32c(header.data_id + header.position.to_bytes(2, "little")),
-    )
+    crc = crc32c.crc32c
+    shard = crc32c.crc32c(header.data_id + header.position.to_bytes(2, "little"))
     crcs = [
         crc(block, crc(_CRC.pack(number), shard), 0) for number, block in enumerate(blocks, first)
     ]

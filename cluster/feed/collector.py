@@ -47,7 +47,7 @@ class ChangeCollector:
         changes = chosen.state.changes
         if len(self._ready) < _READY_ROWS or row in self._ready:
             self._ready[row] = ChosenChanges(chosen.ballot, changes)
-        if len(changes) >= self._settings.crowded_changes:
+        if len(changes) >= self._settings.urgent_changes:
             self._pause.cancel()  # every write of the key carries them
         self._woken.set()
 

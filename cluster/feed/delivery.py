@@ -139,7 +139,7 @@ class SetDelivery:
         )
 
     async def _serve(self, queue: ChangeQueue, progress: _Progress) -> None:
-        """Takes turns between batches of deferred and of fresh segments, until there are none of either."""
+        """Alternates between batches of deferred and of fresh segments, until there are none of either."""
         while progress.fresh or progress.retry or progress.next_round:
             if progress.retry is None and trio.current_time() >= progress.next_round_at:
                 progress.retry, progress.next_round = progress.next_round, None

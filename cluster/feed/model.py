@@ -78,9 +78,8 @@ class QueueBacklog(msgspec.Struct, frozen=True):
     """What one subscriber has not processed yet. The numbers may be off by the changes that are in flight."""
 
     changes: int = 0
-    oldest_ms: int | None = (
-        None  # no pending change has an earlier `time_ms`; None if there is none
-    )
+    # No pending change has an earlier `time_ms`; None if there is none.
+    oldest_ms: int | None = None
 
 
 class FeedBacklog(msgspec.Struct, frozen=True):
@@ -108,7 +107,7 @@ class FeedSettings:
 
     Attributes:
         batch_seconds: The least time between two collections of a set's changes, unless a record fills up.
-        crowded_changes: The number of changes in one record that ends this wait.
+        urgent_changes: The number of changes in one record that ends this wait.
         review_seconds: The interval at which a node determines the sets that it leads, and looks for overdue changes.
         overdue_seconds: The age at which the leader collects a change that it was not told about.
         standby_seconds: How much longer each further drive of the set waits before it does so.
@@ -118,7 +117,7 @@ class FeedSettings:
     """
 
     batch_seconds: float = 0.25
-    crowded_changes: int = 16
+    urgent_changes: int = 16
     review_seconds: float = 1.0
     overdue_seconds: float = 2.0
     standby_seconds: float = 10.0

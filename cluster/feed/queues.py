@@ -18,7 +18,14 @@ from cluster.feed.model import ObjectChange
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.eras import ANY_EPOCH
-from cluster.register.keys import QUEUES, bucket_of, is_segment, queue_id, segment_row, successor
+from cluster.register.keys import (
+    QUEUES,
+    bucket_of,
+    end_of,
+    is_segment,
+    queue_id,
+    segment_row,
+)
 from cluster.register.mutations import DeleteVersion, Precondition, Present
 from cluster.register.records import Version
 
@@ -72,7 +79,7 @@ class ChangeQueue:
 
         With `skips_deferred`, the result may be empty before the end.
         """
-        span = Span(start=start, stop=_end_of(self.start), bucket_epoch=ANY_EPOCH)
+        span = Span(start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH)
         found, following = await Scanner(self._table).scan([self._set_id], span, _SEGMENTS_AT_ONCE)
         segments, count = list[QueueSegment](), 0
         for item in found:
@@ -130,18 +137,12 @@ async def first_segments(table: Table, set_id: int) -> list[RowKey]:
     """Returns the first row of each queue in a set that is not empty. It costs a round for each of them."""
     rows: list[RowKey] = []
     cursor: RowKey | None = RowKey(QUEUES)
-    stop = _end_of(QUEUES)
+    stop = end_of(QUEUES)
     while cursor is not None and cursor < stop:
         span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH)
         found, cursor = await Scanner(table).scan([set_id], span, 1)
         if found:
             if is_segment(found[0].row):
                 rows.append(found[0].row)
-            cursor = _end_of(bucket_of(found[0].row))
+            cursor = end_of(bucket_of(found[0].row))
     return rows
-
-
-def _end_of(prefix: bytes) -> RowKey:
-    end = successor(prefix)
-    assert end is not None  # QUEUES begins with a zero byte
-    return RowKey(end)

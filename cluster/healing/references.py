@@ -10,6 +10,7 @@ from cluster.healing.settings import healing_ref
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.age_rule import Limits
+from cluster.register.anti_entropy import MissingShard
 from cluster.register.keys import MAX_PART_NUMBER, bucket_of, part_row, spills_from
 from cluster.register.records import KeyState, Part, Register, decode_parts
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck, decide_body
@@ -80,6 +81,20 @@ async def read_open_parts(table: Table, ref: RegisterRef, state: KeyState) -> li
             states = [row.state for row in rows if row.state is not None]
             found += [part for state in states for v in state.versions for part in v.parts]
     return found
+
+
+def owner_ref(repair: MissingShard, set_id: int) -> RegisterRef:
+    """Returns the register that owns a body in the repair queue of a drive of this set."""
+    return healing_ref(repair.owner, set_id if repair.home is None else repair.home)
+
+
+async def find_queued_part(table: Table, repair: MissingShard, set_id: int) -> Part | None:
+    """Returns the part, of a version or an open upload, that an entry of a repair queue names. Raises ClusterError."""
+    ref = owner_ref(repair, set_id)
+    state = (await table.read(ref)).state
+    parts = await read_parts(table, ref, state, {repair.data_id})
+    parts += await read_open_parts(table, ref, state)
+    return next((part for part in parts if part.data_id == repair.data_id), None)
 
 
 async def decide_bodies(

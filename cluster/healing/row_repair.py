@@ -13,7 +13,7 @@ from cluster.base.ids import RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
 from cluster.metadata.queries import ask_each, ask_one
-from cluster.metadata.table import Reading, Table
+from cluster.metadata.table import Table
 from cluster.register.anti_entropy import (
     DropUnneeded,
     Install,
@@ -128,7 +128,15 @@ class Copier(msgspec.Struct, frozen=True):
             return None
         epoch = self.epoch
         reading = await self.table.read(healing_ref(row, self.set_id), bodies=True)
-        return _make_chosen_install(row, reading, missing_rows.version, epoch)
+        return Install(
+            row=row,
+            ballot=reading.ballot,
+            epoch=epoch,
+            version=missing_rows.version,
+            state=reading.state,
+            chosen=True,
+            bodies=reading.bodies,
+        )
 
     async def copy_from(self, source: Drive, target: Drive, row: RowKey) -> bool:
         """Copies a chosen state from one drive to another, even if a quorum has purged it. Raises ClusterError."""
@@ -137,8 +145,12 @@ class Copier(msgspec.Struct, frozen=True):
             return False
         epoch = self.epoch
         request = Sync(
-            start=row, stop=RowKey(row + b"\0"), limit=1, max_bytes=self.settings.page_bytes, epoch=epoch
-        )  # fmt: skip
+            start=row,
+            stop=RowKey(row + b"\0"),
+            limit=1,
+            max_bytes=self.settings.page_bytes,
+            epoch=epoch,
+        )
         page = await self.ask(source, request)
         if not isinstance(page, SyncPage) or not page.rows:
             return False
@@ -203,13 +215,6 @@ def make_install(row: SyncRow, version: int, epoch: int) -> Install | None:
     return Install(
         row=row.row, ballot=Ballot.unpack(row.ballot), epoch=epoch, version=version, state=state,
         chosen=bool(row.flags & CHOSEN), bodies=row.bodies,
-    )  # fmt: skip
-
-
-def _make_chosen_install(row: RowKey, reading: Reading, version: int, epoch: int) -> Install:
-    return Install(
-        row=row, ballot=reading.ballot, epoch=epoch, version=version, state=reading.state, chosen=True,
-        bodies=reading.bodies,
     )  # fmt: skip
 
 

@@ -228,10 +228,8 @@ class Healing:
             if set_id == SYSTEM or not self._is_first(layout, set_id, drive.drive_id):
                 continue
             copier = Copier(self._table, set_id, self._settings)
-            found, before = (
-                await find_vanished_buckets(copier, layout),
-                self._vanished.pop(set_id, VanishedBuckets()),
-            )
+            found = await find_vanished_buckets(copier, layout)
+            before = self._vanished.pop(set_id, VanishedBuckets())
             vanished = replace(before, buckets=before.buckets & found.buckets)
             if not vanished.buckets:
                 self._vanished[set_id] = found

@@ -40,18 +40,16 @@ SYSTEM_SIZES = (1, 3, 5, 7)
 # their drives.
 SYSTEM = -1
 _SET_ID = attrgetter("set_id")
-NOT_A_MEMBER = (
-    # The end of the message with which a node refuses a peer that it does not know.
-    "is not in the layout"
-)
+# The end of the message with which a node refuses a peer that it does not know.
+NOT_A_MEMBER = "is not in the layout"
 REMOVED = (
     "the node was removed from the cluster (`storectl node remove`). Stop it. It can only join again as a new node, "
     "with empty drives and a new state directory"
 )
 # The message for a node that a forced recovery has excluded. It must fit into the reply to a greeting.
 EXCLUDED = (
-    "the node was excluded by a forced recovery (`storectl cluster recover`), and its data is outdated. Stop it. It can "
-    "only join again as a new node, with empty drives and a new state directory"
+    "the node was excluded by a forced recovery (`storectl cluster recover`), and its data is outdated. Stop it. It "
+    "can only join again as a new node, with empty drives and a new state directory"
 )
 
 
@@ -95,11 +93,6 @@ class Position(_Document, frozen=True):
     def ref(self) -> DriveRef:
         """The drive that holds the position."""
         return DriveRef(self.drive, self.node)
-
-    @property
-    def data(self) -> Literal["complete", "partial"]:
-        """Whether the drive has all shards of the position, as far as the layout knows."""
-        return "complete" if self.data_complete else "partial"
 
 
 class Code(_Document, frozen=True):

@@ -1,7 +1,8 @@
 """Feature levels, which let nodes of different versions work together (ADR 54).
 
 The layout holds the cluster's level. A node writes and sends only what every version with that level understands, so
-code that uses a new field, message or format first checks `layout.feature_level`. docs/formats/changes.md has the rules.
+code that uses a new field, message or format first checks `layout.feature_level`. docs/formats/changes.md has the
+rules.
 """
 
 from typing import Final

@@ -68,10 +68,8 @@ class EarlyPrepare:
         """Waits for the replies. Returns whether a read quorum has promised, and no drive has refused the bucket."""
         if not self._is_decided:
             self._is_awaited = True
-            self.round.hedge_at, self.round.on_hedge = (
-                self.sent_at + hedge_seconds,
-                self._ask_others,
-            )
+            self.round.hedge_at = self.sent_at + hedge_seconds
+            self.round.on_hedge = self._ask_others
             await self.round.wait(round_seconds)
             self._is_awaited, self.round.on_hedge = False, None
             self.round.reopen()

@@ -1,7 +1,6 @@
 """Retries an operation on a register until its outcome is known, or it runs out of attempts."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from functools import partial
 
 import attrs
 import msgspec
@@ -25,9 +24,11 @@ from cluster.base.runtime import Runtime
 from cluster.metadata.attempt import Attempt, EarlyPrepare
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import RoundTimer
+from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.mutations import CompleteUpload, Mutation, PutVersion, Refused
 from cluster.register.proposer import (
     MAX_TRIES,
+    RING_KEPT,
     BucketFenced,
     Committed,
     Declined,
@@ -57,9 +58,8 @@ class UnreleasedError(UnavailableError):
 class TableSettings:
     """The timeouts and delays of quorum operations. The simulator uses extreme values."""
 
-    round_seconds: float = (
-        5.0  # An attempt gives up on drives that have not replied within this time.
-    )
+    # An attempt gives up on drives that have not replied within this time.
+    round_seconds: float = 5.0
     # A writer waits this long for the per-key write lock, and then continues without it.
     lock_seconds: float = 30.0
     hedge_seconds: float = 0.05  # delay before a request is sent to additional drives
@@ -67,8 +67,8 @@ class TableSettings:
     backoff_seconds: float = 0.005  # delay before a retry; it grows with each attempt
     adoption_seconds: float = 0.05  # the same, while drives have yet to adopt this node's layout
     straggler_seconds: float = 1.0  # how long to wait for late accepts before storing hints
-    op_ttl_ms: int = 5 * 60 * 1000
-    ring_kept: int = 64
+    op_ttl_ms: int = OP_TTL_MS
+    ring_kept: int = RING_KEPT
 
 
 class Committer(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,7 +106,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
                 members if early is None else early.members,
                 self.timer,
                 row=operation.row,
-                fetch_bodies=partial(_fetch_bodies, read_bodies, operation),
+                fetch_bodies=lambda state: read_bodies(state, operation.bodies),
                 early=early,
             )
             ballot = self.clock.tick() if early is None else early.message.ballot
@@ -133,12 +133,6 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
             settings, slack = self.settings, 1 + self.runtime.rng.random()
             pause = settings.adoption_seconds if step.is_too_early else settings.backoff_seconds
             await trio.sleep(pause * proposer.tries * slack)
-
-
-async def _fetch_bodies(
-    read_bodies: ReadBodies, operation: Operation, state: KeyState
-) -> Mapping[BodyId, bytes] | None:
-    return await read_bodies(state, operation.bodies)
 
 
 def _require_quorum(members: Members) -> None:
@@ -194,7 +188,7 @@ def refusal_error(refused: Refused) -> ClusterError:
         return MovedError("the version's metadata is being moved")
     if refused.reason == "tiered":
         return UnreleasedError(refused.base.versions)
-    if refused.reason == "no-room":
+    if refused.reason == "versions":
         return TooManyVersionsError(len(refused.base.versions))
     if refused.reason == "uploads":
         return TooManyUploadsError(len(refused.base.uploads))

@@ -53,10 +53,8 @@ class Round:
         self.deadline = 0.0
         self.hedge_at = 0.0
         self.on_hedge: Callable[[], None] | None = None
-        self.shielded = (
-            # Set once the operation may have taken effect, after which it must not be cancelled.
-            False
-        )
+        # Set once the operation may have taken effect, after which it must not be cancelled.
+        self.shielded = False
 
     def ask(self, index: int, request: Request) -> None:
         """Submits a request to drive `index`."""

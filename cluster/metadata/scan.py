@@ -23,7 +23,7 @@ from cluster.base.errors import QuorumError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.supervision import run_together
 from cluster.metadata.table import RegisterRef, Table
-from cluster.register.keys import object_row, successor
+from cluster.register.keys import end_of, object_row
 from cluster.register.messages import (
     CHOSEN,
     GONE,
@@ -249,9 +249,7 @@ def _plain_page(pages: dict[int, Page]) -> Page | None:
 
 def _prefix_item(span: Span, row: RowKey) -> ScannedRow:
     cut = row.index(span.delimiter, span.prefix_len) + len(span.delimiter)
-    end = successor(row[:cut])
-    assert end is not None  # the prefix contains a kind byte, so it is not all 0xff
-    return ScannedRow(RowKey(row[:cut]), b"", RowKey(end))
+    return ScannedRow(RowKey(row[:cut]), b"", end_of(row[:cut]))
 
 
 def _chosen_item(row: ScanRow, *, only_live: bool) -> ScannedRow | None:

@@ -121,8 +121,12 @@ class Table:
         self.timer = RoundTimer()
         self._locks = WriteLocks(locks)
         self._committer = Committer(
-            timer=self.timer, clock=clock, runtime=runtime, settings=self._settings, fetch_layout=fetch_layout
-        )  # fmt: skip
+            timer=self.timer,
+            clock=clock,
+            runtime=runtime,
+            settings=self._settings,
+            fetch_layout=fetch_layout,
+        )
 
     def with_members(self, members: Mapping[int, Members]) -> "Table":
         """Returns a table that uses only these members. It shares this table's timer, and needs no `run` of its own."""
@@ -377,10 +381,8 @@ class Table:
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
     ) -> Committed:
-        members_now, read_bodies = (
-            partial(self.members_of, ref.set_id),
-            partial(self.read_bodies, ref),
-        )
+        members_now = partial(self.members_of, ref.set_id)
+        read_bodies = partial(self.read_bodies, ref)
         begun = trio.current_time()
         try:
             return await self._committer.run(members_now, operation, read_bodies, early, revise)

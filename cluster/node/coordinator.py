@@ -128,10 +128,17 @@ class Coordinator(abc.ABC):
             fetch_layout=lambda epoch: self.agreement.wait_for(epoch, round_seconds),
         )  # fmt: skip
         self.store = ObjectStore(
-            table=self.table, drives_of=self.layout_drives.drives_of, layout=lambda: self.layout,
-            clock=self.clock, runtime=runtime, node_id=me, nursery=background, settings=settings.objects,
-            writes=writes, use_sets=self._use_sets,
-        )  # fmt: skip
+            table=self.table,
+            drives_of=self.layout_drives.drives_of,
+            layout=lambda: self.layout,
+            clock=self.clock,
+            runtime=runtime,
+            node_id=me,
+            nursery=background,
+            settings=settings.objects,
+            writes=writes,
+            use_sets=self._use_sets,
+        )
         self.queries = QueryAnswers()
         self.vault = Vault()
         self.credentials = AccessKeyLookup(
@@ -139,8 +146,12 @@ class Coordinator(abc.ABC):
         )
         self.key_encryption_keys = KeyEncryptionKeys(self.table, self.vault, runtime)
         self.directory = Directory(
-            table=self.table, runtime=runtime, vault=self.vault, credentials=self.credentials, notify=self._notify,
-        )  # fmt: skip
+            table=self.table,
+            runtime=runtime,
+            vault=self.vault,
+            credentials=self.credentials,
+            notify=self._notify,
+        )
         self.passwords = Passwords(self.directory.editor)
         self.registries = Registries(self.directory.editor, self.credentials)
         self.sessions = Sessions(self.directory.editor, self.clock_doubt)

@@ -70,9 +70,16 @@ class Core(Coordinator):
         """
         settings = settings if settings is not None else CoreSettings()
         super().__init__(
-            me, layout, own=own, transport=transport, runtime=runtime, nursery=nursery, settings=settings,
-            writes=writes, addresses=addresses,
-        )  # fmt: skip
+            me,
+            layout,
+            own=own,
+            transport=transport,
+            runtime=runtime,
+            nursery=nursery,
+            settings=settings,
+            writes=writes,
+            addresses=addresses,
+        )
         self._set_usage, self._state_numbers = SetUsage(self.agreement, self.table), count()
         self.gateways = GatewayGroup(self._describe_node)
         self.clock_watch = ClockWatch(
@@ -81,17 +88,29 @@ class Core(Coordinator):
         switch = background or BackgroundSwitch()
         switch.count_requests = lambda: self.store.requests + self.gateways.count_requests()
         self.reference_checks = ReferenceCheckWorker(
-            table=self.table, drives_of=self.layout_drives.drives_of, own=own, layout=lambda: self.layout,
-            runtime=runtime, settings=settings.healing, throttle=switch.throttle(),
-        )  # fmt: skip
+            table=self.table,
+            drives_of=self.layout_drives.drives_of,
+            own=own,
+            layout=lambda: self.layout,
+            runtime=runtime,
+            settings=settings.healing,
+            throttle=switch.throttle(),
+        )
         self.background = BackgroundControl(
             self.table, switch, self._notify, settings.healing.layout_seconds
         )
         self.healing = Healing(
-            me, self.agreement, self.table, self.layout_drives, self.peers.is_routable, own, runtime.emit,
-            settings.healing, switch.throttle(),
+            me,
+            self.agreement,
+            self.table,
+            self.layout_drives,
+            self.peers.is_routable,
+            own,
+            runtime.emit,
+            settings.healing,
+            switch.throttle(),
             count_outages=self._count_outages,
-        )  # fmt: skip
+        )
         completion = Completion(
             me, self.agreement, self.table, self.layout_drives, own, settings.healing
         )
@@ -113,13 +132,22 @@ class Core(Coordinator):
         )
         self.maintenance = Maintenance(self.store.context, self.stop_gate)
         self.server = DriveServer(
-            cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch, drives=own,
-            clock=self.clock, runtime=runtime, is_member=self.addresses.is_member, on_newer=self.gossip.fetch_layout,
+            cluster=layout.cluster,
+            node=me,
+            epoch=lambda: self.layout.epoch,
+            drives=own,
+            clock=self.clock,
+            runtime=runtime,
+            is_member=self.addresses.is_member,
+            on_newer=self.gossip.fetch_layout,
             is_excluded=lambda peer: peer in self.layout.excluded,
-            on_ping=self._on_ping, on_stop=self.stop_gate.answer,
+            on_ping=self._on_ping,
+            on_stop=self.stop_gate.answer,
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,
-            rumors_for=self.gossip.rumors_for, invalidate=self._invalidate, settings=settings.server,
-        )  # fmt: skip
+            rumors_for=self.gossip.rumors_for,
+            invalidate=self._invalidate,
+            settings=settings.server,
+        )
 
     @property
     def feed(self) -> ChangeFeed:

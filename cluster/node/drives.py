@@ -57,8 +57,8 @@ class NodeDrives:
 
         if await self._runtime.offload(looks_unmounted):
             raise ConfigError(
-                f"{path} is not a mount point, unlike the other drives of this node: mount the new disk there first, or "
-                "pass --force to use the directory as it is"
+                f"{path} is not a mount point, unlike the other drives of this node: mount the new disk there first, "
+                "or pass --force to use the directory as it is"
             )
 
     async def measure(self, path: Path) -> int:

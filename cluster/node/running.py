@@ -287,11 +287,17 @@ async def open_node(
         nursery = await stack.enter_async_context(trio.open_nursery())
         stack.callback(nursery.cancel_scope.cancel)
         core = Core(
-            plan.node, layout, own=lambda: slots.by_id, addresses=addresses,
+            plan.node,
+            layout,
+            own=lambda: slots.by_id,
+            addresses=addresses,
             transport=port.transport if port is not None else NoTransport(),
-            runtime=runtime, nursery=nursery, settings=core_settings(config, write_locks, is_restart=not plan.is_new),
-            background=background, writes=counted,
-        )  # fmt: skip
+            runtime=runtime,
+            nursery=nursery,
+            settings=core_settings(config, write_locks, is_restart=not plan.is_new),
+            background=background,
+            writes=counted,
+        )
         await _open_core(core, state)
         nursery.start_soon(core.run)
         nursery.start_soon(core.agreement.fail_when_too_old)

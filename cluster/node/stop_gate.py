@@ -169,7 +169,10 @@ class StopGate:
             leaving = [drive for drive in drives if drive.drive_id in stopping]
             k = layout.code_of(copier.set_id).k
             if await has_exposed_body(copier, remaining, leaving, k, ignored):
-                return f"objects in set {copier.set_id} would be unreadable, because shards on other nodes are not rebuilt yet"
+                return (
+                    f"objects in set {copier.set_id} would be unreadable, because shards on other nodes are not "
+                    "rebuilt yet"
+                )
         return ""
 
     def _list_absences(self, nodes: Collection[NodeId], outlooks: Outlooks) -> dict[DriveId, str]:
@@ -189,7 +192,9 @@ class StopGate:
             elif ref.node in leaving:
                 absences[ref.drive] = f"node {names[ref.node]} is in maintenance, or about to stop"
             elif ref.drive in outlooks[ref.node].down:
-                absences[ref.drive] = f"drive {ref.drive.hex()[:8]} of node {names[ref.node]} is out of service"  # fmt: skip
+                absences[ref.drive] = (
+                    f"drive {ref.drive.hex()[:8]} of node {names[ref.node]} is out of service"
+                )
             elif any(is_down):
                 absences[ref.drive] = f"not all nodes reach node {names[ref.node]}"
         return absences

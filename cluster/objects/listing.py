@@ -14,7 +14,7 @@ from cluster.objects.model import (
     VersionPosition,
 )
 from cluster.objects.spill.listing import read_versions, versions_after
-from cluster.register.keys import MAX_OBJECT_KEY, object_key, object_row, successor
+from cluster.register.keys import MAX_OBJECT_KEY, end_of, object_key, object_row, successor
 from cluster.register.records import KeyState, Version, decode_outline
 
 _PAGE_ROWS = 128  # keys per scan, each with all its versions
@@ -33,11 +33,11 @@ async def list_objects(
     if len(delimiter) > MAX_OBJECT_KEY:  # no key contains it, and it does not fit into an RPC
         delimiter = b""
     low = object_row(bucket.bucket_id, max(start, prefix))
-    stop = successor(object_row(bucket.bucket_id, prefix))
+    first = object_row(bucket.bucket_id, prefix)
+    stop = end_of(first)
     span = Span(
-        start=low, stop=RowKey(stop) if stop is not None else None, bucket_epoch=bucket.epoch,
-        delimiter=delimiter, prefix_len=len(object_row(bucket.bucket_id, prefix)),
-    )  # fmt: skip
+        start=low, stop=stop, bucket_epoch=bucket.epoch, delimiter=delimiter, prefix_len=len(first)
+    )
     found, cursor = await Scanner(context.table).scan(bucket.placement_sets, span, limit)
     entries = tuple(
         Entry(
@@ -45,7 +45,7 @@ async def list_objects(
         )
         for item in found
     )
-    if cursor is None or (stop is not None and cursor >= stop):
+    if cursor is None or cursor >= stop:
         return Listing(entries=entries, resume=None)
     return Listing(entries=entries, resume=object_key(cursor))
 
@@ -65,9 +65,7 @@ async def list_versions(
     markers. Keys are therefore rolled up here. If a page of rows ends inside a common prefix, the next page starts
     after that prefix.
     """
-    end = successor(object_row(bucket.bucket_id, prefix))
-    assert end is not None  # an object's row begins with a bucket id and a kind
-    stop = RowKey(end)
+    stop = end_of(object_row(bucket.bucket_id, prefix))
     position = start if start.key >= prefix else VersionPosition(prefix)
     cursor: RowKey | None = object_row(bucket.bucket_id, position.key)
     entries: list[VersionEntry] = []

@@ -257,6 +257,13 @@ async def _find_completed(
             return version
     # The object has since been overwritten or deleted. Only its ETag, id and version ballot are still known.
     return Version(
-        version_id=done.version_id, delete_marker=False, version_ballot=done.version_ballot, op_hlc=0, size=0,
-        etag=done.etag, attributes=b"", mtime_ms=context.runtime.wall_ms(), upload_id=upload_id,
-    )  # fmt: skip
+        version_id=done.version_id,
+        delete_marker=False,
+        version_ballot=done.version_ballot,
+        op_hlc=0,
+        size=0,
+        etag=done.etag,
+        attributes=b"",
+        mtime_ms=context.runtime.wall_ms(),
+        upload_id=upload_id,
+    )

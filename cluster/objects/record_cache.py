@@ -31,9 +31,8 @@ class ReadRegister(Protocol):
 
 
 class _Entry(msgspec.Struct, frozen=True):
-    counters: (
-        WriteCounters | None
-    )  # the write counters from before the read; None: writes are not counted
+    # The write counters from before the read; None: writes are not counted.
+    counters: WriteCounters | None
     reading: Reading
     cost: int
 

@@ -41,11 +41,14 @@ from cluster.objects.model import (
 from cluster.objects.quotas.earlier_parts import count_earlier_parts
 from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.quotas.ledger import Ledger
-from cluster.objects.read.get import find_object
+from cluster.objects.read.get import choose_version, find_object
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
-from cluster.objects.write.attributes import annotate_version, change_attributes, merge_attributes
+from cluster.objects.write.attributes import (
+    change_attributes,
+    choose_by_order,
+)
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.set_choice import SetChoice
@@ -273,7 +276,9 @@ class ObjectStore:
         cause: Cause = NO_CAUSE,
     ) -> Version:
         """See Objects."""
-        return await self._run(change_attributes, bucket, key, version_id, change, cause)
+        return await self._run(
+            change_attributes, bucket, key, version_id, change, cause, choose_version
+        )
 
     async def merge_attributes(
         self,
@@ -285,7 +290,7 @@ class ObjectStore:
         cause: Cause = NO_CAUSE,
     ) -> Version:
         """See Objects."""
-        return await self._run(merge_attributes, bucket, key, order, merge, cause)
+        return await self._run(change_attributes, bucket, key, order, merge, cause, choose_by_order)
 
     async def annotate(
         self,
@@ -296,7 +301,16 @@ class ObjectStore:
         cause: Cause,
     ) -> Version:
         """Like `merge_attributes`, but also changes a delete marker. It is for notes of the store, not of clients."""
-        return await self._run(annotate_version, bucket, key, order, change, cause)
+        return await self._run(
+            change_attributes,
+            bucket,
+            key,
+            order,
+            change,
+            cause,
+            choose_by_order,
+            changes_markers=True,
+        )
 
     async def versions_of(
         self, bucket: Bucket, key: bytes, behind: bytes | None, count: int

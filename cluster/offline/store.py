@@ -119,10 +119,15 @@ class OfflineStore:
                 continue
             for register, version in _list_versions(record, registers):
                 yield OfflineObject(
-                    bucket=name, key=object_key(record.row), version=version, register=register,
-                    is_latest=version is record.state.head, shards=self._shards, find_shared=self._find_shared,
+                    bucket=name,
+                    key=object_key(record.row),
+                    version=version,
+                    register=register,
+                    is_latest=version is record.state.head,
+                    shards=self._shards,
+                    find_shared=self._find_shared,
                     copies=self._copies,
-                )  # fmt: skip
+                )
 
     def _find_shared(self, body: SharedBody) -> Part:
         """Returns the shards of a shared body. Raises CorruptError."""

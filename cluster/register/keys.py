@@ -67,9 +67,7 @@ def spill_row(owner: RowKey, oldest: bytes, moved: Ballot) -> RowKey:
 def spills_from(owner: RowKey, order: bytes = LAST_ORDER) -> tuple[RowKey, RowKey]:
     """Returns the half-open range of `owner`'s spill registers whose oldest version id is at most `order`."""
     prefix = _spill_prefix(owner)
-    stop = successor(prefix)
-    assert stop is not None  # the prefix contains a kind byte, so it is not all 0xff
-    return RowKey(prefix + _complement(order)), RowKey(stop)
+    return RowKey(prefix + _complement(order)), end_of(prefix)
 
 
 def spill_oldest(row: RowKey) -> bytes:
@@ -134,7 +132,7 @@ def bucket_of(row: RowKey) -> BucketId:
 
 
 def is_object(row: RowKey) -> bool:
-    """Returns whether the row is an object's register, rather than a part, spill or system register."""
+    """Returns whether the row is an object's register, rather than a part, spill, segment or system register."""
     return row[16:17] == _OBJECT
 
 
@@ -151,6 +149,13 @@ def is_spill(row: RowKey) -> bool:
 def is_segment(row: RowKey) -> bool:
     """Returns whether the row holds changes in the queue of a subscriber."""
     return row[16:17] == _SEGMENT
+
+
+def end_of(prefix: bytes) -> RowKey:
+    """Returns the exclusive end of the range of rows that start with `prefix`, which must not be all 0xff."""
+    end = successor(prefix)
+    assert end is not None  # a kind byte is never 0xff
+    return RowKey(end)
 
 
 def successor(prefix: bytes) -> bytes | None:

@@ -234,7 +234,7 @@ Mutation: TypeAlias = (
 class Refused(_Data, frozen=True):
     """A precondition does not hold.
 
-    `reason` is "exists", "absent", "mismatch", "changed", "no-upload", "no-room", "uploads", "moved" or "tiered".
+    `reason` is "exists", "absent", "mismatch", "changed", "no-upload", "versions", "uploads", "moved" or "tiered".
     For the last one, `base` has only the versions whose copies need a RELEASE task (cluster.register.tiering).
     """
 
@@ -325,7 +325,7 @@ def _compare(live: Version | None, is_equal: bool) -> str | None:
 def _exceeded_limit(condition: BelowVersionLimit | BelowUploadLimit, base: KeyState) -> str | None:
     if isinstance(condition, BelowUploadLimit):
         return None if len(base.uploads) < MAX_UPLOADS else "uploads"
-    return None if _fits_another_version(base) else "no-room"
+    return None if _fits_another_version(base) else "versions"
 
 
 def _fits_another_version(base: KeyState) -> bool:

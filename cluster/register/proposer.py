@@ -82,9 +82,9 @@ class Retry(msgspec.Struct, frozen=True):
 class Committed(msgspec.Struct, frozen=True, kw_only=True):
     """The operation is part of a chosen state, or needed no write.
 
-    `base` is the state to which the operation was applied, and `version_ballot` the ballot at which it was applied. `state` may
-    also include later operations. If another proposer applied the same operation id, the base is unknown, and `base`
-    equals `state`.
+    `base` is the state to which the operation was applied, and `version_ballot` the ballot at which it was applied.
+    `state` may also include later operations. If another proposer applied the same operation id, the base is unknown,
+    and `base` equals `state`.
     """
 
     ballot: Ballot

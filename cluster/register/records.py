@@ -55,7 +55,8 @@ class PartOutline(_Record, frozen=True):
 class Part(PartOutline, frozen=True):
     """An erasure-coded body: the data of a whole PUT, or of one part of a multipart upload.
 
-    With `shared`, it is a reference. It then has a unique data id but no shards, its set is NO_SET, and its code is 0+0.
+    With `shared`, it is a reference. It then has a unique data id but no shards, its set is NO_SET, and its code is
+    0+0.
     """
 
     data_id: DataId
@@ -90,9 +91,8 @@ class Tiered(_Record, frozen=True):
     # Those of a cold multipart object, unless there are more than PARTS_IN_RECORD, which are in its `body`.
     parts: tuple[PartOutline, ...] = ()
     restore_days: int = 0  # not 0 while a restore has been requested, and is not complete
-    restored_until_ms: int = (
-        0  # the wall time at which the local data of a restored version expires
-    )
+    # The wall time at which the local data of a restored version expires.
+    restored_until_ms: int = 0
 
 
 class VersionOutline(_Record, frozen=True):

@@ -1,7 +1,7 @@
 """The registers of shared bodies, which several versions refer to (ADR 50, I26).
 
-An account that deduplicates has a *space*, which is eight random bytes. The space names three pseudo-buckets, whose rows
-are ordinary object registers, and are therefore replicated, repaired, moved and counted like all others:
+An account that deduplicates has a *space*, which is eight random bytes. The space names three pseudo-buckets, whose
+rows are ordinary object registers, and are therefore replicated, repaired, moved and counted like all others:
 
     bodies       key: body id                  owns the shards of a shared body; the id is never reused
     referrers    key: body id ‖ reference id   names the key that may hold that reference; in the set of the body
@@ -57,9 +57,8 @@ class BodyStatus(_Stored, frozen=True):
 
     sha256: bytes
     index_set: int  # the set of the index entry for that digest
-    closing: bytes = (
-        b""  # a random mark of an attempt to close the body, which a new referrer removes
-    )
+    # A random mark of an attempt to close the body, which a new referrer removes.
+    closing: bytes = b""
     is_closed: bool = False  # final: the body has no referrers, and accepts none
 
 

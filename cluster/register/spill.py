@@ -131,7 +131,7 @@ def spill_late_version(state: KeyState, ballot: Ballot, joins: RowKey = _NO_ROW)
 def must_join(late: Version, spill: KeyState) -> bool:
     """Returns whether a late version joins the versions of the newest spill register that begins below it.
 
-    It must if that register has a newer version. It also does if there is room, so that registers do not stay small.
+    It must if that register has a newer version. It also does if it fits, so that registers do not stay small.
     """
     return late.order < spill.versions[0].order or _fit_one_register((late, *spill.versions))
 

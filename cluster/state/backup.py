@@ -81,8 +81,8 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
         )
     if state.has_key and state.read_key() != backup.master_key:
         raise ConfigError(
-            f"{state.key_path} holds a different master key than the backup. If that key is wrong, move it away and run "
-            "this command again"
+            f"{state.key_path} holds a different master key than the backup. If that key is wrong, move it away and "
+            "run this command again"
         )
     state.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     written = []

@@ -90,7 +90,8 @@ def find_obstacle(layout: Layout, down: Collection[DriveId]) -> str:
                     "are kept to replace it (`storectl drive replace`, `storectl node retire`)"
                 )
             if position.node in draining:
-                return f"node {name_of(layout, position.node)} is being retired, and free drives are kept for its positions"
+                name = name_of(layout, position.node)
+                return f"node {name} is being retired, and free drives are kept for its positions"
     return ""
 
 

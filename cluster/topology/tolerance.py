@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.base.ids import DriveId
 from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout, Machines
-from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
+from cluster.layout.quorum import Quorum, adaptive_data_shards
 from cluster.layout.votes import voters_of
 
 
@@ -25,7 +25,6 @@ class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
 
     read_drives: int
     write_drives: int
-    full_drives: int  # drive failures after which PUTs still use all k data shards
     read_nodes: int  # the nodes of one machine fail together, and count as one
     write_nodes: int
 
@@ -57,22 +56,19 @@ def set_tolerates(layout: Layout, set_id: int, down: Collection[DriveId] = ()) -
 
 @attrs.define
 class _Needs:
-    """The thresholds of reads, of writes, and of writes with the full code."""
+    """The thresholds of reads and of writes."""
 
     reads: list[Threshold] = attrs.field(factory=list)
     writes: list[Threshold] = attrs.field(factory=list)
-    full: list[Threshold] = attrs.field(factory=list)
 
     def add(self, other: "_Needs") -> None:
         self.reads += other.reads
         self.writes += other.writes
-        self.full += other.full
 
     def tolerance(self, machines: Machines) -> Tolerance:
         return Tolerance(
             read_drives=_drives_to_lose(self.reads),
             write_drives=_drives_to_lose(self.writes),
-            full_drives=_drives_to_lose(self.full),
             read_nodes=min(machines_to_lose(needs, machines) for needs in self.reads),
             write_nodes=min(machines_to_lose(needs, machines) for needs in self.writes),
         )
@@ -92,7 +88,6 @@ def _needs_of_a_set(layout: Layout, erasure_set: ErasureSet, down: Collection[Dr
     return _Needs(
         reads=[read, Threshold(complete, code.k)],
         writes=[accept, Threshold(everyone, fewest)],
-        full=[accept, Threshold(everyone, durable_shards(code.k, code.n))],
     )
 
 
@@ -115,7 +110,7 @@ def _needs_of_the_system_set(layout: Layout, down: Collection[DriveId]) -> _Need
             _threshold(layout.system, voters_of(layout, SYSTEM).electorate.read.needed, down)
         )
         accepts.append(_threshold(layout.system, quorum.accept, down))
-    return _Needs(reads=reads, writes=accepts, full=list(accepts))
+    return _Needs(reads=reads, writes=accepts)
 
 
 def _threshold(refs: Sequence[DriveRef], needed: int, down: Collection[DriveId]) -> Threshold:

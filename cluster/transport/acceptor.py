@@ -29,8 +29,13 @@ _REFUSAL_SECONDS = 1.0  # time for a refused client to read the reason
 _RunLink = Callable[[MuxLink, Hello, Medium, str], Awaitable[None]]
 _Verified = PeerName | ValidityError  # the result of verifying a client certificate
 _CLIENT_ERRORS = (
-    IdentityError, GreetingError, TransportError, ssl.SSLError, trio.BrokenResourceError, trio.ClosedResourceError,
-)  # fmt: skip
+    IdentityError,
+    GreetingError,
+    TransportError,
+    ssl.SSLError,
+    trio.BrokenResourceError,
+    trio.ClosedResourceError,
+)
 
 
 class PeerAcceptor:

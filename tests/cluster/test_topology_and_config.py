@@ -35,29 +35,25 @@ def layout_of(sets, k, m):
 
 
 @pytest.mark.parametrize(
-    ("code", "accept", "read", "durable", "full", "writes", "reads"),
+    ("code", "accept", "read", "durable", "writes", "reads"),
     [
-        ((1, 0), 1, 1, 1, 0, 0, 0),
-        ((1, 1), 2, 1, 2, 0, 0, 1),
-        ((2, 1), 2, 2, 3, 0, 1, 1),
-        ((2, 2), 3, 2, 3, 1, 1, 2),
-        ((4, 2), 4, 3, 5, 1, 2, 2),
-        ((4, 4), 5, 4, 5, 3, 3, 4),
-        ((6, 3), 5, 5, 7, 2, 4, 3),
-        ((8, 4), 7, 6, 9, 3, 5, 4),
+        ((1, 0), 1, 1, 1, 0, 0),
+        ((1, 1), 2, 1, 2, 0, 1),
+        ((2, 1), 2, 2, 3, 1, 1),
+        ((2, 2), 3, 2, 3, 1, 2),
+        ((4, 2), 4, 3, 5, 2, 2),
+        ((4, 4), 5, 4, 5, 3, 4),
+        ((6, 3), 5, 5, 7, 4, 3),
+        ((8, 4), 7, 6, 9, 5, 4),
     ],
 )
-def test_what_each_code_survives(code, accept, read, durable, full, writes, reads):
+def test_what_each_code_survives(code, accept, read, durable, writes, reads):
     k, m = code
     quorum = Quorum(k + m)
     assert (quorum.accept, quorum.read, durable_shards(k, k + m)) == (accept, read, durable)
     sets = form_sets([(DriveId(bytes([i])), NodeId(1), 0, i) for i in range(k + m)], Profile(k, m))
     tolerance = tolerates(layout_of(sets, k, m))
-    assert (tolerance.full_drives, tolerance.write_drives, tolerance.read_drives) == (
-        full,
-        writes,
-        reads,
-    )
+    assert (tolerance.write_drives, tolerance.read_drives) == (writes, reads)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """Plans and formats the directories of a node as a start does."""
 
 from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.shards.files import FANOUT, list_directory
 from cluster.drives.slots.start_plan import (
     format_drives,
     inspect_directories,
@@ -29,3 +30,9 @@ def form(paths, ids):
     format_drives(plan, FILES)
     mark_formed(plan, FILES)
     return plan
+
+
+def list_shards(root):
+    """Yields the data id, the position and the path of every shard file of a drive."""
+    for number in range(FANOUT):
+        yield from list_directory(root, number)

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DataId, NodeId, RowKey
 from cluster.drives.drive import DriveError
-from cluster.drives.local.shards.files import list_shards
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.healing.repair.shards import RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.settings import HealingSettings
@@ -19,6 +18,7 @@ from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.objects.settings import ObjectSettings
 from cluster.register.anti_entropy import MissingShard
 from tests.contracts.benches import header
+from tests.drives.directories import list_shards
 from tests.objects.faulty_drive import FaultyDrive
 from tests.objects.local_store import LocalStore, noise, open_store, put_request, read_all
 

@@ -220,14 +220,14 @@ def test_a_confirmation_changes_no_stamp():
 def test_a_key_takes_no_more_versions_than_fit_a_message(size, monkeypatch):
     monkeypatch.setattr(mutations, "MAX_VERSIONS", 100)
     monkeypatch.setattr(mutations, "MAX_RECORD_BYTES", 200_000)
-    state, room = EMPTY, (BelowVersionLimit(),)
-    while check_preconditions(room, state) is None:
+    state, limit = EMPTY, (BelowVersionLimit(),)
+    while check_preconditions(limit, state) is None:
         body = BodyRef(BodyId(b"b" * 16), size, bytes(16)) if size else None
         put = PutVersion(version=template("v", body=body), named=True)
         state = apply_mutation(put, state, ballot(len(state.versions)))
-    assert check_preconditions(room, state).reason == "no-room"
+    assert check_preconditions(limit, state).reason == "versions"
     assert len(state.versions) == (100 if size == 0 else 48)
     smaller = apply_mutation(
         DeleteVersion(version_id=state.versions[-1].version_id), state, ballot(500)
     )
-    assert check_preconditions(room, smaller) is None
+    assert check_preconditions(limit, smaller) is None

@@ -66,16 +66,19 @@ def test_a_replaced_drive_rebuilds_then_votes_then_is_complete():
     rebuilding = replace_drive(LAYOUT, FIRST, NEW)
     position = at(rebuilding, FIRST)
     assert (rebuilding.epoch, position.ref, position.previous) == (2, NEW, drive_ref(1, 0))
-    assert (position.voting, position.data, position.since, position.vote_since) == (
-        False, "partial", 2, 2,
-    )  # fmt: skip
+    assert (position.voting, position.data_complete, position.since, position.vote_since) == (
+        False,
+        False,
+        2,
+        2,
+    )
     others = [drive_ref(i, 0) for i in (2, 3, 4, 5)]
     voting = activate(rebuilding, FIRST, evidence(rebuilding, NEW, others))
     position = at(voting, FIRST)
-    assert (voting.epoch, position.voting, position.data, position.vote_since) == (
+    assert (voting.epoch, position.voting, position.data_complete, position.vote_since) == (
         3,
         True,
-        "partial",
+        False,
         3,
     )
     assert position.previous == drive_ref(1, 0)  # still a source of shards

@@ -1,6 +1,5 @@
 """The computed tolerance equals the result of trying every loss."""
 
-from functools import partial
 from itertools import combinations
 
 import pytest
@@ -26,13 +25,13 @@ def can_read(layout, lost):
     return not system or sum(s.drive not in lost for s in system) * 2 > len(system)
 
 
-def can_write(layout, lost, *, fully=False):
+def can_write(layout, lost):
     for s in layout.sets:
         left = [p for p in s.positions if p.drive not in lost]
         if sum(p.voting for p in left) * 2 <= layout.n:
             return False
         k = adaptive_data_shards(layout.k, layout.m, len(left))
-        if k is None or (fully and k != layout.k):
+        if k is None:
             return False
     for refs in (layout.system, layout.system_next, layout.system_previous):
         if refs and sum(s.drive not in lost for s in refs) * 2 <= len(refs):
@@ -102,7 +101,6 @@ def test_the_computed_tolerance_is_the_brute_force_one(layout, data):
     assert tolerates(layout, down) == Tolerance(
         read_drives=losing(drives, can_read),
         write_drives=losing(drives, can_write),
-        full_drives=losing(drives, partial(can_write, fully=True)),
         read_nodes=nodes(can_read),
         write_nodes=nodes(can_write),
     )

@@ -28,7 +28,8 @@ class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fiel
             ones the handler decides, unless a policy denies the action. "root" is the root key alone, and "local" is
             nobody. The admin socket accepts all.
         works_without_quorum: Whether the admin listener of a node without a quorum accepts it with a credential that
-            the node can verify by itself, and that may have been revoked. Set it only for reads of the cluster's health.
+            the node can verify by itself, and that may have been revoked. Set it only for reads of the cluster's
+            health.
         is_forwardable: Whether other nodes may pass the request on to this one.
         unlogged: The fields that must not appear in the log.
     """

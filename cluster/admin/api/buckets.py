@@ -44,9 +44,8 @@ class BucketUsage(AdminResponse, frozen=True, kw_only=True):
     tiered_bytes: int  # of those whose data has moved to a tier
     dedup: bool = False  # new data is deduplicated
     # The buckets of an account share data, so these two cover all of them. Null if this one has never deduplicated.
-    account_shared_bytes: int | None = (
-        None  # of the objects and parts that are stored as shared data
-    )
+    # Of the objects and parts that are stored as shared data.
+    account_shared_bytes: int | None = None
     account_saved_bytes: int | None = None  # how many of them need no space of their own
 
 

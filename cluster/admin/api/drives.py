@@ -60,9 +60,8 @@ class RepairProgress(AdminResponse, frozen=True, kw_only=True):
     """How far the repair of a drive has come since it was first asked about."""
 
     progress: float  # from 0 to 1; it falls if more missing shards are found
-    seconds_left: (
-        float | None
-    )  # at the pace of the last minute; null while the queue does not shrink
+    # At the rate of the last minute; null while the queue does not shrink.
+    seconds_left: float | None
 
 
 class DriveVitals(AdminResponse, frozen=True, kw_only=True):

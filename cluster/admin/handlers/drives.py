@@ -61,9 +61,13 @@ async def _plan_here(
     reserved: tuple[str, ...] = (),
 ) -> Replacement:
     return await plan_replacement(
-        node, old.ref.drive.hex(), request.new, force=request.force, accept_data_loss=request.accept_data_loss,
+        node,
+        old.ref.drive.hex(),
+        request.new,
+        force=request.force,
+        accept_data_loss=request.accept_data_loss,
         reserved=reserved,
-    )  # fmt: skip
+    )
 
 
 async def _plan_one(

@@ -23,11 +23,19 @@ async def _list_users(context: AdminContext, _: api.ListUsers) -> list[api.UserI
     rows = []
     for user in users:
         quota = ledgers[user.account].users.get(user.name)
-        rows.append(api.UserInfo(
-            user=user.name, id=principal_id(user.name, user.user_id), account=user.account, disabled=user.disabled, policies=user.policies,
-            created_ms=user.created_ms, groups=user.groups, has_password=bool(user.password),
-            **quota_fields(quota, usage_of(user.name)),
-        ))  # fmt: skip
+        rows.append(
+            api.UserInfo(
+                user=user.name,
+                id=principal_id(user.name, user.user_id),
+                account=user.account,
+                disabled=user.disabled,
+                policies=user.policies,
+                created_ms=user.created_ms,
+                groups=user.groups,
+                has_password=bool(user.password),
+                **quota_fields(quota, usage_of(user.name)),
+            )
+        )
     return rows
 
 

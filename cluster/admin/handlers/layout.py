@@ -46,11 +46,15 @@ def _describe_set(layout: Layout, erasure_set: ErasureSet, names: NodeNames) -> 
         is_used=erasure_set.is_used,
         positions=[
             api.PositionInfo(
-                one.drive.hex(), one.node, names[one.node], votes=one.voting, is_complete=one.data_complete
+                one.drive.hex(),
+                one.node,
+                names[one.node],
+                votes=one.voting,
+                is_complete=one.data_complete,
             )
             for one in erasure_set.positions
         ],
-    )  # fmt: skip
+    )
 
 
 async def _grow(context: AdminContext, request: api.PlanLayout | api.ApplyLayout) -> api.GrowthPlan:

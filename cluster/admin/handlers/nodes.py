@@ -69,7 +69,9 @@ async def _find_nodes(context: AdminContext, request: api.FindNodes) -> list[api
 def create_join_token(server: JoinServer, request: api.CreateJoinToken) -> api.NewJoinToken:
     """Creates a join token. This also works while the cluster is being bootstrapped. Raises ConfigError."""
     if not 1 <= request.uses <= MAX_USES or not 1 <= request.seconds <= _MAX_TOKEN_SECONDS:
-        raise ConfigError(f"a token must be valid for 1 to {MAX_USES} nodes, and for 1 second to 30 days")  # fmt: skip
+        raise ConfigError(
+            f"a token must be valid for 1 to {MAX_USES} nodes, and for 1 second to 30 days"
+        )
     return api.NewJoinToken(server.make_token(uses=request.uses, seconds=request.seconds))
 
 
@@ -95,10 +97,8 @@ async def _plan_removal(context: AdminContext, request: api.PlanNodeRemoval) -> 
 
 
 async def _remove(context: AdminContext, request: api.RemoveNode) -> api.RemovedNode:
-    core, target = (
-        context.node.core,
-        await _plan_removal(context, api.PlanNodeRemoval(request.node)),
-    )
+    core = context.node.core
+    target = await _plan_removal(context, api.PlanNodeRemoval(request.node))
     change = partial(remove_node, node=NodeId(target.node))
     layout = await core.agreement.propose(core.table, change)
     return api.RemovedNode(target.node, target.name, layout.epoch)

@@ -43,10 +43,14 @@ def _describe_plan(
     layout, survivors, names = node.layout, planned.survivors, node_names(node.layout.nodes)
     drives = {
         ref.drive: api.AffectedDrive(
-            ref.drive.hex(), ref.node, names[ref.node], statuses[ref.drive].path, statuses[ref.drive].reason
+            ref.drive.hex(),
+            ref.node,
+            names[ref.node],
+            statuses[ref.drive].path,
+            statuses[ref.drive].reason,
         )
         for ref in layout.all_drives()
-    }  # fmt: skip
+    }
     return api.RecoveryPlan(
         lost_nodes=[
             api.AbandonedNode(one.node, names[one.node], node.core.peers.node(one.node).reason)

@@ -162,13 +162,18 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
         home_set=ref.set_id,
         ballot=astuple(reading.ballot),
         version=api.VersionInfo(
-            size=live.size, etag=live.etag, ballot=astuple(live.version_ballot), mtime_ms=live.mtime_ms,
+            size=live.size,
+            etag=live.etag,
+            ballot=astuple(live.version_ballot),
+            mtime_ms=live.mtime_ms,
             inline=live.body is not None and not live.body.count and not live.is_cold,
             tier=None if live.tiered is None else live.tiered.tier,
-            copy=None if live.tiered is None else copy_name(node.layout.cluster, live.tiered.copy_id),
+            copy=None
+            if live.tiered is None
+            else copy_name(node.layout.cluster, live.tiered.copy_id),
         ),
         parts=[await _describe_part(node, part) for part in parts],
-    )  # fmt: skip
+    )
 
 
 async def _describe_part(node: Node, part: Part) -> api.PartPlacement:

@@ -58,9 +58,8 @@ class CheckKind(enum.IntEnum):
 
     OUTGOING = 1  # on a drive of the register, to be sent to the drives that hold the body
     OWN = 2  # on a drive that holds the body, kept for as long as the body
-    SHARED = (
-        3  # of a reference or a shared body, which the node of the drive removes if it is garbage
-    )
+    # Of a reference or a shared body, which the node of the drive removes if it is garbage.
+    SHARED = 3
 
 
 class CheckRow(msgspec.Struct, frozen=True):
@@ -84,12 +83,10 @@ class Batch:
     uploads: dict[RowKey, bool] = attrs.field(factory=dict)
     shards: list[ShardRow] = attrs.field(factory=list)
     drop_shards: list[tuple[DataId, int]] = attrs.field(factory=list)
-    heal: dict[tuple[DataId, int], tuple[RowKey, str] | None] = attrs.field(
-        factory=dict
-    )  # repair queue entries as (owner, reason); None deletes the entry
-    repair: dict[tuple[DataId, int], RowKey] = attrs.field(
-        factory=dict
-    )  # shards to queue for repair unless they are present
+    # Repair queue entries as (owner, reason); None deletes the entry.
+    heal: dict[tuple[DataId, int], tuple[RowKey, str] | None] = attrs.field(factory=dict)
+    # Shards to queue for repair unless they are present.
+    repair: dict[tuple[DataId, int], RowKey] = attrs.field(factory=dict)
     hints: dict[RowKey, int] = attrs.field(factory=dict)  # 0: delete
     garbage: dict[DataId, int] = attrs.field(factory=dict)
     drop_garbage: list[DataId] = attrs.field(factory=list)
@@ -103,9 +100,8 @@ class Batch:
         factory=dict
     )
     ctl: dict[str, bytes] = attrs.field(factory=dict)
-    done: list[Callable[[bool], None]] = attrs.field(
-        factory=list
-    )  # called with whether the batch is durable
+    # Called with whether the batch is durable.
+    done: list[Callable[[bool], None]] = attrs.field(factory=list)
     has_deferred: bool = False  # see GroupCommit.defer
     operations: int = 0
     begun: float = 0.0  # when its commit began, in Trio's time

@@ -49,7 +49,7 @@ class WriterThread:
             batch, on_committed = handed
             error, number = "", self._running.begin("a commit")
             try:
-                self._running.brake.check_write()
+                self._running.injector.check_write()
                 self._apply(batch)
                 batch.is_written = True
             except Exception as caught:  # noqa: BLE001 - if this thread ended, the drive would wait for ever

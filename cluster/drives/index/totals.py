@@ -49,15 +49,14 @@ _decoder = msgspec.json.Decoder(list[Counts])
 
 def create_total_triggers(db: apsw.Connection) -> None:
     """Makes the writes of this connection maintain the totals."""
-    db.execute(
-        "PRAGMA recursive_triggers=ON", can_cache=False
-    )  # or REPLACE would fire no DELETE trigger
+    # Otherwise REPLACE would fire no DELETE trigger.
+    db.execute("PRAGMA recursive_triggers=ON", can_cache=False)
     db.execute(_ADD, can_cache=False)
     db.execute(_SUBTRACT, can_cache=False)
 
 
 def pack_counts(counts: Counts) -> tuple[int, int, int, int]:
-    """Returns the columns `numbers`, `bytes`, `surplus` and `tiered` of a head row, which has at most 10,000 versions."""
+    """Returns the columns `numbers`, `bytes`, `surplus` and `tiered` of a head row of at most 10,000 versions."""
     numbers = (
         counts.objects | counts.versions << 1 | counts.delete_markers << 17 | counts.uploads << 33
     )

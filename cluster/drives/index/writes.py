@@ -23,7 +23,10 @@ from cluster.register.messages import CHOSEN
     _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE, _SET_STATE,
 ) = range(25)  # fmt: skip
 _LAST_FREQUENT = _DROP_BODY  # small PUTs and DELETEs use only the kinds up to this one
-_EACH = "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j, new.k, new.l, new.m)"  # one change names up to 13 rows
+# One change names up to 13 rows.
+_EACH = (
+    "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i, new.j, new.k, new.l, new.m)"
+)
 # The statements of each kind of change. ext/postgres translates them, so they should keep to the forms used here.
 CHANGE_STATEMENTS = {
     _PUT_HEAD: (  # also inserts a body row, since most heads come with one
@@ -91,7 +94,8 @@ def create_triggers(db: apsw.Connection) -> None:
     run = partial(db.execute, can_cache=False)
     run("PRAGMA temp_store=MEMORY")  # SQLite collects the rows before the triggers run
     run(
-        "CREATE TEMP VIEW change(kind, a, b, c, d, e, f, g, h, i, j, k, l, m) AS SELECT 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0"
+        "CREATE TEMP VIEW change(kind, a, b, c, d, e, f, g, h, i, j, k, l, m) "
+        "AS SELECT 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0"
     )
     run("CREATE TEMP VIEW rare_change(kind, a, b, c, d, e, f) AS SELECT 0, 0, 0, 0, 0, 0, 0")
     for kind, sql in CHANGE_STATEMENTS.items():

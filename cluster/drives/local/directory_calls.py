@@ -25,7 +25,7 @@ os.register_at_fork(after_in_child=_locks.clear)  # their holders do not exist i
 
 
 def call_for_directories(work: Callable[[_L], _T], directories: Iterable[_L]) -> dict[_L, _T]:
-    """Calls `work` on all directories in parallel, and returns the results that arrive within DIRECTORY_TIMEOUT_SECONDS.
+    """Calls `work` on all directories at once, and returns the results that arrive within DIRECTORY_TIMEOUT_SECONDS.
 
     Errors from `work` propagate. Calls on the same directory are serialized, so `work` may safely read and then replace
     a file there.

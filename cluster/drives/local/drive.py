@@ -62,9 +62,16 @@ class LocalDrive(IndexedDrive):
             begin_at=directory.reconciled, writing=self._writing, throttle=self._throttle,
         )  # fmt: skip
         self.tasks = DriveTasks(
-            directory, health=self.health, commits=self._commits, rows=self._rows, threads=threads, files=files,
-            space=self._space, settings=settings, writing=self._writing,
-        )  # fmt: skip
+            directory,
+            health=self.health,
+            commits=self._commits,
+            rows=self._rows,
+            threads=threads,
+            files=files,
+            space=self._space,
+            settings=settings,
+            writing=self._writing,
+        )
 
     def _list_jobs(self) -> list[tuple[float, Job]]:
         seconds = self._settings.free_seconds
@@ -104,10 +111,18 @@ class LocalDrive(IndexedDrive):
         self, header: ShardHeader, states: Collection[DriveState], *, for_repair: bool
     ) -> Stage:
         return LocalStage(
-            self.directory.root, self._cluster, header, health=self.health, rows=self._rows, threads=self._threads,
-            files=self._files, discard_later=self.tasks.discard_later, writing=self._writing, states=states,
+            self.directory.root,
+            self._cluster,
+            header,
+            health=self.health,
+            rows=self._rows,
+            threads=self._threads,
+            files=self._files,
+            discard_later=self.tasks.discard_later,
+            writing=self._writing,
+            states=states,
             awaits_record=header.home is None and not for_repair,
-        )  # fmt: skip
+        )
 
     async def read_blocks(
         self,
@@ -180,7 +195,7 @@ async def open_local_drive(
     settings: DriveSettings | None = None,
     files: FileOps | None = None,
     vfs: str = CHECKSUM_VFS,
-    brake: DiskFaultInjector | None = None,
+    injector: DiskFaultInjector | None = None,
     acknowledged: int = 0,
     check_index: bool = False,
     quarantine: bool = False,
@@ -196,15 +211,21 @@ async def open_local_drive(
         position=member.position,
         runtime=runtime,
         settings=settings or DriveSettings(),
-        brake=brake,
+        injector=injector,
         acknowledged=acknowledged,
         quarantine=quarantine,
     )
     files = files or FileOps()
     open_directory = partial(
-        DriveDirectory, root, member.drive, files, vfs, ballast_bytes=opening.settings.ballast_bytes,
-        acknowledged=acknowledged, check_index=check_index,
-    )  # fmt: skip
+        DriveDirectory,
+        root,
+        member.drive,
+        files,
+        vfs,
+        ballast_bytes=opening.settings.ballast_bytes,
+        acknowledged=acknowledged,
+        check_index=check_index,
+    )
 
     def make_drive(directory: DriveDirectory, threads: FileThreads) -> LocalDrive:
         return LocalDrive(directory, cluster, opening, files, threads)

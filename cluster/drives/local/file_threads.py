@@ -29,9 +29,9 @@ _libc = ctypes.CDLL(None)
 class FileThreads:
     """The worker threads of one drive. A cancelled `run` returns at once and leaves its thread to finish."""
 
-    def __init__(self, brake: DiskFaultInjector | None = None) -> None:
+    def __init__(self, injector: DiskFaultInjector | None = None) -> None:
         self._limiter = trio.CapacityLimiter(THREADS)
-        self.running = RunningCalls(brake)
+        self.running = RunningCalls(injector)
         self._waiting: set[trio.CancelScope] = set()
         self._failed = ""
         self._jobs: set[threading.Lock] = set()  # each is held while its job runs

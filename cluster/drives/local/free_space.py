@@ -68,8 +68,8 @@ class FreeSpace:
     def decide_state(self, state: DriveState) -> DriveState:
         """Returns the next state of a drive that is ACTIVE or full. Other states are returned unchanged.
 
-        A drive becomes READONLY below its reserve and OUT_OF_SPACE below half of it. To avoid flapping, it leaves OUT_OF_SPACE
-        only above the reserve, and returns to ACTIVE only above 1.5 times the reserve.
+        A drive becomes READONLY below its reserve and OUT_OF_SPACE below half of it. To avoid flapping, it leaves
+        OUT_OF_SPACE only above the reserve, and returns to ACTIVE only above 1.5 times the reserve.
         """
         if self.usage is None or (state is not DriveState.ACTIVE and state not in FULL):
             return state

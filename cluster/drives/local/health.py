@@ -80,7 +80,7 @@ class DriveHealth:
         self.take_out(DriveState.FAULTY, reason)
 
     def set_fullness(self, state: DriveState, *, lacks_inodes: bool = False) -> None:
-        """Sets ACTIVE, READONLY or OUT_OF_SPACE with advice for the operator, and emits an event if that is a change."""
+        """Sets ACTIVE, READONLY or OUT_OF_SPACE with advice for the operator, and emits an event on a change."""
         reason = ""
         if state is DriveState.OUT_OF_SPACE:
             reason = f"{self._root} is nearly out of space even for metadata: delete objects, or enlarge it"

@@ -95,9 +95,15 @@ def check_block_crcs(header: ShardHeader, first: int, blocks: Sequence[Blob], cr
 def pack_shard(header: ShardHeader) -> ShardName:
     """Converts a ShardHeader to its wire form."""
     return ShardName(
-        header.data_id, header.owner, header.position, header.k, header.m, header.block, header.codec,
+        header.data_id,
+        header.owner,
+        header.position,
+        header.k,
+        header.m,
+        header.block,
+        header.codec,
         header.home,
-    )  # fmt: skip
+    )
 
 
 # -- requests
@@ -136,9 +142,8 @@ class ReadBlocks(Wire, frozen=True, tag=1):
     shard: ShardName
     first: Uint32
     lengths: _Lengths
-    verify: bool = (
-        False  # otherwise blocks from the page cache are sent unverified, with their stored CRCs
-    )
+    # Otherwise blocks from the page cache are sent unverified, with their stored CRCs.
+    verify: bool = False
 
 
 class WriteShard(Wire, frozen=True, tag=2):
@@ -328,20 +333,37 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
         total, free, available, file_system = status.usage
         usage = DriveUsage(total=total, free=free, available=available, file_system=file_system)
     return DriveStatus(
-        drive=drive, path=status.path, set_id=status.set_id, position=status.position, state=status.state,
-        reason=status.reason, usage=usage, missing_shards=status.missing_shards, holds_hints=status.holds_hints,
-        scrub=status.scrub, is_quarantined=status.is_quarantined, backlog=status.backlog,
-    )  # fmt: skip
+        drive=drive,
+        path=status.path,
+        set_id=status.set_id,
+        position=status.position,
+        state=status.state,
+        reason=status.reason,
+        usage=usage,
+        missing_shards=status.missing_shards,
+        holds_hints=status.holds_hints,
+        scrub=status.scrub,
+        is_quarantined=status.is_quarantined,
+        backlog=status.backlog,
+    )
 
 
 def pack_status(status: DriveStatus) -> Status:
     """Converts a DriveStatus to its wire form."""
     usage = status.usage
     return Status(
-        status.state, status.path[:1024], status.set_id, status.position, status.reason[:1024],
+        status.state,
+        status.path[:1024],
+        status.set_id,
+        status.position,
+        status.reason[:1024],
         None if usage is None else (usage.total, usage.free, usage.available, usage.file_system),
-        status.missing_shards, status.holds_hints, status.scrub, status.is_quarantined, status.backlog,
-    )  # fmt: skip
+        status.missing_shards,
+        status.holds_hints,
+        status.scrub,
+        status.is_quarantined,
+        status.backlog,
+    )
 
 
 class Pong(Wire, frozen=True, tag=7):

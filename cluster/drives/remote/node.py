@@ -200,7 +200,7 @@ class RemoteNode:
         return message
 
     async def open(self, traffic: Traffic, size: int = 0) -> Call:
-        """Opens the stream for an RPC with about `size` bytes of shards. The caller must end it. Raises PeerDownError."""
+        """Opens an RPC with about `size` bytes of shards, which the caller must end. Raises PeerDownError."""
         try:
             return Call(await self._transport.open_stream(self.peer, traffic, size))
         except PeerDownError as error:

@@ -12,7 +12,7 @@ from cluster.drives.rows.common_prefixes import roll_up
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.register.acceptor import Acceptor
 from cluster.register.counts import DriveCounts, ReadCounts
-from cluster.register.keys import AFTER_SYSTEM, object_row, successor
+from cluster.register.keys import AFTER_SYSTEM, end_of, object_row
 from cluster.register.messages import CHOSEN, Failed, Page, ReplyTo, Scan, ScanRow, ScanUploads
 
 _Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows and next cursor
@@ -94,7 +94,7 @@ class ListingPages:
         return found
 
     def _scan_uploads(self, request: ScanUploads, reply: ReplyTo) -> None:
-        stop = RowKey(successor(object_row(request.bucket, b"")) or b"")
+        stop = end_of(object_row(request.bucket, b""))
 
         def on_read(rows: list[RowKey] | None, error: str) -> None:
             if rows is None:

@@ -10,7 +10,7 @@ from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row
 from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
-from cluster.register.keys import bucket_of, is_part, part_row, successor
+from cluster.register.keys import bucket_of, end_of, is_part, part_row
 from cluster.register.messages import ScanRow
 from cluster.register.mutations import record_data
 from cluster.register.records import BodyId, Register, decode_parts, decode_state
@@ -127,7 +127,7 @@ class SupersededData:
         made = next((v for v in state.versions if v.upload_id == upload), None)
         if made is None and may_have_moved(upload, state):
             return
-        start, stop = part_row(bucket, upload, 0), RowKey(successor(bucket + b"p" + upload) or b"")
+        start, stop = part_row(bucket, upload, 0), end_of(bucket + b"p" + upload)
 
         def on_read(rows: list[ScanRow] | None, _: str) -> None:
             for found in rows or ():

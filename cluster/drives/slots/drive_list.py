@@ -92,9 +92,8 @@ def format_added_drive(
         ConfigError: The directory is unsuitable, or the format or the list could not be written.
     """
     former = check_new_directory(plan, path, damaged)
-    member = NodeDrive(
-        drive=drive, path=str(path), set_id=0, position=0
-    )  # the layout assigns the real position later
+    # The layout assigns the real position later.
+    member = NodeDrive(drive=drive, path=str(path), set_id=0, position=0)
     slot = Slot(member=member, path=path, state=DriveState.ACTIVE)
     changed = replace(
         plan,

@@ -1,8 +1,8 @@
 """Supervises one drive: opens it, and reopens it after a fault has cleared.
 
 A drive may return after any length of time, provided that it still has every commit that it acknowledged. Its votes
-then remain valid, and the other drives know what it has missed. DriveDirectory checks this on every open, and ADR 18 gives
-the safety argument. When a drive is reopened depends on its fault:
+then remain valid, and the other drives know what it has missed. DriveDirectory checks this on every open, and ADR 18
+gives the safety argument. When a drive is reopened depends on its fault:
 
     missing, wrong   when its directory is back
     hung             when all its system calls have returned
@@ -106,7 +106,9 @@ class SlotKeeper:
     def __init__(self, slot: Slot, owner: SlotOwner) -> None:
         self._slot, self._owner, self._emit = slot, owner, owner.runtime.emit
         self.drive_id, self.known = slot.member.drive, trio.Event()
-        self.brake = DiskFaultInjector()  # injected faults persist across reopens, as real ones do
+        self.injector = (
+            DiskFaultInjector()
+        )  # injected faults persist across reopens, as real ones do
         self.mark = owner.marks.get(self.drive_id)
         if slot.state is DriveState.FAULTY:
             self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
@@ -145,7 +147,7 @@ class SlotKeeper:
                     self._stay_out()
                     await self._wait_for_next_attempt()
         finally:
-            self.brake.set(0.0)
+            self.injector.set(0.0)
 
     async def readmit(self) -> None:
         """Resets the flap penalty, tries to open the drive now, and waits for the result without a timeout."""
@@ -243,7 +245,7 @@ class SlotKeeper:
                 position=member.position,
                 runtime=owner.runtime,
                 settings=owner.settings,
-                brake=self.brake,
+                injector=self.injector,
                 acknowledged=acknowledged,
                 quarantine=quarantine,
             )
@@ -255,7 +257,7 @@ class SlotKeeper:
             owner.runtime,
             settings=owner.settings,
             files=owner.files,
-            brake=self.brake,
+            injector=self.injector,
             acknowledged=acknowledged,
             check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
             quarantine=quarantine,

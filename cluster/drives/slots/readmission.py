@@ -133,9 +133,14 @@ def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[Faul
     assert isinstance(slot.path, Path)
     try:
         directory = DriveDirectory(
-            slot.path, slot.member.drive, FileOps(), CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged,
+            slot.path,
+            slot.member.drive,
+            FileOps(),
+            CHECKSUM_VFS,
+            ballast_bytes=0,
+            acknowledged=acknowledged,
             check_index=True,
-        )  # fmt: skip
+        )
     except ConfigError as error:
         return mark, str(error)
     except OPENING_ERRORS as error:

@@ -154,7 +154,7 @@ class DriveSlots:
         if isinstance(found, IndexedDrive):
             found.pretend(fault)
         else:
-            inject_disk_fault(self.keepers[drive].brake, fault)
+            inject_disk_fault(self.keepers[drive].injector, fault)
 
     # -- adding and removing drives
 
@@ -265,8 +265,14 @@ async def open_slots(
     marks = await runtime.offload(partial(FaultMarks, state))
     async with trio.open_nursery() as nursery:
         slots = DriveSlots(
-            plan, runtime, nursery, settings=settings, files=files, marks=marks, search_seconds=search_seconds
-        )  # fmt: skip
+            plan,
+            runtime,
+            nursery,
+            settings=settings,
+            files=files,
+            marks=marks,
+            search_seconds=search_seconds,
+        )
         starting = [(slot, slots.start(slot).known) for slot in plan.slots]
         with trio.move_on_after(open_seconds):
             for _, known in starting:

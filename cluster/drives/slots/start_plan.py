@@ -57,9 +57,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     directories: tuple[DriveLocation, ...]
     left_out: tuple[FoundDirectory, ...] = ()  # directories without a drive of this node
     revision: int = 0  # revision of the drive list; see Format
-    copies: Mapping[DriveLocation, DriveId] = msgspec.field(
-        default_factory=dict
-    )  # directories that hold a copy of a drive
+    # Directories that hold a copy of a drive.
+    copies: Mapping[DriveLocation, DriveId] = msgspec.field(default_factory=dict)
 
     @property
     def is_new(self) -> bool:
@@ -173,9 +172,11 @@ def plan_known_drives(
 
 def _generate_ids(code: str, drives: int, new_id: Callable[[], bytes]) -> AssignedNames:
     return AssignedNames(
-        code=code, drives=tuple(DriveId(new_id()) for _ in range(drives)), cluster=ClusterId(new_id()),
+        code=code,
+        drives=tuple(DriveId(new_id()) for _ in range(drives)),
+        cluster=ClusterId(new_id()),
         node=NodeId(int.from_bytes(new_id()[:4], "big")),
-    )  # fmt: skip
+    )
 
 
 def find_owner(founds: Sequence[FoundDirectory], owner: Owner | None) -> Owner:
@@ -216,8 +217,8 @@ def _explain_other_nodes(founds: Sequence[FoundDirectory], owner: Owner | None) 
     )
     return (
         f"{problem}: {listed}. Start each node with its own drives, state directory and ports; they may run on one "
-        "machine. `storectl cluster restore FILE --state DIR` makes a state directory from the backup, and --seed tells "
-        "a node the new address of another. To copy the objects out instead, use `storectl salvage`."
+        "machine. `storectl cluster restore FILE --state DIR` makes a state directory from the backup, and --seed "
+        "tells a node the new address of another. To copy the objects out instead, use `storectl salvage`."
     )
 
 
@@ -319,8 +320,8 @@ def refuse_used_directories(founds: Sequence[FoundDirectory]) -> None:
             )
         if found.content is DirectoryContent.DAMAGED:
             raise ConfigError(
-                f"{found.path}: no copy of format.json is readable ({found.detail}), and no other drive of its node was "
-                "named. Name all drives of the node."
+                f"{found.path}: no copy of format.json is readable ({found.detail}), and no other drive of its node "
+                "was named. Name all drives of the node."
             )
 
 

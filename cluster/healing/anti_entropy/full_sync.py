@@ -109,9 +109,16 @@ async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: Sync
 
 
 async def _read_page(
-    copier: Copier, drive: Drive, source: Drive, start: RowKey, stop: RowKey | None, progress: SyncProgress,
-    *, fences: bool = False, limit: int = 0,
-) -> tuple[SyncPage, int, int] | None:  # fmt: skip
+    copier: Copier,
+    drive: Drive,
+    source: Drive,
+    start: RowKey,
+    stop: RowKey | None,
+    progress: SyncProgress,
+    *,
+    fences: bool = False,
+    limit: int = 0,
+) -> tuple[SyncPage, int, int] | None:
     """Reads a page from a source, or returns None if either drive does not respond.
 
     Returns the page, the target drive's version from before the read, and the layout epoch of both requests.

@@ -7,7 +7,7 @@ version would then be deleted with its other referrers.
 from functools import partial
 
 from cluster.base.errors import StaleBucketError, UnavailableError
-from cluster.base.ids import DataId, RowKey
+from cluster.base.ids import NO_DATA_ID, RowKey
 from cluster.healing.references import read_open_parts, read_parts
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import healing_ref
@@ -20,7 +20,6 @@ from cluster.register.keys import object_row, parts_span
 
 _PAGE_ROWS = 256
 _AT_ONCE = 32
-_NO_BODY = DataId(bytes(16))  # a search for it reads all versions of a key
 
 
 async def restore_referrers(table: Table, bucket: Bucket) -> None:
@@ -49,7 +48,8 @@ async def _restore_key(table: Table, set_id: int, row: RowKey) -> bool:
     ref = healing_ref(row, set_id)
     # Open uploads are read first, so that the parts of one that is completed meanwhile are found in its version.
     parts = await read_open_parts(table, ref, (await table.read(ref)).state)
-    parts += await read_parts(table, ref, (await table.read(ref)).state, {_NO_BODY})
+    # The search for an id that no body has reads all versions.
+    parts += await read_parts(table, ref, (await table.read(ref)).state, {NO_DATA_ID})
     for part in parts:
         if part.shared is not None:
             await add_referrer(table, part, ref)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
 from cluster.base.ids import BucketId
-from cluster.base.supervision import run_together
+from cluster.base.supervision import run_for_each
 from cluster.healing.gc.fences import read_fences
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
@@ -66,10 +66,8 @@ async def catch_up_with_fences(table: Table, layout: Layout) -> None:
     async def catch_up(name: str) -> None:
         with suppress(NotFoundError, PreconditionError):  # a client has changed it meanwhile
             record, version_ballot = await read_bucket(table, name)
-            fence, unchanged = (
-                epochs.get(record.bucket_id, 0),
-                HeadIs(version_ballot=version_ballot),
-            )
+            fence = epochs.get(record.bucket_id, 0)
+            unchanged = HeadIs(version_ballot=version_ballot)
             if record.bucket_id in dead:
                 await table.commit(record_ref(table, name), DeleteVersion(), expect=(unchanged,))
             elif fence > (next_bucket_epoch(record.epoch) if record.deleting else record.epoch):
@@ -78,9 +76,8 @@ async def catch_up_with_fences(table: Table, layout: Layout) -> None:
 
     await retry_while_unavailable(raise_era)
     names = await retry_while_unavailable(partial(recorded_names, table)) if epochs else []
-    for first in range(0, len(names), _AT_ONCE):
-        steps = (partial(catch_up, name) for name, _ in names[first : first + _AT_ONCE])
-        await run_together(*(partial(retry_while_unavailable, step) for step in steps))
+    steps = [partial(catch_up, name) for name, _ in names]
+    await run_for_each(steps, retry_while_unavailable, _AT_ONCE)
 
 
 async def _collect_fences(

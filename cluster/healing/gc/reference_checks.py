@@ -9,8 +9,8 @@ none of its records refers. The check of a remote body goes through three steps:
 
 A drive removes a body only on the basis of its key's chosen state, never merely because it received a check (I7).
 
-The check of a reference to a shared body is run by the node that has it. If the reference is garbage, the node removes its
-referrer, and then the body unless that has other referrers.
+The check of a reference to a shared body is run by the node that has it. If the reference is garbage, the node removes
+its referrer, and then the body unless that has other referrers.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -197,7 +197,7 @@ class ReferenceCheckWorker:
     # -- checks of shared bodies
 
     async def release(self) -> bool:
-        """Removes the referrers of references that are garbage, and unused bodies. Returns whether there may be more."""
+        """Removes the referrers of garbage references, and unused bodies. Returns whether there may be more."""
         found, more = await self._due(CheckKind.SHARED)
         garbage: dict[SharedBody, list[_Body]] = {}
 
@@ -215,7 +215,7 @@ class ReferenceCheckWorker:
         return more
 
     async def _release(self, garbage: tuple[SharedBody, Sequence[_Body]]) -> bool:
-        """Removes referrers of one body. The checks stay until the body was considered too, so a crash leaks nothing."""
+        """Removes referrers of one body. The checks stay until the body is decided too, so a crash leaks nothing."""
         body, found = garbage
         references = [DataId(one.check.data_id) for one in found if one.check.owner != body.row]
 

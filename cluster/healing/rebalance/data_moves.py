@@ -2,10 +2,11 @@
 
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import aclosing, suppress
+from functools import partial
 
 from msgspec.structs import replace
 
-from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.errors import ClusterError
 from cluster.base.ids import DataId, data_id_hlc
 from cluster.erasure.geometry import Geometry
 from cluster.layout.document import Layout
@@ -16,7 +17,7 @@ from cluster.objects.read.chunk_read import ChunkRead, Piece
 from cluster.objects.read.get import PartsReader, StoredObject
 from cluster.objects.read.source import ObjectSource
 from cluster.objects.spill.registers import finish_move
-from cluster.objects.write.put import without_replaced
+from cluster.objects.write.put import require_in_place, without_replaced
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.keys import is_spill, owner_row
 from cluster.register.mutations import MoveListedParts, MovePart
@@ -112,12 +113,7 @@ class Mover:
             new=new,
             until_ms=self._until_ms(copies),
         )
-
-        def revise() -> None:
-            layout = self._context.layout()
-            if any(without_replaced(copy, begun, layout) != copy for copy in copies):
-                raise UnavailableError("drives were replaced while parts were copied to them")
-
+        revise = partial(require_in_place, self._context, begun, copies)
         done = await self._context.table.commit(self._ref, move, bodies=bodies, revise=revise)
         return new if done.wrote else None
 
@@ -131,9 +127,7 @@ async def _copy(context: StoreContext, ref: RegisterRef, part: Part) -> Part:
     async with aclosing(ObjectSource(part.size, reader)) as source:
         seal = Seal(etag=part.etag, attributes=part.attributes)
         request = PutRequest(source=source, seal=lambda _: seal)
-        copy, _ = await store_shards(
-            context, ref, request, bytearray(), part.number, on_closing=lambda: None
-        )
+        copy, _ = await store_shards(context, ref, request, bytearray(), part.number)
     return copy
 
 

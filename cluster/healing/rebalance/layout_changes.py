@@ -34,7 +34,7 @@ PAGES = 8  # copied per drive and step; bounds how long other drives and newer l
 class Rebuild(msgspec.Struct, frozen=True):
     """A position whose drive is still copying its rows. It needs the rows of `needed` of its `sources`."""
 
-    place: PositionRef
+    target: PositionRef
     position: Position
     sources: tuple[DriveRef, ...]
     needed: int
@@ -47,16 +47,16 @@ def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
         for number, position in enumerate(erasure_set.positions):
             if position.voting or position.node != node or position.recovery == "lost":
                 continue
-            place = PositionRef(erasure_set.set_id, number)
+            target = PositionRef(erasure_set.set_id, number)
             if position.recovery:
                 sources, needed = refill_sources(erasure_set, number)
-                found.append(Rebuild(place, position, tuple(sources), needed))
+                found.append(Rebuild(target, position, tuple(sources), needed))
                 continue
             sources = [other.ref for other in erasure_set.positions if other.voting]
             if position.previous is not None:
                 sources.append(position.previous)
             needed = Quorum(len(erasure_set.positions)).read
-            found.append(Rebuild(place, position, tuple(sources), needed))
+            found.append(Rebuild(target, position, tuple(sources), needed))
     return found
 
 
@@ -93,7 +93,7 @@ class LayoutChanger:
         self._layout_drives, self._is_routable = layout_drives, is_routable
         self._settings = settings
         self._progress: dict[tuple[DriveId, int, int], SyncProgress] = {}  # drive, set, since
-        self.gone: set[DriveId] = set()  # declared permanently gone by the operator
+        self.gone: set[DriveId] = set()  # known to be gone for good; only the simulator adds any
 
     @property
     def copied_pages(self) -> int:
@@ -103,9 +103,9 @@ class LayoutChanger:
     async def step(self) -> None:
         """Advances every change for which this node is responsible, as far as is possible now."""
         layout = self._agreement.current
-        for place in moves_to(layout, self._me):
+        for target in moves_to(layout, self._me):
             with suppress(ClusterError):  # it has to wait for another change, or for a quorum
-                await self._move(layout, place)
+                await self._move(layout, target)
         for rebuild in rebuilds_of(layout, self._me):
             with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
                 await self._rebuild(layout, rebuild)
@@ -118,18 +118,18 @@ class LayoutChanger:
 
     # -- a position
 
-    async def _move(self, layout: Layout, place: PositionRef) -> None:
-        learner = position_at(layout, place).learner
+    async def _move(self, layout: Layout, target: PositionRef) -> None:
+        learner = position_at(layout, target).learner
         assert learner is not None
         if self._layout_drives.drive(learner).state in ANSWERING:
             down = self._layout_drives.find_down()
-            await self._agreement.propose(self._table, lambda now: continue_move(now, place, down))
+            await self._agreement.propose(self._table, lambda now: continue_move(now, target, down))
 
     async def _rebuild(self, layout: Layout, rebuild: Rebuild) -> None:
-        place, position = rebuild.place, rebuild.position
+        target, position = rebuild.target, rebuild.position
         drive = self._layout_drives.drive(position.ref)
-        sets = [place.set_id]
-        if layout.system_set == place.set_id:
+        sets = [target.set_id]
+        if layout.system_set == target.set_id:
             sets.append(SYSTEM)
         synced = {ref.drive for ref in rebuild.sources}
         for set_id in sets:
@@ -141,7 +141,7 @@ class LayoutChanger:
             synced={position.drive: synced},
             gone=self._find_gone(),
         )
-        await self._agreement.propose(self._table, lambda now: activate(now, place, evidence))
+        await self._agreement.propose(self._table, lambda now: activate(now, target, evidence))
 
     async def _sync(
         self, set_id: int, drive: Drive, sources: tuple[DriveRef, ...], since: int
@@ -173,7 +173,7 @@ class LayoutChanger:
     # -- evidence
 
     def _find_gone(self) -> set[DriveId]:
-        """Returns the drives that will never respond again, according to their nodes or to the operator."""
+        """Returns the drives that will never respond again, because their nodes no longer have them."""
         return self.gone | self._layout_drives.find_dropped()
 
     async def _ask_epochs(self, layout: Layout) -> Mapping[DriveId, int]:

@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import ClusterError
-from cluster.base.ids import DataId, DriveId, NodeId, data_id_hlc
+from cluster.base.ids import NO_DATA_ID, DataId, DriveId, NodeId, data_id_hlc
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
@@ -28,8 +28,6 @@ from cluster.register.anti_entropy import CheckPage, ListChecks, ListMissingShar
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import PositionRef, complete_data, position_at
 from cluster.topology.changes.refusals import WrongStepError
-
-_BEFORE_ALL = DataId(bytes(16))
 
 
 def incomplete_positions(layout: Layout, node: NodeId) -> list[tuple[PositionRef, Position]]:
@@ -105,12 +103,10 @@ class Completion:
         layout, silent = self._agreement.current, set[int]()
         for number, other in enumerate(self._layout_drives.drives_of(position_ref.set_id)):
             pair = drive.drive_id, other.drive_id
-            after = self._cursors.get(pair, _BEFORE_ALL)
+            after = self._cursors.get(pair, NO_DATA_ID)
             while other.drive_id != drive.drive_id and after is not None:
-                before, after = (
-                    after,
-                    await self._copy_page(copier, position_ref, drive, other, after),
-                )
+                before = after
+                after = await self._copy_page(copier, position_ref, drive, other, after)
                 self._cursors[pair] = after
                 if before == after:
                     silent.add(number)
@@ -132,11 +128,15 @@ class Completion:
         await drive.reference_checks.add_checks(
             [
                 msgspec.structs.replace(
-                    check, positions=1 << position_ref.position, seen=False, dead=False, ballot=BALLOT_ZERO.pack()
+                    check,
+                    positions=1 << position_ref.position,
+                    seen=False,
+                    dead=False,
+                    ballot=BALLOT_ZERO.pack(),
                 )
                 for check in page.checks
             ]
-        )  # fmt: skip
+        )
         return page.next
 
     async def _lacks_shards(
@@ -149,7 +149,7 @@ class Completion:
         copier = Copier(self._table, position_ref.set_id, self._settings)
         if (recovery := self._agreement.current.recovery) is not None:
             return await self._lacks_repairable_shard(copier, drive, unnamed, recovery.floor_ms)
-        request = ListMissingShards(after=_BEFORE_ALL, limit=len(unnamed) + 1, epoch=copier.epoch)
+        request = ListMissingShards(after=NO_DATA_ID, limit=len(unnamed) + 1, epoch=copier.epoch)
         page = await copier.ask(drive, request)
         return not isinstance(page, MissingShardPage) or any(
             d.data_id not in unnamed for d in page.repairs
@@ -174,7 +174,7 @@ class Completion:
         may_return = down - self._layout_drives.find_dropped()
         absent = [number for number, former_drive in former.items() if former_drive in may_return]
         survey = Survey(table, layout, self._layout_drives, holders)
-        after: DataId | None = _BEFORE_ALL
+        after: DataId | None = NO_DATA_ID
         while after is not None:
             request = ListMissingShards(after=after, limit=self._settings.rows, epoch=copier.epoch)
             page = await copier.ask(drive, request)

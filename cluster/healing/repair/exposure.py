@@ -7,14 +7,13 @@ in this order: first whether the remaining drives have missed any records, then 
 from collections.abc import Collection, Sequence
 
 from cluster.base.errors import CorruptError, StaleBucketError, UnavailableError
-from cluster.base.ids import DataId, DriveId, RowKey, data_id_hlc
+from cluster.base.ids import NO_DATA_ID, DataId, DriveId, RowKey, data_id_hlc
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.healing.anti_entropy.missing_rows import held_by
-from cluster.healing.references import read_open_parts, read_parts
-from cluster.healing.repair.lost_data import BEFORE_ALL, read_short_bodies
-from cluster.healing.repair.shards import LackingBody
+from cluster.healing.references import find_queued_part
+from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
-from cluster.healing.settings import healing_ref, span_of
+from cluster.healing.settings import span_of
 from cluster.register.anti_entropy import FindLacking, Lacking, ListHints, RowPage
 
 
@@ -37,10 +36,15 @@ async def find_lagging_drive(
             limit, epoch = copier.settings.rows, copier.epoch
             pages = await copier.ask_each(
                 [
-                    (holder, ListHints(position=position, after=after, stop=stop, limit=limit, epoch=epoch))
+                    (
+                        holder,
+                        ListHints(
+                            position=position, after=after, stop=stop, limit=limit, epoch=epoch
+                        ),
+                    )
                     for holder, after in cursors
                 ]
-            )  # fmt: skip
+            )
             asked, cursors = cursors, []
             for (holder, _), page in zip(asked, pages, strict=True):
                 if not isinstance(page, RowPage):
@@ -71,10 +75,11 @@ async def has_exposed_body(
             exposed.append(body)
         return True
 
-    after: DataId | None = BEFORE_ALL
+    after: DataId | None = NO_DATA_ID
     while after is not None and not exposed:
-        bodies, after, is_complete = await read_short_bodies(copier, remaining, k, after)
-        counted = [body for body in bodies if data_id_hlc(body.repair.data_id) not in ignored]
+        bodies, after, is_complete = await read_repair_queues(copier, remaining, remaining, after)
+        few = (body for body in bodies if body.good < k)
+        counted = [body for body in few if data_id_hlc(body.repair.data_id) not in ignored]
         failures = await for_each(counted, copier.settings.at_once, check)
         if not exposed and (failures or not is_complete):
             raise UnavailableError(f"the repair queues of set {copier.set_id} cannot be checked")
@@ -83,15 +88,11 @@ async def has_exposed_body(
 
 async def _count_needed_shards(copier: Copier, body: LackingBody) -> int:
     """Returns the body's k, or 0 if no readable record refers to it. Raises UnavailableError."""
-    repair, table = body.repair, copier.table
-    ref = healing_ref(repair.owner, copier.set_id if repair.home is None else repair.home)
     try:
-        state = (await table.read(ref)).state
-        parts = await read_parts(table, ref, state, {repair.data_id})
-        parts += await read_open_parts(table, ref, state)
+        part = await find_queued_part(copier.table, body.repair, copier.set_id)
     except (StaleBucketError, CorruptError):  # the bucket is deleted, or the part list is lost
         return 0
-    return next((part.k for part in parts if part.data_id == repair.data_id), 0)
+    return 0 if part is None else part.k
 
 
 async def _count_shards(copier: Copier, drives: Sequence[Drive], body: LackingBody) -> int:

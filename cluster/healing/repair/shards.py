@@ -18,7 +18,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError, StaleBucketError
-from cluster.base.ids import DataId, NodeId, RowKey
+from cluster.base.ids import NO_DATA_ID, DataId, NodeId, RowKey
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
@@ -40,7 +40,6 @@ from cluster.register.anti_entropy import (
 from cluster.register.records import Part
 from cluster.register.remote_bodies import BodyVerdict, first_check
 
-_BEFORE_ALL = DataId(bytes(16))
 _LOST_KEPT = 1000  # how many unrepairable bodies are remembered
 _UNNAMED_KEPT = 1000
 _LEFT_KEPT = 256
@@ -103,6 +102,36 @@ def rank_bodies(
         for data_id, repair in repairs.items()
     ]
     return sorted(bodies, key=lambda body: body.good)
+
+
+async def read_repair_queues(
+    copier: Copier, queues_of: Sequence[Drive], drives: Sequence[Drive], after: DataId
+) -> tuple[list[LackingBody], DataId | None, bool]:
+    """Reads a page of the repair queues of the drives `queues_of`, and asks `drives` which of these bodies they lack.
+
+    Returns:
+        The result of `rank_bodies`, the cursor for the next page (None after the last), and whether the queues of all
+            drives in service were read.
+    """
+    request = ListMissingShards(after=after, limit=copier.settings.rows, epoch=copier.epoch)
+    asked = [(drive, request) for drive in queues_of if drive.state in ANSWERING]
+    pages = [page for page in await copier.ask_each(asked) if isinstance(page, MissingShardPage)]
+    end = min((page.next for page in pages if page.next is not None), default=None)
+    repairs = {
+        d.data_id: d for page in pages for d in page.repairs if end is None or d.data_id <= end
+    }
+    question = FindLacking(data=list(repairs), epoch=copier.epoch)
+    replies = await copier.ask_each([(drive, question) for drive in drives]) if repairs else []
+    answers = {
+        position: reply.data if isinstance(reply, Lacking) else None
+        for position, reply in enumerate(replies)
+    }
+    takers = [
+        position
+        for position, drive in enumerate(drives)
+        if drive.state in STAGING or (drive.state in FULL and not drive.cost)
+    ]
+    return rank_bodies(repairs, answers, takers), end, len(pages) == len(asked)
 
 
 @attrs.define
@@ -182,61 +211,22 @@ class ShardRepair:
     async def _scan_queues(self, erasure_set: ErasureSet, most: float) -> float:
         """Repairs the bodies with at most `most` intact shards. Returns the next higher count, or infinity."""
         copier = Copier(self._context.table, erasure_set.set_id, self._settings)
-        after: DataId | None = _BEFORE_ALL
+        after: DataId | None = NO_DATA_ID
         left = math.inf
         while after is not None:
             await self._switch.wait_running()
-            is_first = after == _BEFORE_ALL
-            repairs, after = await self._read_page(copier, erasure_set, after)
-            if not repairs:
+            is_first = after == NO_DATA_ID
+            drives = self._context.drives_of(erasure_set.set_id)
+            hosts = zip(erasure_set.positions, drives, strict=True)
+            mine = [drive for position, drive in hosts if position.node == self._me]
+            bodies, after, _ = await read_repair_queues(copier, mine, drives, after)
+            if not bodies:
                 continue
-            bodies = await self._find_bodies(copier, erasure_set, repairs)
             if is_first and after is None:
                 most = math.inf  # there is only one page, and it is already sorted
             await self._repair_bodies(copier, erasure_set, [b for b in bodies if b.good <= most])
             left = min([left, *(body.good for body in bodies if body.good > most)])
         return left
-
-    async def _read_page(
-        self, copier: Copier, erasure_set: ErasureSet, after: DataId
-    ) -> tuple[dict[DataId, MissingShard], DataId | None]:
-        """Returns the next page of this node's repair queues, and the cursor for the page after it."""
-        request = ListMissingShards(after=after, limit=self._settings.rows, epoch=copier.epoch)
-        mine = [
-            drive
-            for position, drive in zip(
-                erasure_set.positions, self._context.drives_of(erasure_set.set_id), strict=True
-            )
-            if position.node == self._me and drive.state in ANSWERING
-        ]
-        answers = await copier.ask_each([(drive, request) for drive in mine])
-        pages = [answer for answer in answers if isinstance(answer, MissingShardPage)]
-        ends = [page.next for page in pages if page.next is not None]
-        end = min(ends, default=None)
-        repairs = {
-            repair.data_id: repair
-            for page in pages
-            for repair in page.repairs
-            if end is None or repair.data_id <= end
-        }
-        return repairs, end
-
-    async def _find_bodies(
-        self, copier: Copier, erasure_set: ErasureSet, repairs: Mapping[DataId, MissingShard]
-    ) -> list[LackingBody]:
-        drives: Sequence[Drive] = self._context.drives_of(erasure_set.set_id)
-        request = FindLacking(data=list(repairs), epoch=copier.epoch)
-        replies = await copier.ask_each([(drive, request) for drive in drives])
-        answers = {
-            position: reply.data if isinstance(reply, Lacking) else None
-            for position, reply in enumerate(replies)
-        }
-        takers = [
-            position
-            for position, drive in enumerate(drives)
-            if drive.state in STAGING or (drive.state in FULL and not drive.cost)
-        ]
-        return rank_bodies(repairs, answers, takers)
 
     # -- repairing
 

@@ -14,7 +14,7 @@ from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import BucketId, DataId, DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.healing.references import read_open_parts, read_parts
+from cluster.healing.references import find_queued_part
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
 from cluster.layout.document import SYSTEM, Layout
@@ -90,11 +90,7 @@ class Survey:
 
         The positions in `absent`, whose drives cannot be reached now, are assumed to have their shards.
         """
-        ref = healing_ref(repair.owner, set_id if repair.home is None else repair.home)
-        state = (await self._table.read(ref)).state
-        parts = await read_parts(self._table, ref, state, {repair.data_id})
-        parts += await read_open_parts(self._table, ref, state)
-        part = next((part for part in parts if part.data_id == repair.data_id), None)
+        part = await find_queued_part(self._table, repair, set_id)
         return (
             part is not None and (await self._count_shards([part], absent))[part.data_id] < part.k
         )
@@ -152,7 +148,7 @@ class Survey:
         return list({row.row: row for row in copies if row.ballot is not None}.values()), end
 
     async def _parts_of(self, set_id: int, row: SyncRow, version: Version) -> Sequence[Part] | None:
-        """Returns the parts that hold a version's shards, or None if its part list or a shared body's record is lost."""
+        """Returns the parts with a version's shards, or None if its part list or a shared body's record is lost."""
         parts = version.parts
         if version.body is not None and version.body.count:
             data = await self._read_body(set_id, row, version.body)

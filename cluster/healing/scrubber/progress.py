@@ -9,13 +9,12 @@ from typing import TypeAlias
 
 import msgspec
 
-from cluster.base.ids import DataId
+from cluster.base.ids import NO_DATA_ID, DataId
 from cluster.drives.drive import ScrubStatus
 
 ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the phases of a scan, in order
 ScrubCursor: TypeAlias = tuple[int, bytes]  # the phase, and the position within it
 _START: ScrubCursor = (ROWS, b"")
-_NO_DATA = DataId(bytes(16))
 _MARKS = 16  # timestamps that are recorded during one scan
 _SHARE = 0.9  # of the period is planned for a scan; the rest absorbs delays
 _LEAST_SHARE = 1 / 16  # of the period is the minimum time between the starts of two scans
@@ -30,31 +29,29 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
     begun_ms: int = 0
     request: int = 0  # the operator's request that this scan serves
     is_urgent: bool = False  # an urgent scan is limited only by the throttle
-    origin: DataId = _NO_DATA  # the shard at which a scan begins
+    origin: DataId = NO_DATA_ID  # the shard at which a scan begins
     cursor: ScrubCursor = (OVER, b"")
     done: int = 0  # bytes
     total: int = 0
     corruptions: int = 0
     marks: list[tuple[ScrubCursor, int]] = []  # cursors that this scan has passed, and when
     before: list[tuple[ScrubCursor, int]] = []  # the marks of the last complete scan
-    newest: DataId = _NO_DATA  # the last shard to scan, so that new writes cannot prolong it
+    newest: DataId = NO_DATA_ID  # the last shard to scan, so that new writes cannot prolong it
 
     def begin(
         self, now_ms: int, request: int, ends: tuple[DataId, DataId] | None, rng: Random
     ) -> None:
         """Begins a new scan. `ends` holds the oldest and the newest shard, or None if the drive has no shards."""
         self.is_urgent, self.request = request != self.request, request
-        self.begun_ms, self.cursor, self.done, self.total, self.corruptions = (
-            now_ms,
-            _START,
-            0,
-            0,
-            0,
-        )
-        self.marks, self.newest = [(_START, now_ms)], _NO_DATA if ends is None else ends[1]
+        self.begun_ms = now_ms
+        self.cursor = _START
+        self.done = 0
+        self.total = 0
+        self.corruptions = 0
+        self.marks, self.newest = [(_START, now_ms)], NO_DATA_ID if ends is None else ends[1]
         if ends is None:
             self.before = self.before or self.marks.copy()  # a new drive: there is nothing to check
-        elif self.origin == _NO_DATA:
+        elif self.origin == NO_DATA_ID:
             first, last = (int.from_bytes(end, "big") for end in ends)
             self.origin = DataId(rng.randint(first, last).to_bytes(16, "big"))
 
@@ -104,8 +101,12 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         elif not is_over:
             end_ms = max(now_ms, self.begun_ms + int(_SHARE * period_ms))
         return ScrubStatus(
-            checked_ms=self._checked_ms(), begun_ms=self.begun_ms, share=share, end_ms=end_ms, corruptions=self.corruptions
-        )  # fmt: skip
+            checked_ms=self._checked_ms(),
+            begun_ms=self.begun_ms,
+            share=share,
+            end_ms=end_ms,
+            corruptions=self.corruptions,
+        )
 
     def _checked_ms(self) -> int | None:
         """Returns the time since which all data has been verified or written, or None if some never was verified.

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 
-from cluster.base.ids import DataId, RowKey
+from cluster.base.ids import NO_DATA_ID, DataId, RowKey
 from cluster.base.meters import CounterMeter
 from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingError
 from cluster.drives.index.check import SqlChecks
@@ -35,7 +35,6 @@ _ROWS_AT_A_TIME = 64  # decoding holds the GIL, which delays clients
 _SHARDS_AT_A_TIME = 64
 _LATE_SHARD_MS = 60_000  # a shard may still arrive this long after its PUT
 _SAVE_SECONDS = 60.0  # between two commits of the checkpoint
-_BEFORE_ALL = DataId(bytes(16))
 
 _T = TypeVar("_T")
 _decoder = msgspec.msgpack.Decoder(ScrubCheckpoint)
@@ -69,9 +68,8 @@ class Scrubber:
 
     def start_now(self) -> None:
         """See DriveScrubber."""
-        self._checkpoint.request = (
-            -1
-        )  # differs from every request of the cluster, so a new scan is due
+        # This differs from every request of the cluster, so a new scan is due.
+        self._checkpoint.request = -1
         self.save()
         self._switch.wake()
 
@@ -159,7 +157,7 @@ class Scrubber:
         if not found:
             # The findings must be in the index before the status says that the check is over.
             await self._commits.committed(self._commits.newest)
-            await self._reach((OVER, b"") if is_early else (EARLY_SHARDS, _BEFORE_ALL))
+            await self._reach((OVER, b"") if is_early else (EARLY_SHARDS, NO_DATA_ID))
 
     async def _check_file(self, row: ShardRow) -> None:
         begun, check = trio.current_time(), self._begin_check(row)
@@ -201,9 +199,9 @@ class Scrubber:
 
         def count(index: SqlChecks[Any]) -> int:
             if phase == ROWS:
-                return index.file_bytes() + index.shard_bytes(_BEFORE_ALL, end)
+                return index.file_bytes() + index.shard_bytes(NO_DATA_ID, end)
             if phase == LATE_SHARDS:
-                early = index.shard_bytes(_BEFORE_ALL, DataId(origin + b"\0"))
+                early = index.shard_bytes(NO_DATA_ID, DataId(origin + b"\0"))
                 return index.shard_bytes(DataId(key), end) + early
             return index.shard_bytes(DataId(key), DataId(origin + b"\0"))
 

@@ -16,7 +16,6 @@ from cluster.base.ids import data_id_hlc
 from cluster.base.wire import MAX_HLC
 from cluster.healing.settings import healing_ref
 from cluster.healing.tiering.tasks import find_referrer, settle
-from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Cause, Object, PutRequest, Seal
@@ -26,7 +25,7 @@ from cluster.objects.read.tiered import open_copy
 from cluster.objects.spill.registers import change_version, locate_version
 from cluster.objects.tier_format import pack_outlines
 from cluster.objects.tier_storage import TIER_OPERATIONS
-from cluster.objects.write.put import without_replaced
+from cluster.objects.write.put import require_in_place
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.keys import object_key
 from cluster.register.records import (
@@ -168,7 +167,7 @@ class Restorer:
             data_id_hlc(listed[0].data_id) + self._max_put_ms,
             LocalData(body, listed if body is None else ()),
         )
-        check = _ShardsInPlace(context, begun, listed)
+        check = partial(require_in_place, context, begun, listed)
         is_done = await self._commit(task, mutation, self._restored, bodies, check)
         TIER_OPERATIONS.add(is_done, (task.tier, "restore", "ok"))
 
@@ -178,9 +177,7 @@ class Restorer:
         seal = Seal(etag=outline.etag, attributes=outline.attributes)
         async with aclosing(await object_source(cold, offset, offset + outline.size)) as source:
             request = PutRequest(source=source, seal=lambda _: seal)
-            part, _ = await store_shards(
-                self._context, ref, request, bytearray(), outline.number, on_closing=lambda: None
-            )
+            part, _ = await store_shards(self._context, ref, request, bytearray(), outline.number)
         return part
 
     async def _drop(self, task: TierTask, stored: StoredObject, tiered: Tiered) -> bool:
@@ -224,22 +221,6 @@ class Restorer:
         return await context.buckets.retry_after_fence(
             await context.buckets.get(task.bucket), commit
         )
-
-
-@attrs.frozen
-class _ShardsInPlace:
-    """A function that raises UnavailableError if a drive of the new parts was replaced since the layout `_begun`."""
-
-    _context: StoreContext
-    _begun: Layout
-    _parts: tuple[Part, ...]
-
-    def __call__(self) -> None:
-        begun, layout = self._begun, self._context.layout()
-        if layout is not begun and any(
-            without_replaced(p, begun, layout) != p for p in self._parts
-        ):
-            raise UnavailableError("drives were replaced while an object was restored to them")
 
 
 def _is_at_rest(version: Version) -> bool:

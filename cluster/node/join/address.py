@@ -9,6 +9,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.listening import bound_port, open_listeners
 from cluster.node.join.messages import JoinError
 from cluster.state.config import Config
+from cluster.transport.acceptor import join_address
 from cluster.transport.base import PeerDownError
 from cluster.transport.dialling import split_address
 
@@ -26,7 +27,7 @@ def peer_address(config: Config, port: int = 0) -> str:
             f"the node listens for peers at {config.peer_listen}, which other nodes cannot dial: "
             "set --peer-address"
         )
-    return f"[{host}]:{port or listen_port}" if ":" in host else f"{host}:{port or listen_port}"
+    return join_address(host, port or listen_port)
 
 
 @asynccontextmanager

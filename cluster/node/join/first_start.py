@@ -151,7 +151,8 @@ def _refuse_foreign_drives(join: JoinOptions, clusters: AbstractSet[ClusterId]) 
         listed = " and ".join(sorted(cluster.hex()[:8] for cluster in clusters))
         raise ConfigError(
             f"these drives belong to cluster {listed}, and the token is for cluster {invited.hex()[:8]}: a node "
-            "joins with empty directories and a new state directory. To use these drives as they are, start without --seed"
+            "joins with empty directories and a new state directory. To use these drives as they are, start without "
+            "--seed"
         )
 
 

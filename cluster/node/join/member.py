@@ -32,6 +32,7 @@ from cluster.node.recovery_advice import LAST_RESORT
 from cluster.state.config import Config
 from cluster.state.directory import StateDirectory
 from cluster.topology.changes.members import add_node
+from cluster.transport.acceptor import join_address
 from cluster.transport.dialling import split_address
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerName, fingerprint, key_fingerprint
@@ -72,8 +73,10 @@ class ClusterMember:
     def open(self, master_key: bytes) -> None:
         """Enables the join server with this master key. Called after startup, and whenever the key is replaced."""
         secrets = ClusterSecrets(
-            cluster=self.identity.name.cluster, authority=self.identity.authority, master_key=master_key
-        )  # fmt: skip
+            cluster=self.identity.name.cluster,
+            authority=self.identity.authority,
+            master_key=master_key,
+        )
         if self.join_server is None:
             self.join_server = JoinServer(
                 secrets,
@@ -171,7 +174,8 @@ def _find_identity(
         return recover_identity(state.path, name, runtime.wall_ms(), has_peers=has_peers)
     if (identity.name.cluster, identity.name.node) != (layout.cluster, me):
         raise ConfigError(
-            f"the certificate in {state.path} belongs to another node: pass the state directory of these drives to --state"
+            f"the certificate in {state.path} belongs to another node: pass the state directory of these drives to "
+            "--state"
         )
     return identity
 
@@ -181,4 +185,4 @@ def _listen_address(config: Config, known: str | None) -> str:
     host, port = split_address(config.peer_listen)
     if port == 0 and known:
         port = split_address(known)[1]
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return join_address(host, port)

@@ -71,5 +71,6 @@ def _check_token(text: str, record: NodeRecord | None, state: StateDirectory, no
             return
     raise ConfigError(
         f"all drives are empty, and the state directory {state.path} belongs to a cluster: mount the drives. If all "
-        f"disks were replaced, the node rejoins with a new token from `storectl node token` on another member; {problem}"
+        f"disks were replaced, the node rejoins with a new token from `storectl node token` on another member; "
+        f"{problem}"
     )

@@ -151,8 +151,8 @@ class JoinServer:
         # Check the clocks first, because a wrong clock can make a valid token look expired.
         if abs(ahead) > MAX_SKEW_MS:
             raise JoinPendingError(
-                f"the new node's clock is {abs(ahead) / 1000:.0f} s {'ahead of' if ahead > 0 else 'behind'} the seed's: "
-                "set both by NTP; the node joins when they agree"
+                f"the new node's clock is {abs(ahead) / 1000:.0f} s {'ahead of' if ahead > 0 else 'behind'} the "
+                "seed's: set both by NTP; the node joins when they agree"
             )
         self.check_token(token, self._token_salt())
         key = request_fingerprint(request.signing_request)

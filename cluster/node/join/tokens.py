@@ -84,9 +84,13 @@ def decode_token(text_untrusted: str) -> Token:
     if version != _VERSION:
         raise TokenError("the join token was made by another version of storectl")
     return Token(
-        cluster=ClusterId(cluster), authority=authority, token_id=token_id, expires_ms=expires_ms, uses=uses,
+        cluster=ClusterId(cluster),
+        authority=authority,
+        token_id=token_id,
+        expires_ms=expires_ms,
+        uses=uses,
         mac=data[_FIELDS.size :],
-    )  # fmt: skip
+    )
 
 
 def check_token(

@@ -184,8 +184,13 @@ class Buckets:
                 bucket, ref = _bucket(name, record, era), record_ref(self._table, name)
                 cached = replace(bucket, epoch=pack_bucket_epoch(era, record.epoch), is_cached=True)
                 known = _KnownBucket(
-                    version_ballot, bucket, ref, None if record.changing else cached, layout_epoch, trio.current_time()
-                )  # fmt: skip
+                    version_ballot,
+                    bucket,
+                    ref,
+                    None if record.changing else cached,
+                    layout_epoch,
+                    trio.current_time(),
+                )
                 self._known.put(name, known, _BUCKET_BYTES + len(bucket.attributes))
                 for observer in self._observers:
                     observer(bucket)
@@ -345,9 +350,8 @@ class Buckets:
                     await fence_set(members, fence, table.timer)
                     break
                 except QuorumError:
-                    await table.read(
-                        record_ref(table, name)
-                    )  # fetches a newer layout, if there is one
+                    # This fetches a newer layout, if there is one.
+                    await table.read(record_ref(table, name))
                     if table.members_of(set_id).epoch == members.epoch:
                         raise
 
@@ -396,8 +400,16 @@ class Buckets:
 def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
     """Builds a Bucket from its record, which must have been read or written after `era` began."""
     return Bucket(
-        name=name, bucket_id=record.bucket_id, epoch=any_revision(pack_bucket_epoch(era, record.epoch)),
-        placement_sets=record.placement_sets, created_ms=record.created_ms, owner=record.owner, attributes=record.attributes,
-        versioning=record.versioning, quota=record.quota, creator=record.creator, sharing=record.sharing,
+        name=name,
+        bucket_id=record.bucket_id,
+        epoch=any_revision(pack_bucket_epoch(era, record.epoch)),
+        placement_sets=record.placement_sets,
+        created_ms=record.created_ms,
+        owner=record.owner,
+        attributes=record.attributes,
+        versioning=record.versioning,
+        quota=record.quota,
+        creator=record.creator,
+        sharing=record.sharing,
         subscriptions=record.subscriptions or (),
-    )  # fmt: skip
+    )

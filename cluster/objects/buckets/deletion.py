@@ -26,7 +26,7 @@ from cluster.metadata.table import Table
 from cluster.objects.buckets.fence import fence_set
 from cluster.objects.buckets.records import BucketRecord, record_ref, write_bucket
 from cluster.register.eras import ANY_EPOCH, next_bucket_epoch
-from cluster.register.keys import object_row, successor
+from cluster.register.keys import end_of, object_row
 from cluster.register.messages import Fence
 from cluster.register.mutations import DeleteVersion, HeadIs
 from cluster.register.records import decode_outline
@@ -101,7 +101,7 @@ class Deletions:
         return await _is_empty(table.with_members(fenced), record)
 
     async def _flush_changes(self, record: BucketRecord) -> None:
-        """Queues the changes that the tombstones of the bucket still hold, because they are about to be dropped (I23)."""
+        """Queues the changes that the bucket's tombstones still hold, because they are about to be dropped (I23)."""
         if record.subscriptions is not None:
             for set_id in record.placement_sets:
                 await flush_bucket(self._table, set_id, record.bucket_id)
@@ -133,17 +133,15 @@ class Deletions:
 
 
 def _removal_of(version_ballot: Ballot) -> OpId:
-    """Returns the id of the operation that removes the record written at `version_ballot`. It is the same on every node."""
+    """Returns the id, equal on all nodes, of the operation that removes the record written at `version_ballot`."""
     return OpId(version_ballot.pack())
 
 
 async def _is_empty(table: Table, record: BucketRecord) -> bool:
     low = object_row(record.bucket_id, b"")
-    high = successor(low)
-    assert high is not None
     cursor: RowKey | None = low
     while cursor is not None:
-        span = Span(start=cursor, stop=RowKey(high), bucket_epoch=ANY_EPOCH)
+        span = Span(start=cursor, stop=end_of(low), bucket_epoch=ANY_EPOCH)
         found, cursor = await Scanner(table).scan(record.placement_sets, span, 100, only_live=False)
         if any(decode_outline(item.encoded) for item in found):
             return False

@@ -12,7 +12,7 @@ from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.model import Quota, Sharing, Versioning
 from cluster.register.changes import Subscription
-from cluster.register.keys import successor, system_row
+from cluster.register.keys import end_of, system_row
 from cluster.register.mutations import Absent, HeadIs
 
 _PREFIX = b"bucket/"
@@ -92,12 +92,10 @@ async def recorded_buckets(table: Table) -> set[BucketId]:
 async def recorded_names(table: Table) -> list[tuple[str, Ballot | None]]:
     """Lists the name of every bucket with its record's version ballot, or None if the scan did not return that."""
     low = system_row(_PREFIX)
-    high = successor(low)
-    assert high is not None
     names: list[tuple[str, Ballot | None]] = []
     cursor: RowKey | None = low
     while cursor is not None:
-        span = Span(start=cursor, stop=RowKey(high), bucket_epoch=0)
+        span = Span(start=cursor, stop=end_of(low), bucket_epoch=0)
         found, cursor = await Scanner(table).scan([SYSTEM], span, 1000)
         for item in found:
             state = item.state

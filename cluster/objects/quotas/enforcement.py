@@ -142,9 +142,8 @@ class Quotas:
     def __init__(self, table: Table) -> None:
         self._table = table
         self._accounts: dict[str, _Account] = {}
-        self._tallies: dict[
-            BucketId | tuple[str, str | None], _Tally
-        ] = {}  # or by account and user
+        # By bucket, or by account and user.
+        self._tallies: dict[BucketId | tuple[str, str | None], _Tally] = {}
         self._pruned_at = -math.inf
 
     @asynccontextmanager

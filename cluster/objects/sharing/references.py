@@ -6,7 +6,7 @@ from contextlib import suppress
 import trio
 
 from cluster.base.errors import ClusterError, UnavailableError
-from cluster.base.supervision import run_together
+from cluster.base.supervision import run_for_each
 from cluster.layout.quorum import needed_shards
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
@@ -91,15 +91,13 @@ async def read_shared_parts(context: StoreContext, parts: Iterable[Part]) -> dic
     """Returns the shards of the bodies that the references among `parts` name. Raises UnavailableError."""
     bodies = list(dict.fromkeys(part.shared for part in parts if part.shared is not None))
     found: dict[SharedBody, Part] = {}
-    left = iter(bodies)
 
-    async def read() -> None:
-        for body in left:
-            version = (await context.records.read_object(body_ref(body))).state.live
-            if version is None:
-                raise UnavailableError("the shared data of the object is gone")
-            found[body] = version.parts[0]
+    async def read(body: SharedBody) -> None:
+        version = (await context.records.read_object(body_ref(body))).state.live
+        if version is None:
+            raise UnavailableError("the shared data of the object is gone")
+        found[body] = version.parts[0]
 
     if bodies:
-        await run_together(*[read] * min(len(bodies), _READS_AT_ONCE))
+        await run_for_each(bodies, read, _READS_AT_ONCE)
     return found

@@ -9,8 +9,8 @@ the other side writes:
     2. reads the body                      2. scans the referrers, and stops if it finds one
     3. removes the mark, if there is one   3. closes the body, if it still has that mark
 
-If the scan misses the referrer, the referrer sees the mark, and only one of the two last steps can succeed. Any node can
-continue a deletion from the status of the body alone.
+If the scan misses the referrer, the referrer sees the mark, and only one of the two last steps can succeed. Any node
+can continue a deletion from the status of the body alone.
 """
 
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ from cluster.base.ids import DataId, RowKey
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.eras import ANY_EPOCH
-from cluster.register.keys import object_key, owner_row, successor
+from cluster.register.keys import end_of, object_key, owner_row
 from cluster.register.mutations import (
     AttributesAre,
     DeleteVersion,
@@ -126,9 +126,8 @@ async def list_referrers(
     table: Table, body: SharedBody, limit: int, start: bytes = b""
 ) -> Sequence[Referrer]:
     """Returns up to `limit` referrers of a body, from the reference id `start` on. Raises QuorumError."""
-    stop = successor(referrer_row(body.row, b""))
-    assert stop is not None
-    span = Span(start=referrer_row(body.row, start), stop=RowKey(stop), bucket_epoch=ANY_EPOCH)
+    stop = end_of(referrer_row(body.row, b""))
+    span = Span(start=referrer_row(body.row, start), stop=stop, bucket_epoch=ANY_EPOCH)
     rows, _ = await Scanner(table).scan([body.set_id], span, limit)
     states = (row.state for row in rows)
     return [decode_referrer(v.attributes) for state in states if state for v in state.versions]

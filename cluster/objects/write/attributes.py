@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket
-from cluster.objects.read.get import choose_version
 from cluster.objects.spill.registers import change_version, locate_version
 from cluster.register.changes import Cause
 from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
@@ -16,44 +15,6 @@ from cluster.register.records import KeyState, Version
 from cluster.register.spill import find_by_order
 
 _MAX_TRIES = 8  # retries are needed if other requests change the same version
-
-
-async def change_attributes(
-    context: StoreContext,
-    bucket: Bucket,
-    key: bytes,
-    version_id: bytes | None,
-    change: Callable[[bytes], bytes],
-    cause: Cause,
-) -> Version:
-    """See Objects.change_attributes."""
-    return await _change(context, bucket, key, version_id, change, cause, choose_version)
-
-
-async def merge_attributes(
-    context: StoreContext,
-    bucket: Bucket,
-    key: bytes,
-    order: bytes,
-    merge: Callable[[bytes], bytes],
-    cause: Cause,
-) -> Version:
-    """See Objects.merge_attributes."""
-    return await _change(context, bucket, key, order, merge, cause, choose_by_order)
-
-
-async def annotate_version(
-    context: StoreContext,
-    bucket: Bucket,
-    key: bytes,
-    order: bytes,
-    change: Callable[[bytes], bytes],
-    cause: Cause,
-) -> Version:
-    """See ObjectStore.annotate."""
-    return await _change(
-        context, bucket, key, order, change, cause, choose_by_order, changes_markers=True
-    )
 
 
 def choose_by_order(state: KeyState, order: bytes | None) -> Version:
@@ -64,7 +25,7 @@ def choose_by_order(state: KeyState, order: bytes | None) -> Version:
     return found
 
 
-async def _change(
+async def change_attributes(
     context: StoreContext,
     bucket: Bucket,
     key: bytes,
@@ -75,6 +36,7 @@ async def _change(
     *,
     changes_markers: bool = False,
 ) -> Version:
+    """See Objects.change_attributes. `choose` finds the version that `version_id`, or an order key, names."""
     ref, announce = context.key_ref(bucket, key), context.announce(bucket, key, cause)
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(context.table, ref, version_id)

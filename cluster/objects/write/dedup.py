@@ -103,9 +103,14 @@ class DeduplicatedBody:
 
         try:
             part, seal = await store_shards(
-                context, body_ref(body), request, head, 1, homes=self._bucket.placement_sets,
-                on_closing=lambda: None, on_received=refuse_duplicate,
-            )  # fmt: skip
+                context,
+                body_ref(body),
+                request,
+                head,
+                1,
+                homes=self._bucket.placement_sets,
+                on_received=refuse_duplicate,
+            )
         except _DuplicateError as found:
             _BYTES.add(found.reference.size, ("duplicate",))
             return found.reference, found.seal

@@ -1,6 +1,6 @@
 """Stores a body, inline if it is small and as shards otherwise, and makes it visible with one compare-and-set."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 
 import attrs
@@ -213,6 +213,13 @@ def without_replaced(part: Part, begun: Layout, layout: Layout) -> Part:
     if staged.bit_count() < needed_shards(part.k, code.k, code.n, lost):
         raise UnavailableError("drives were replaced during the write")
     return replace(part, staged=staged)
+
+
+def require_in_place(context: StoreContext, begun: Layout, parts: Iterable[Part]) -> None:
+    """Raises UnavailableError if a drive that holds a shard of the new parts was replaced since the layout `begun`."""
+    layout = context.layout()
+    if layout is not begun and any(without_replaced(part, begun, layout) != part for part in parts):
+        raise UnavailableError("drives were replaced while parts were written to them")
 
 
 @attrs.define

@@ -42,7 +42,7 @@ async def store_shards(
     number: int,
     *,
     homes: Collection[int] = (),
-    on_closing: Callable[[], None],
+    on_closing: Callable[[], None] = lambda: None,
     on_received: _OnReceived = None,
 ) -> tuple[Part, Seal]:
     """Stores a body as durable shards. Raises the errors of Objects.put.

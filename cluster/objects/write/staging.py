@@ -210,7 +210,7 @@ class Staging:
     async def close(self, digests: bytes, limit_seconds: float) -> int:
         """Makes the shards durable, and returns a bitmap of the positions that are.
 
-        Waits up to `limit_seconds` seconds for D shards, and briefly for the others. Shards that are still late continue to
+        Waits up to `limit_seconds` for D shards, and briefly for the others. Shards that are still late continue to
         be written in the background.
         """
         settings = self._context.settings

@@ -128,7 +128,8 @@ def _check_replacement(
         return  # the loss of this position was accepted with the forced recovery
     if layout.erasure_set(target.set_id).is_recovering:
         raise ChangeInFlightError(
-            f"set {target.set_id} still has reduced quorums after a forced recovery: first replace the drives that were "
+            f"set {target.set_id} still has reduced quorums after a forced recovery: first replace the drives that "
+            "were "
             "lost then, and wait until the new ones vote. If the set has lost its quorum again, the last resort is "
             "`storectl cluster recover`"
         )
@@ -238,7 +239,8 @@ def activate(layout: Layout, target: PositionRef, evidence: Evidence) -> Layout:
     ]
     if len(synced) < quorum.read:
         raise NotSyncedError(
-            f"{target} has copied the metadata of {len(synced)} other drives, and needs those of {quorum.read}: wait for its sync"
+            f"{target} has copied the metadata of {len(synced)} other drives, and needs those of {quorum.read}: "
+            "wait for its sync"
         )
     voted = _voters_before(layout, target)
     fenced = voted.intersection(synced)

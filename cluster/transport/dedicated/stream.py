@@ -20,9 +20,8 @@ from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
 # An ssl.MemoryBIO never shrinks, so this bounds the memory of each direction of a connection.
 _PIECE_BYTES: Final = 128 << 10
 _MOST_AWAITED_BYTES: Final = 512 << 10  # that the kernel collects before it wakes the receiver
-_ciphertext = memoryview(
-    bytearray(_PIECE_BYTES)
-)  # shared, because no task waits while it is in use
+# Shared, because no task waits while it is in use.
+_ciphertext = memoryview(bytearray(_PIECE_BYTES))
 
 
 class DedicatedStream(CallStream):

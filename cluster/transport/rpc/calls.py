@@ -1,4 +1,4 @@
-"""Sends and receives the messages and bodies of one RPC over one stream. Either side cancels by resetting the stream."""
+"""Sends and receives the messages and bodies of one RPC over one stream. Either side cancels by resetting it."""
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -11,7 +11,7 @@ from cluster.transport.rpc.framing import FrameReader, FramingError, frame_messa
 
 
 class Call:
-    """One side of an RPC. Its methods raise TransportError and FramingError. One task may send while another receives."""
+    """One side of an RPC. Its methods raise TransportError and FramingError. One task may send as another receives."""
 
     def __init__(self, stream: CallStream) -> None:
         self._stream = stream

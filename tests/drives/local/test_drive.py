@@ -27,7 +27,7 @@ from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.drives.local import reconciler
 from cluster.drives.local.directory import RECONCILED
 from cluster.drives.local.health import ShardDamaged
-from cluster.drives.local.shards.files import list_shards, shard_path
+from cluster.drives.local.shards.files import shard_path
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.drives.rows import chosen_flags, superseded
 from cluster.register.anti_entropy import CheckPage, FindLacking, ListChecks
@@ -54,6 +54,7 @@ from tests.contracts.benches import (
     tombstone,
     uploading,
 )
+from tests.drives.directories import list_shards
 from tests.waiting import until
 
 LARGE = [bytes(BLOCK), b"the rest"]

@@ -13,10 +13,10 @@ from cluster.drives.drive import DriveError, DriveState
 from cluster.drives.local.file_threads import THREADS, FileThreads
 from cluster.drives.local.health import DriveHealth
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shards.files import list_shards
 from cluster.drives.local.shards.stage import LocalStage
 from cluster.register.messages import Failed
 from tests.contracts.benches import BLOCK, LocalBench, ask, header, query, stage
+from tests.drives.directories import list_shards
 from tests.waiting import until
 
 LARGE = [bytes(BLOCK), b"the rest"]

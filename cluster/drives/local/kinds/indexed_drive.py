@@ -82,10 +82,14 @@ class IndexedDrive(ABC):
         )
         self._reader = ReaderThread(storage.open_reader, threads.running, self._report_bug)
         self._commits = GroupCommit(
-            lambda batch, on_committed: self._writer.begin(batch, partial(self._end_commit, on_committed)),
-            soon, self._handle_commit_failure,
-            incarnation=runtime.rng.getrandbits(63), durable=storage.durable,
-        )  # fmt: skip
+            lambda batch, on_committed: self._writer.begin(
+                batch, partial(self._end_commit, on_committed)
+            ),
+            soon,
+            self._handle_commit_failure,
+            incarnation=runtime.rng.getrandbits(63),
+            durable=storage.durable,
+        )
         self._reads = GroupRead(
             lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
             soon, self.health.fail,
@@ -378,7 +382,7 @@ class IndexedDrive(ABC):
 
     def pretend(self, fault: InjectedDiskFault) -> None:
         """Injects a disk fault, which lasts until the next call."""
-        inject_disk_fault(self._threads.running.brake, fault)
+        inject_disk_fault(self._threads.running.injector, fault)
         self._space.counts_as_full = fault is InjectedDiskFault.FULL
 
     # -- shutdown
@@ -389,7 +393,7 @@ class IndexedDrive(ABC):
         This returns within about eleven seconds, even if the disk hangs.
         """
         if self.state in ANSWERING:
-            self._threads.running.brake.set(0.0)
+            self._threads.running.injector.set(0.0)
         with trio.move_on_after(8) as scope:
             scope.shield = True
             self._registers.rows.chosen_flags.write()

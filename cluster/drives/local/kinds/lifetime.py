@@ -24,7 +24,7 @@ async def run_drive(
 
     `open_storage` runs in a thread, and its errors propagate. A drive that was rolled back starts as FAULTY.
     """
-    threads = FileThreads(opening.brake)
+    threads = FileThreads(opening.injector)
     storage = await _open_in_thread(threads, open_storage)
     try:
         drive = make_drive(storage, threads)
@@ -53,8 +53,8 @@ async def _open_in_thread(threads: FileThreads, opening: Callable[[], _S]) -> _S
     is_given_up = False
 
     def work() -> _S:
-        threads.running.brake.hold()
-        threads.running.brake.check_write()
+        threads.running.injector.hold()
+        threads.running.injector.check_write()
         storage = opening()
         if is_given_up:
             storage.close()

@@ -58,7 +58,11 @@ def _load(scheme: str) -> DriveKind:
         kind: DriveKind = entry_point.load()()
     except ImportError as error:
         extras = ",".join(entry_point.extras)
-        advice = f": run `pip install '{entry_point.dist.name}[{extras}]'`" if extras and entry_point.dist else ""  # fmt: skip
+        advice = (
+            f": run `pip install '{entry_point.dist.name}[{extras}]'`"
+            if extras and entry_point.dist
+            else ""
+        )
         raise ConfigError(
             f"drives at {scheme}:// need a library that is missing ({error}){advice}"
         ) from error

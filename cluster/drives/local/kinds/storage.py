@@ -28,7 +28,7 @@ class DriveOpening:
     """Which drive is to be opened, and how.
 
     Attributes:
-        set_id: With `position`, the place for which the drive was formatted. Its layout overrides both.
+        set_id: With `position`, what the drive was formatted for. Its layout overrides both.
         acknowledged: The last commit that the drive is known to have reported as durable.
         quarantine: Whether the drive answers requests even if it was rolled back, and does no background work.
     """
@@ -38,13 +38,13 @@ class DriveOpening:
     position: int
     runtime: Runtime
     settings: DriveSettings
-    brake: DiskFaultInjector | None = None
+    injector: DiskFaultInjector | None = None
     acknowledged: int = 0
     quarantine: bool = False
 
 
 class DriveStorage(Protocol):
-    """An open index that no other process can write. All methods block, and raise errors that `classify_error` knows."""
+    """An open index that no other process can write. Its methods block, and `classify_error` knows their errors."""
 
     control: Control  # this and the next five are the values at the time of opening
     durable: int  # the number of the last commit

@@ -84,9 +84,8 @@ class _Pieces:
 
     def __init__(self, fd: int, size: int, files: FileOps) -> None:
         self._fd, self.size, self._files = fd, size, files
-        pages = (
-            min(size, _PIECE_BYTES) // _PAGE_BYTES + 2
-        )  # a block may begin in the middle of a page
+        # A block may begin in the middle of a page.
+        pages = min(size, _PIECE_BYTES) // _PAGE_BYTES + 2
         self._buffer = memoryview(mmap.mmap(-1, pages * _PAGE_BYTES))
         self._start = self._stop = 0
         self.bytes_read = 0

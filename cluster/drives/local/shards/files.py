@@ -256,12 +256,6 @@ def _open(path: Path, files: FileOps) -> int:
         raise ShardMissingError(path.name) from error
 
 
-def list_shards(root: Path) -> Iterator[tuple[DataId, int, Path]]:
-    """Yields every shard file of a drive, as `list_directory` does."""
-    for number in range(FANOUT):
-        yield from list_directory(root, number)
-
-
 def list_directory(root: Path, number: int) -> Iterator[tuple[DataId, int, Path]]:
     """Yields (data id, position, path) for each shard file in one fan-out directory.
 

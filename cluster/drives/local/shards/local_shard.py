@@ -31,7 +31,7 @@ class LocalShardFile:
 
     def read_cached(self, first: int, into: Sequence[memoryview]) -> bytes | None:
         """See LocalShard."""
-        if self._running.brake.delays_calls:
+        if self._running.injector.delays_calls:
             return None
         path = shard_path(self._root, self._header.data_id, self._header.position)
         try:

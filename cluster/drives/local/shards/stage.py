@@ -48,7 +48,8 @@ class LocalStage:
         """Registers the shard in `writing`, where it stays until it is stored or its row and file are removed.
 
         `discard_later` must arrange for its argument, which removes an aborted file, to run in a worker thread.
-        `awaits_record` says that this drive will soon commit the shard's record, so the row of a file can wait for that.
+        `awaits_record` says that this drive will soon commit the shard's record, so the row of a file can wait for
+        that.
         """
         self._root, self._cluster, self._header = root, cluster, header
         self._health, self._rows, self._threads, self._files = health, rows, threads, files

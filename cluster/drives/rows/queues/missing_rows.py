@@ -16,8 +16,7 @@ MISSING_ROWS_KEPT = 10_000
 class KnownMissingRows:
     """A FIFO queue of missing rows, each with the ballot of its chosen state, or None if the row is corrupt."""
 
-    def __init__(self, limit: int = MISSING_ROWS_KEPT) -> None:
-        self._limit = limit
+    def __init__(self) -> None:
         self._rows: dict[RowKey, Ballot | None] = {}
 
     def __len__(self) -> int:
@@ -29,7 +28,7 @@ class KnownMissingRows:
         if row in self._rows:
             if known is not None and (ballot is None or ballot > known):
                 self._rows[row] = ballot
-        elif len(self._rows) < self._limit:
+        elif len(self._rows) < MISSING_ROWS_KEPT:
             self._rows[row] = ballot
 
     def drop_up_to(self, row: RowKey, ballot: Ballot) -> None:

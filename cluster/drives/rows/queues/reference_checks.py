@@ -19,7 +19,7 @@ from functools import partial
 import msgspec
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
-from cluster.base.ids import DataId, RowKey, UploadId, data_id_hlc
+from cluster.base.ids import NO_DATA_ID, DataId, RowKey, UploadId, data_id_hlc
 from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
@@ -195,7 +195,7 @@ class ReferenceChecks:
 
     async def has_outgoing(self, matters: Callable[[ReferenceCheck], bool]) -> bool:
         """Returns whether any undelivered check satisfies `matters`. This may read all checks. Raises DriveError."""
-        after = DataId(bytes(16))
+        after = NO_DATA_ID
         while rows := await self._reads.run(partial(_read_outgoing, after)):
             checks = [self._read(row) for row in rows]
             if any(map(matters, checks)):
