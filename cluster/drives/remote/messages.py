@@ -61,6 +61,8 @@ _Lengths = Annotated[
 _Crcs = Annotated[bytes, msgspec.Meta(max_length=CRC_BYTES * MAX_BLOCKS)]  # see block_crcs
 _Name = Annotated[bytes, msgspec.Meta(min_length=1, max_length=256)]
 _Bytes = Annotated[bytes, msgspec.Meta(max_length=1 << 20)]
+# A body of 5 GiB with one data shard has 1.25 MiB of stripe digests, and a little more if it is encrypted.
+_Digests = Annotated[bytes, msgspec.Meta(max_length=3 << 19)]
 
 
 class ShardName(Wire, frozen=True):
@@ -154,7 +156,7 @@ class WriteShard(Wire, frozen=True, tag=2):
     size_hint: Uint63
     lengths: _Lengths
     crcs: _Crcs
-    digests: _Bytes
+    digests: _Digests
 
 
 ShardOperation = ReadBlocks | WriteShard
@@ -262,7 +264,7 @@ class StageBlocks(Wire, frozen=True, tag=1):
 class StageClose(Wire, frozen=True, tag=2):
     """The last message of a stage, which makes the shard durable."""
 
-    digests: _Bytes
+    digests: _Digests
 
 
 # -- replies; those from a drive include its state, which saves the caller a request
@@ -300,7 +302,7 @@ class Digests(Wire, frozen=True, tag=4):
     """Concatenated stripe digests."""
 
     state: DriveState
-    digests: _Bytes
+    digests: _Digests
 
 
 class Size(Wire, frozen=True, tag=5):

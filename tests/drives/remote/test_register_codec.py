@@ -9,6 +9,7 @@ from hypothesis import given, strategies as st
 from cluster.base.clock import BALLOT_ZERO, MAX_LOGICAL, MAX_PROPOSER, Ballot
 from cluster.base.ids import BucketId, DataId, OpId, RowKey, UploadId
 from cluster.base.wire import MAX_HLC, Header, StrictCodec, WireError
+from cluster.drives.drive import DriveState
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import (
     MAX_ROW,
@@ -20,6 +21,8 @@ from cluster.drives.remote.register_codec import (
     unpack_reply,
     unpack_request,
 )
+from cluster.erasure.shard_format import DIGEST_BYTES
+from cluster.layout.document import BLOCK_BYTES
 from cluster.register import messages
 from cluster.register.anti_entropy import (
     BucketFence,
@@ -96,6 +99,7 @@ from cluster.register.records import (
     encode_state,
 )
 from cluster.register.remote_bodies import ReferenceCheck
+from s3.bodies.decoding import MAX_PUT_BYTES
 
 ROW = RowKey(b"b" * 16 + b"okey")
 BALLOT = Ballot(MAX_HLC, MAX_LOGICAL, MAX_PROPOSER)
@@ -394,3 +398,11 @@ def test_a_bound_that_is_longer_than_any_row_is_sent_as_an_equivalent_one(middle
     assert scan.start == scan.stop == page.next
     for row in (stem + other, bound[:MAX_ROW]):
         assert (row < scan.start) == (row < bound)
+
+
+def test_the_digests_of_the_largest_body_with_one_data_shard_fit_into_an_rpc():
+    digests = bytes(DIGEST_BYTES * (MAX_PUT_BYTES + (100 << 20)) // BLOCK_BYTES)  # with encryption
+    close = rpc.StageClose(digests)
+    assert rpc.STAGES.decode(rpc.STAGES.encode(close)) == close
+    reply = rpc.ReplyMessage(HEADER, rpc.Digests(DriveState.ACTIVE, digests))
+    assert rpc.REPLIES.decode(rpc.REPLIES.encode(reply)) == reply
