@@ -83,7 +83,7 @@ def test_a_replaced_drive_rebuilds_then_votes_then_is_complete():
     )
     assert position.previous == drive_ref(1, 0)  # still a source of shards
     whole = complete_data(voting, FIRST)
-    assert (at(whole, FIRST).data, at(whole, FIRST).previous) == ("complete", None)
+    assert (at(whole, FIRST).data_complete, at(whole, FIRST).previous) == (True, None)
 
 
 def test_activation_needs_rows_of_a_read_quorum_that_had_adopted_the_epoch():
