@@ -21,7 +21,7 @@ from cluster.drives.index.schema import SqlConnection
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.counts import Counts
-from cluster.register.messages import ScanRow, Skip
+from cluster.register.messages import CHOSEN, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 
 _Db = TypeVar("_Db", bound=SqlConnection)
@@ -159,10 +159,20 @@ class SqlIndex(ABC, Generic[_Db]):
         found = [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows]
         return found, _next_key(found[-1].row) if len(found) == limit else bound
 
-    def _skip_rows(self, source: str, start: RowKey, stop: RowKey | None) -> RowKey | None:
-        """Returns the key ROWS_PASSED rows after `start`, which bounds one read, or None if the range is shorter."""
+    def find_unchosen(self, start: RowKey, count: int) -> tuple[list[RowAt], RowKey | None]:
+        """See IndexReads."""
+        bound = self._skip_rows("head WHERE", start, None, count)
+        span, arguments = _span(start, bound)
+        sql = f"SELECT row, ballot FROM head WHERE {span} AND flags & {CHOSEN} = 0 ORDER BY row"
+        rows = self._db.execute(sql, arguments).fetchall()
+        return [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows], bound
+
+    def _skip_rows(
+        self, source: str, start: RowKey, stop: RowKey | None, count: int = ROWS_PASSED
+    ) -> RowKey | None:
+        """Returns the key `count` rows after `start`, which bounds one read, or None if the range is shorter."""
         span, arguments = _span(start, stop)
-        sql = f"SELECT row FROM {source} {span} ORDER BY row LIMIT 1 OFFSET {ROWS_PASSED}"
+        sql = f"SELECT row FROM {source} {span} ORDER BY row LIMIT 1 OFFSET {count}"
         found = self._one(sql, arguments)
         return RowKey(found[0]) if found is not None else None
 
@@ -293,7 +303,11 @@ class SqlIndex(ABC, Generic[_Db]):
     def count_missing_shards(self, without: Collection[DataId]) -> int:
         """See IndexReads."""
         sql = "SELECT count(*) FROM heal WHERE data_id=?"
-        return self.count("heal") - sum(int(self._one(sql, (one,))[0]) for one in without)
+        ignored = sum(int(self._one(sql, (one,))[0]) for one in without)
+        return self._count_queued_repairs() - ignored
+
+    def _count_queued_repairs(self) -> int:
+        return self.count("heal")
 
     def backlog(self, without: Collection[DataId]) -> Backlog:
         """See IndexReads."""

@@ -178,6 +178,10 @@ class IndexReads(Protocol):
         """Returns up to `limit` chosen tombstones older than `before_ms`, and a cursor as `scan_past` does."""
         ...
 
+    def find_unchosen(self, start: RowKey, count: int) -> tuple[list[RowAt], RowKey | None]:
+        """Returns those of the next `count` rows that lack the chosen flag, and the key that follows, or None."""
+        ...
+
     def scan_heads(self, start: RowKey, stop: RowKey | None, limit: int) -> list[HeadRow]:
         """Returns up to `limit` rows of a range without verifying checksums, for use in deleting them."""
         ...

@@ -15,12 +15,10 @@ import apsw.sqlite_extra
 
 from cluster.base.ids import BucketId
 from cluster.drives.index.queries import SqlIndex
-from cluster.drives.index.rows import (
-    Batch,
-)
+from cluster.drives.index.rows import ROWS_PASSED, Batch
 from cluster.drives.index.scans import CheckedRow, read_joined
 from cluster.drives.index.schema import INDEX_SCHEMA, SCHEMA_VERSION, IndexVersionError
-from cluster.drives.index.totals import create_total_triggers, read_totals
+from cluster.drives.index.totals import QUEUED_REPAIRS, create_total_triggers, read_totals
 from cluster.drives.index.wal_link import keep_log, restore_log
 from cluster.drives.index.writes import create_triggers, transaction, write_batch
 from cluster.register.counts import Counts
@@ -167,6 +165,15 @@ class Index(SqlIndex[apsw.Connection]):
     def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
         """See IndexReads."""
         return read_totals(self._db, buckets)
+
+    def _count_queued_repairs(self) -> int:
+        """Counts a short queue, so that an empty one is never reported on the strength of a total alone."""
+        counted = int(
+            self._one(f"SELECT count(*) FROM (SELECT 1 FROM heal LIMIT {ROWS_PASSED})")[0]
+        )
+        if counted < ROWS_PASSED:
+            return counted
+        return max(counted, int(self.value(QUEUED_REPAIRS) or 0))
 
     def spare_bytes(self) -> int:
         """See IndexReads."""

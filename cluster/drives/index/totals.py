@@ -1,6 +1,6 @@
-"""The table `usage`, which holds the sum of the counts of each bucket's rows. See cluster.register.counts.
+"""The totals of an index: the usage of each bucket (see cluster.register.counts), and the length of the repair queue.
 
-Triggers on the table `head` maintain it, so no write can change a row without changing the total.
+Triggers on the tables `head` and `heal` maintain them, so no write can change a row without changing the total.
 """
 
 from collections.abc import Sequence
@@ -40,6 +40,12 @@ _SUBTRACT = (
     "CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers "
     f"BEGIN {SUBTRACT_FROM_TOTALS} END"
 )
+QUEUED_REPAIRS = "queued_repairs"  # control value: the number of rows in `heal`
+_COUNT_REPAIRS = f"""
+CREATE TEMP TRIGGER count_repairs_{{event}} AFTER {{event}} ON main.heal BEGIN
+INSERT INTO ctl VALUES ('{QUEUED_REPAIRS}', CAST(max({{step}}, 0) AS BLOB))
+ON CONFLICT(name) DO UPDATE SET value = CAST(max(CAST(value AS INTEGER) + {{step}}, 0) AS BLOB);
+END"""
 # One step returns all totals, because a thread has to compete for the GIL after each step.
 _READ = f"""
 SELECT json_group_array(json_array({", ".join(f"ifnull({one}, 0)" for one in _TOTALS)}) ORDER BY key)
@@ -53,6 +59,8 @@ def create_total_triggers(db: apsw.Connection) -> None:
     db.execute("PRAGMA recursive_triggers=ON", can_cache=False)
     db.execute(_ADD, can_cache=False)
     db.execute(_SUBTRACT, can_cache=False)
+    for event, step in (("INSERT", 1), ("DELETE", -1)):
+        db.execute(_COUNT_REPAIRS.format(event=event, step=step), can_cache=False)
 
 
 def pack_counts(counts: Counts) -> tuple[int, int, int, int]:

@@ -42,13 +42,13 @@ from cluster.register.anti_entropy import (
     SyncRow,
 )
 from cluster.register.keys import bucket_of, is_part
-from cluster.register.messages import CHOSEN, Done, Failed, Learn, Reply, ReplyTo
+from cluster.register.messages import Done, Failed, Learn, Reply, ReplyTo
 from cluster.register.records import BOTTOM, BodyId
 
 _PURGED_BUDGET = 16 << 20  # bytes for tracking purged rows; older purges share one batch number
 _PURGE_BYTES = 200  # memory per tracked row, without its key
 _ROWS_AT_A_TIME = 64
-_SCAN_PAGE_ROWS = 256
+_SEARCHED_ROWS = 4096  # for undecided rows at a time; about 1 MiB of the index
 
 
 AntiEntropyRequest: TypeAlias = (
@@ -162,13 +162,14 @@ class RowComparison:
             if self._searched_for == left_out:
                 return
             await self._commits.committed(self._commits.newest)  # the index must show these rows
-        rows = await self._reads.run(lambda index: index.scan_flags(start, None, _SCAN_PAGE_ROWS))
+        rows, following = await self._reads.run(
+            lambda index: index.find_unchosen(start, _SEARCHED_ROWS)
+        )
         if start == FIRST_ROW:
             self._searched_for = left_out
-        for row, ballot, flags in rows:
-            if not flags & CHOSEN:
-                self._note_undecided(RowAt(row, ballot))
-        self._next_row = RowKey(rows[-1][0] + b"\0") if len(rows) == _SCAN_PAGE_ROWS else FIRST_ROW
+        for row in rows:
+            self._note_undecided(row)
+        self._next_row = following or FIRST_ROW
 
     def _note_undecided(self, stored: RowAt) -> None:
         """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""

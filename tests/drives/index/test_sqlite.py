@@ -10,6 +10,7 @@ from functools import partial
 import apsw
 import pytest
 
+import cluster.drives.index.sqlite as sqlite_module
 import cluster.drives.rows.common_prefixes as roll_up_module
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
@@ -29,6 +30,7 @@ from cluster.drives.index.sqlite import (
     PAGE_BYTES,
     Index,
 )
+from cluster.drives.index.totals import QUEUED_REPAIRS
 from cluster.drives.rows.common_prefixes import roll_up
 from cluster.register.counts import NO_COUNTS, Counts
 from cluster.register.keys import object_row
@@ -212,6 +214,7 @@ def everything_in(index):
         "totals": index.totals([BucketId(b"x" * 16), BUCKET]),
         "backlog": [index.backlog(data[:count]) for count in (0, 2)],
         "heal": index.count("heal"),
+        "unchosen": [index.find_unchosen(first, count) for count in (2, 99)],
         "hints": index.hints_after(first, None, 99),
         "garbage": sorted(index.due_garbage(99, 99)),
         "checks": [sorted(index.checks_after(kind, DataId(b""), 99)) for kind in (1, 2)],
@@ -228,6 +231,18 @@ def test_every_change_does_the_same_as_in_the_simulators_index(index, seed):
         index.apply(batch)
         memory.apply(batch)
         assert everything_in(index) == everything_in(memory)
+        assert int(index.value(QUEUED_REPAIRS) or 0) == index.count("heal")
+
+
+def test_a_long_repair_queue_is_not_read_to_its_end_to_be_counted(index, monkeypatch):
+    """Every status asks for the length, and during a rebuild the queue has an entry for each shard of the drive."""
+    monkeypatch.setattr(sqlite_module, "ROWS_PASSED", 10)
+    index.apply(Batch(repair={(DataId(b"%016d" % n), 0): OWNER for n in range(2000)}))
+    index.apply(Batch(drop_garbage=[DataId(b"%016d" % 7)]))
+    pages = index._db.status(apsw.SQLITE_DBSTATUS_CACHE_MISS)[0]
+    index.drop_cache()
+    assert index.count_missing_shards([DataId(b"%016d" % 8)]) == 1998
+    assert index._db.status(apsw.SQLITE_DBSTATUS_CACHE_MISS)[0] - pages < 10
 
 
 def test_a_row_with_the_content_of_another_is_detected(index, tmp_path):

@@ -219,6 +219,12 @@ class MemoryIndex:
         more = RowKey(found[limit - 1].row + b"\0") if len(found) > limit else None
         return found[:limit], more
 
+    def find_unchosen(self, start: RowKey, count: int) -> tuple[list[RowAt], RowKey | None]:
+        """See IndexReads."""
+        heads = list(self._between(start, None, count + 1))
+        found = [RowAt(head.row, head.ballot) for head in heads[:count] if not head.flags & CHOSEN]
+        return found, heads[count].row if len(heads) > count else None
+
     def scan_heads(self, start: RowKey, stop: RowKey | None, limit: int) -> list[HeadRow]:
         """See IndexReads."""
         return list(self._between(start, stop, limit))

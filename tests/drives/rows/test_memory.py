@@ -2,11 +2,12 @@
 
 import trio
 
+from cluster.drives.index.rows import Batch, HeadRow
 from cluster.drives.rows.queues import undecided_rows
 from cluster.drives.rows.queues.undecided_rows import UNDECIDED_SECONDS
 from cluster.register.anti_entropy import GetBallots, HeldBallots, ListMissing, MissingRows, RowAt
 from cluster.register.keys import object_row
-from cluster.register.messages import Accepted, Done, Value
+from cluster.register.messages import CHOSEN, Accepted, Done, Value
 from tests.contracts.benches import (
     BUCKET,
     ROW,
@@ -81,6 +82,20 @@ async def test_an_undecided_row_that_did_not_fit_into_memory_is_found(autojump_c
         await trio.sleep(2 * UNDECIDED_SECONDS)
         listed = await expect(drive, ListMissing(limit=10, epoch=1), MissingRows)
         assert [item.row for item in listed.rows] == [OTHER]
+
+
+async def test_the_search_for_undecided_rows_passes_thousands_of_rows_in_a_sweep(autojump_clock):
+    bench = MemoryBench()
+    ballot, last = at(bench, 1), object_row(BUCKET, b"last")
+    async with bench.open() as drive:
+        rows = {object_row(BUCKET, b"%d" % n): CHOSEN for n in range(8000)} | {last: 0}
+        heads = {row: HeadRow(row, ballot, flags, b"", b"") for row, flags in rows.items()}
+        drive.disk.index.apply(Batch(heads=heads))
+        for _ in range(2):
+            await drive.collect()
+        await trio.sleep(2 * UNDECIDED_SECONDS)
+        listed = await expect(drive, ListMissing(limit=10, epoch=1), MissingRows)
+        assert [item.row for item in listed.rows] == [last]
 
 
 async def test_a_message_that_waits_for_a_compared_row_changes_the_cached_one(autojump_clock):
