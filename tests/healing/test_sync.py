@@ -85,6 +85,17 @@ async def test_a_row_that_all_sources_hold_is_copied_once(autojump_clock):
         assert len(installed) == len(set(installed)) == 8
 
 
+async def test_the_fences_of_many_buckets_share_commits(autojump_clock):
+    async with world() as w:
+        for number in range(100):
+            await w.ask(0, Fence(bucket=b"%016d" % number, bucket_epoch=2))
+        new, progress = await replace_last(w)
+        before = new.watermark
+        await sync(w.copier, new, w.drives[:3], progress, pages=PAGES)
+        assert len(new.disk.index.control().fences) == 100
+        assert new.watermark.durable - before.durable < 10
+
+
 async def test_it_takes_the_highest_ballot_also_where_nobody_knows_it_chosen(autojump_clock):
     """A state may have been chosen by the lost drive, one other, and a third that is never asked."""
     async with world() as w:

@@ -25,7 +25,7 @@ from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier, for_each, make_install
 from cluster.healing.settings import span_of
-from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow
+from cluster.register.anti_entropy import BucketFence, RaiseFloor, Sync, SyncPage, SyncRow
 from cluster.register.messages import CHOSEN, Done, Fence
 
 _TRIES = 3  # attempts to copy a row that keeps changing
@@ -153,11 +153,13 @@ async def _copy_fences(
         if not isinstance(reply, Done):
             return False
         progress.floor = floor
-    for bucket, bucket_epoch, dead, _ in page.fences:
-        fence = Fence(bucket=bucket, bucket_epoch=bucket_epoch, dead=dead)
-        if not isinstance(await copier.ask(drive, fence), Done):
-            return False
-    return True
+
+    async def copy(fence: BucketFence) -> bool:
+        request = Fence(bucket=fence.bucket, bucket_epoch=fence.bucket_epoch, dead=fence.dead)
+        return isinstance(await copier.ask(drive, request), Done)
+
+    # Concurrent fences share a commit. Each bucket whose settings were ever changed has one.
+    return not await for_each(page.fences, copier.settings.at_once, copy)
 
 
 async def _copy_row(
