@@ -120,7 +120,7 @@ class Transitions:
     async def _scan(self, scan: BucketScan) -> None:
         core, store = self._node.core, self._node.store
         first = await store.get_bucket(scan.name)
-        pages = KeyPages(store, first)
+        pages = KeyPages(store, first, self._rules_of(first).prefixes)
         while pages.has_more and scan.failures_in_a_row < _FAILURES_IN_A_ROW:
             await core.wait_until_expiry_runs()
             began = trio.current_time()

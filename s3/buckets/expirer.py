@@ -184,9 +184,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
 
     async def _expire_versions(self, bucket: Bucket, rules: Sequence[LifecycleRule]) -> int:
         """Removes expired versions page by page, and returns their number."""
-        if not any(rule.enabled for rule in rules):
-            return 0
-        removed, pages = 0, KeyPages(self.objects, bucket)
+        prefixes = [rule.prefix for rule in rules if rule.enabled and rule.expires_versions]
+        removed, pages = 0, KeyPages(self.objects, bucket, prefixes)
         while pages.has_more:
             await self.wait_running()
             began = trio.current_time()

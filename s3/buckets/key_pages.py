@@ -1,37 +1,43 @@
 """Lists the versions of a bucket for background scans, in pages that never split a key."""
 
+from collections import deque
+from collections.abc import Iterable
 from itertools import groupby
-
-import attrs
 
 from cluster.objects.model import Bucket, Objects, Version, VersionEntry, VersionPosition
 
 _PAGE = 1000
 
 
-@attrs.define
 class KeyPages:
-    """A cursor over the keys of a bucket."""
+    """A cursor over the keys of a bucket that begin with any of `prefixes`. Other keys are not read."""
 
-    _objects: Objects
-    _bucket: Bucket
-    _position: VersionPosition | None = attrs.field(init=False, default=VersionPosition(b""))
-    _held: list[VersionEntry] = attrs.field(init=False, factory=list)
+    def __init__(self, objects: Objects, bucket: Bucket, prefixes: Iterable[str] = ("",)) -> None:
+        self._objects, self._bucket = objects, bucket
+        self._prefixes = deque[bytes]()  # in order, and none begins with another
+        for prefix in sorted(prefix.encode() for prefix in prefixes):
+            if not self._prefixes or not prefix.startswith(self._prefixes[-1]):
+                self._prefixes.append(prefix)
+        self._position: VersionPosition | None = None  # within the first prefix
+        self._held: list[VersionEntry] = []
 
     @property
     def has_more(self) -> bool:
         """Whether there is another page."""
-        return self._position is not None
+        return bool(self._prefixes)
 
     async def read(self) -> list[tuple[bytes, list[Version]]]:
         """Returns the next keys, possibly none, each with all its versions, newest first. Raises ClusterError."""
-        assert self._position is not None
+        prefix = self._prefixes[0]
+        start = VersionPosition(prefix) if self._position is None else self._position
         page = await self._objects.list_versions(
-            self._bucket, prefix=b"", delimiter=b"", start=self._position, limit=_PAGE
+            self._bucket, prefix=prefix, delimiter=b"", start=start, limit=_PAGE
         )
         entries, self._position = [*self._held, *page.entries], page.resume
+        if page.resume is None:
+            self._prefixes.popleft()
         # The versions of the last key may continue on the next page.
-        last = entries[-1].key if self.has_more else None
+        last = None if page.resume is None else entries[-1].key
         self._held = [entry for entry in entries if entry.key == last]
         return [
             (key, [entry.version for entry in group if entry.version is not None])

@@ -65,6 +65,12 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         """The tiers to which the rule moves versions."""
         return [one.storage_class for one in (*self.transitions, *self.old_transitions)]
 
+    @property
+    def expires_versions(self) -> bool:
+        """Whether the rule can remove versions or delete markers."""
+        ages = self.days, self.date, self.old_days
+        return bool(self.marker) or any(age is not None for age in ages)
+
     def is_about(self, key: str, size: int, tags: Mapping[str, str]) -> bool:
         """Returns whether an object matches the rule's filter."""
         return (

@@ -34,7 +34,12 @@ class TransitionRules(msgspec.Struct, frozen=True):
     @property
     def are_active(self) -> bool:
         """Whether an enabled rule has a transition."""
-        return any(rule.enabled and rule.storage_classes for rule in self.rules)
+        return bool(self.prefixes)
+
+    @property
+    def prefixes(self) -> list[str]:
+        """The prefixes of the enabled rules that have a transition."""
+        return [rule.prefix for rule in self.rules if rule.enabled and rule.storage_classes]
 
     def find_tier(
         self, key: str, versions: Sequence[StoredVersion], index: int, present: str, now: float

@@ -236,6 +236,29 @@ async def test_a_round_removes_what_has_expired_and_nothing_else(autojump_clock)
     assert (await client("GET", "/kept", "versions")).texts("DeleteMarker/Key") == []
 
 
+async def test_a_round_reads_only_the_keys_that_a_rule_can_remove(autojump_clock):
+    read = []
+
+    class Counting(FakeObjects):
+        async def list_versions(self, bucket, **options):
+            page = await super().list_versions(bucket, **options)
+            read.extend(entry.key for entry in page.entries)
+            return page
+
+    client, objects = Client(), Counting()
+    objects.buckets, objects.rows = client.objects.buckets, client.objects.rows
+    rules = [rule(about=f"<Filter><Prefix>{one}</Prefix></Filter>") for one in ("d", "b/c", "b/")]
+    await client("PUT", "/bkt")
+    await client(
+        "PUT", "/bkt", "lifecycle", body=document(*rules, rule(ABORT), rule(status="Disabled"))
+    )
+    for key in ("a", "b/a", "b/c", "c", "d", "e"):
+        await client("PUT", f"/bkt/{key}")
+    await expirer(objects, START_MS / 1000 + 9 * DAY_SECONDS, []).run_once()
+    assert read == [b"b/a", b"b/c", b"d"]
+    assert (await client("GET", "/bkt")).texts("Contents/Key") == ["a", "c", "e"]
+
+
 async def bucket_with_a_rule_an_object_and_an_upload():
     client = Client()
     await client("PUT", "/bkt")
