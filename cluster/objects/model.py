@@ -1,6 +1,7 @@
 """The interface between S3 and the object store: buckets, objects, uploads, listings, and the operations on them."""
 
 import enum
+import sys
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
@@ -362,8 +363,10 @@ class Objects(Protocol):
         """
         ...
 
-    async def list_buckets(self) -> Sequence[Bucket]:
-        """Lists all buckets, sorted by name."""
+    async def list_buckets(
+        self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
+    ) -> Sequence[Bucket]:
+        """Lists the first `limit` buckets, in order, whose names begin with `prefix` and sort after `after`."""
         ...
 
     async def delete_bucket(self, bucket: Bucket) -> None:

@@ -1,5 +1,6 @@
 """The object store of a process, which implements every operation that the S3 layer calls."""
 
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -11,13 +12,13 @@ from cluster.base.clock import HybridClock
 from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.ids import NodeId, UploadId
 from cluster.base.runtime import Runtime
-from cluster.base.supervision import Background
+from cluster.base.supervision import Background, run_for_each
 from cluster.drives.drive import Drive
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef, Table
 from cluster.metadata.usage import read_usage
 from cluster.objects import multipart
-from cluster.objects.buckets.catalog import Buckets
+from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE, Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
 from cluster.objects.free_space import FreeSpaceMeter
@@ -156,9 +157,11 @@ class ObjectStore:
         self.requests += bucket is not None
         return bucket
 
-    async def list_buckets(self) -> Sequence[Bucket]:
+    async def list_buckets(
+        self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
+    ) -> Sequence[Bucket]:
         """See Objects."""
-        return await self._buckets.list()
+        return await self._buckets.list(prefix=prefix, after=after, limit=limit)
 
     async def usage(self, buckets: Sequence[Bucket]) -> Sequence[Counts]:
         """Returns what each of these distinct buckets holds, without a scan. Raises QuorumError."""
@@ -214,7 +217,12 @@ class ObjectStore:
         quotas, owner = self.context.quotas, buckets[0].owner
         if quota is not None:
             await quotas.begin(owner, buckets)
-        changed = [await self._buckets.set_quota(bucket, quota) for bucket in buckets]
+        changed: list[Bucket] = []
+
+        async def change(bucket: Bucket) -> None:
+            changed.append(await self._buckets.set_quota(bucket, quota))
+
+        await run_for_each(buckets, change, BUCKETS_AT_ONCE)
         if quota is None:
             await quotas.forget(owner, changed)
             return
@@ -232,11 +240,15 @@ class ObjectStore:
 
     async def review_quota(self, bucket: Bucket) -> None:
         """See Objects."""
-        wanted = bucket.quota or await self.first_quota(bucket.owner, bucket.creator)
-        if wanted != bucket.quota:
-            await self._set_quotas([bucket], wanted)
-        elif wanted is not None:
-            await self.context.quotas.begin(bucket.owner, [bucket])
+        # The ledger grows with the buckets, so it is read anew only for one that seems to need a change.
+        if not (await self.context.quotas.find_ledger(bucket.owner)).agrees_with(bucket):
+            wanted = bucket.quota or await self.first_quota(bucket.owner, bucket.creator)
+            if wanted != bucket.quota:
+                await self._set_quotas([bucket], wanted)
+                return
+            if wanted is not None:
+                await self.context.quotas.begin(bucket.owner, [bucket])
+        if bucket.quota is not None:
             await self._count_earlier_parts(bucket)
 
     # -- objects

@@ -36,7 +36,7 @@ async def _warn_of_bucket(node: Node, emit: Emit) -> None:
     buckets = None
     while buckets is None:
         try:
-            buckets = await node.store.list_buckets()
+            buckets = await node.store.list_buckets(prefix="minio", limit=1)
         except UnavailableError:
             await trio.sleep(_RETRY_SECONDS)
     if any(bucket.name == "minio" for bucket in buckets):

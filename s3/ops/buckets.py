@@ -27,6 +27,8 @@ _MAX_CONFIGURATION_BYTES = 64 * 1024
 _LOCK = b"x-amz-bucket-object-lock-enabled"
 _REGION = re.compile(r"[A-Za-z0-9._:-]{0,64}")
 _MAX_BUCKETS = 10_000
+_LEAST_READ = 100  # buckets at a time, because those of other accounts are skipped
+_BEYOND_NAMES = 64  # characters; no bucket's name is as long
 _END_OF_LIST = "<IsTruncated>false</IsTruncated>"
 
 
@@ -60,16 +62,23 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
     if not 1 <= limit <= _MAX_BUCKETS:
         raise invalid_argument("max-buckets", limit_text)
     region = partial(_region_of, context, request)
-    found = [
-        bucket
-        for bucket in await context.objects.list_buckets()
-        if bucket.owner == owner
-        and bucket_owner_id(bucket) == request.identity.owner_id
-        and bucket.name > after
-        and bucket.name.startswith(prefix or "")
-        and query.get("bucket-region") in {None, "", region(bucket)}
-        and request.access.allows(Need(request.target.action, bucket.name))
-    ]
+    found: list[Bucket] = []
+    wanted = max(limit + 1, _LEAST_READ)
+    while len(found) <= limit:
+        page = await context.objects.list_buckets(
+            prefix=(prefix or "")[:_BEYOND_NAMES], after=after[:_BEYOND_NAMES], limit=wanted
+        )
+        found += [
+            bucket
+            for bucket in page
+            if bucket.owner == owner
+            and bucket_owner_id(bucket) == request.identity.owner_id
+            and query.get("bucket-region") in {None, "", region(bucket)}
+            and request.access.allows(Need(request.target.action, bucket.name))
+        ]
+        if len(page) < wanted:
+            break
+        after = page[-1].name
     rows = [
         f"<Bucket>{element('Name', bucket.name)}{element('CreationDate', timestamp(bucket.created_ms))}"
         f"{element('BucketRegion', region(bucket))}</Bucket>"

@@ -1,6 +1,7 @@
 """An `Objects` in memory: the register's own rules over a dict, and bodies beside them. No drives, no quorum, no clock."""
 
 import hashlib
+import sys
 from collections.abc import Callable, Sequence
 
 import attrs
@@ -162,8 +163,11 @@ class FakeObjects:
     def cached_bucket(self, name: str) -> Bucket | None:
         return None
 
-    async def list_buckets(self) -> Sequence[Bucket]:
-        return [self.buckets[name] for name in sorted(self.buckets)]
+    async def list_buckets(
+        self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
+    ) -> Sequence[Bucket]:
+        names = [name for name in sorted(self.buckets) if name.startswith(prefix) and name > after]
+        return [self.buckets[name] for name in names[:limit]]
 
     async def delete_bucket(self, bucket: Bucket) -> None:
         if any(row[0] == bucket.bucket_id and s.versions for row, s in self.rows.items()):

@@ -59,9 +59,10 @@ class AccountInfo(QuotaUsage, frozen=True):
 
 
 class ListAllBuckets(AdminRequest[list[BucketInfo]], frozen=True):
-    """Lists the buckets of all accounts."""
+    """Lists the buckets of all accounts, or only the named one."""
 
     route = "GET /buckets"
+    bucket: str = ""
 
 
 class ListBucketUsage(AdminRequest[list[BucketUsage]], frozen=True):

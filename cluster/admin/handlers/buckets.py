@@ -1,6 +1,6 @@
 """Handles the operations on buckets, accounts and quotas."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 
 from cluster.admin.api import buckets as api
@@ -36,8 +36,13 @@ async def add_up_usage(
     return totals.__getitem__
 
 
-async def _list_buckets(context: AdminContext, _: api.ListAllBuckets) -> list[api.BucketInfo]:
-    buckets = await context.node.store.list_buckets()
+async def _find_buckets(context: AdminContext, name: str) -> Sequence[Bucket]:
+    store = context.node.store
+    return [await store.get_bucket(name)] if name else await store.list_buckets()
+
+
+async def _list_buckets(context: AdminContext, request: api.ListAllBuckets) -> list[api.BucketInfo]:
+    buckets = await _find_buckets(context, request.bucket)
     usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.name)
     return [
         api.BucketInfo(
@@ -53,10 +58,7 @@ async def _list_buckets(context: AdminContext, _: api.ListAllBuckets) -> list[ap
 
 
 async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> list[api.BucketUsage]:
-    store = context.node.store
-    buckets = (
-        [await store.get_bucket(request.bucket)] if request.bucket else await store.list_buckets()
-    )
+    store, buckets = context.node.store, await _find_buckets(context, request.bucket)
     savings = await read_savings(store.context, buckets)
     return [
         api.BucketUsage(
@@ -83,13 +85,13 @@ async def _list_accounts(context: AdminContext, _: api.ListAccounts) -> list[api
     users, buckets = await node.directory.users(), await node.store.list_buckets()
     created = [(account.name, account.created_ms) for account in await node.directory.accounts()]
     usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.owner)
+    users_of = Counter(user.account for user in users)
+    buckets_of = Counter(bucket.owner for bucket in buckets)
     rows = []
     for name, created_ms in [(DEFAULT_ACCOUNT, None), *created]:
         ledger = await node.store.context.quotas.read(name)
         rows.append(api.AccountInfo(
-            account=name, created_ms=created_ms,
-            users=sum(user.account == name for user in users),
-            buckets=sum(bucket.owner == name for bucket in buckets),
+            account=name, created_ms=created_ms, users=users_of[name], buckets=buckets_of[name],
             **quota_fields(ledger.quota, usage_of(name)),
         ))  # fmt: skip
     return rows

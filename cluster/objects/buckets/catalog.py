@@ -12,6 +12,7 @@ until the mark is removed.
 """
 
 import contextlib
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
@@ -34,6 +35,7 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import BucketId
 from cluster.base.runtime import Runtime
+from cluster.base.supervision import run_for_each
 from cluster.drives.drive import ANSWERING
 from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef, Table
@@ -58,6 +60,7 @@ from cluster.topology.set_usage import UseSets
 _CACHE_BYTES = 64 * MIB
 _BUCKET_BYTES = 1000  # approximate size of a cached bucket, without its attributes
 MAX_FENCES = 8  # how many consecutive fences one operation retries past
+BUCKETS_AT_ONCE = 32  # are read or changed concurrently by an operation on many
 _MAX_TRIES = 8
 _MAX_CHANGE_TRIES = 32  # each concurrent change can cost two of them
 _ABANDONED_SECONDS = 60.0  # after this time a lookup removes the mark of an unfinished change
@@ -244,17 +247,28 @@ class Buckets:
             raise NotFoundError("bucket", bucket.name)
         return found
 
-    async def list(self) -> Sequence[Bucket]:
-        """Lists all buckets, sorted by name."""
-        buckets: list[Bucket] = []
-        for name, version_ballot in await recorded_names(self._table):
+    async def list(
+        self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
+    ) -> Sequence[Bucket]:
+        """See Objects.list_buckets. Records that are not cached are read concurrently."""
+        found: dict[str, Bucket] = {}
+
+        async def find(item: tuple[str, Ballot | None]) -> None:
+            name, version_ballot = item
             known = self._known.get(name)
             if known is not None and known.version_ballot == version_ballot:
-                buckets.append(known.bucket)
-                continue
+                found[name] = known.bucket
+                return
             with contextlib.suppress(NotFoundError):
-                buckets.append(await self.get(name))
-        return buckets
+                found[name] = await self.get(name)
+
+        while wanted := limit - len(found):  # some may have been deleted since the scan
+            names = await recorded_names(self._table, prefix=prefix, after=after, limit=wanted)
+            await run_for_each(names, find, BUCKETS_AT_ONCE)
+            if len(names) < wanted:
+                break
+            after = names[-1][0]
+        return [found[name] for name in sorted(found)]
 
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
         """Changes the versioning mode of a bucket.

@@ -1,5 +1,6 @@
 """Reads and writes bucket records. Each bucket name has one register in the system set."""
 
+import sys
 from contextlib import suppress
 
 import msgspec
@@ -89,14 +90,20 @@ async def recorded_buckets(table: Table) -> set[BucketId]:
     return ids
 
 
-async def recorded_names(table: Table) -> list[tuple[str, Ballot | None]]:
-    """Lists the name of every bucket with its record's version ballot, or None if the scan did not return that."""
+async def recorded_names(
+    table: Table, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
+) -> list[tuple[str, Ballot | None]]:
+    """Lists the names of buckets, each with its record's version ballot, or None if the scan did not return that.
+
+    See Objects.list_buckets for the arguments.
+    """
     low = system_row(_PREFIX)
+    first, last = (low + text.encode(errors="surrogatepass") for text in (prefix, after))
     names: list[tuple[str, Ballot | None]] = []
-    cursor: RowKey | None = low
-    while cursor is not None:
-        span = Span(start=cursor, stop=end_of(low), bucket_epoch=0)
-        found, cursor = await Scanner(table).scan([SYSTEM], span, 1000)
+    cursor: RowKey | None = RowKey(max(first, last + b"\0"))
+    while cursor is not None and len(names) < limit:
+        span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
+        found, cursor = await Scanner(table).scan([SYSTEM], span, min(limit - len(names), 1000))
         for item in found:
             state = item.state
             live = state.live if state is not None else None

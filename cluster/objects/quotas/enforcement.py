@@ -231,7 +231,7 @@ class Quotas:
     async def _reserve(self, bucket: Bucket) -> AsyncIterator[_Reservation]:
         """Yields an empty reservation, based on readings that are at most a second old."""
         self._prune()
-        ledger = await self._find_ledger(bucket.owner)
+        ledger = await self.find_ledger(bucket.owner)
         reservation = _Reservation(self._find_limits(bucket, ledger))
         for limit in reservation.limits:
             limit.tally.users += 1
@@ -259,7 +259,7 @@ class Quotas:
                 limits.append(_Limit(kind, name, quota, tally, read))
         return limits
 
-    async def _find_ledger(self, owner: str) -> Ledger:
+    async def find_ledger(self, owner: str) -> Ledger:
         """Returns a reading of the ledger that is at most a second old."""
         account = self._accounts.get(owner)
         if account is None:
@@ -279,7 +279,7 @@ class Quotas:
         """
         placements = {bucket.bucket_id: bucket.placement_sets}
         if kind != "bucket":
-            ledger = await self._find_ledger(bucket.owner)
+            ledger = await self.find_ledger(bucket.owner)
             placements |= ledger.placements(bucket.creator if kind == "user" else None)
         included = tally.written
         tally.stored = stored_usage(add_counts(await read_usage(self._table, placements)))

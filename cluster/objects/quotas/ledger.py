@@ -39,6 +39,12 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
         """Returns whether a bucket of this creator counts towards the quota of the account or of that user."""
         return bool(self.quota) or creator in self.users
 
+    def agrees_with(self, bucket: Bucket) -> bool:
+        """Returns whether a bucket is counted if and only if a quota applies to it, and is listed if it is counted."""
+        if bucket.quota or self.counts_for(bucket.creator):
+            return bucket.quota is not None and bucket.bucket_id in self.buckets
+        return bucket.quota is None
+
     def with_user_quota(self, name: str, quota: Quota) -> "Ledger":
         """Returns the ledger with a user's quota replaced. An unlimited quota removes the user's entry."""
         users = {other: has for other, has in self.users.items() if other != name}

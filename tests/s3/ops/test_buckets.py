@@ -58,6 +58,16 @@ async def test_buckets_are_listed_by_page(client: Client) -> None:
     assert (await client.refused("GET", "/", "max-buckets=0")).code == "InvalidArgument"
 
 
+async def test_a_page_of_buckets_continues_behind_many_of_other_accounts(client: Client) -> None:
+    for number in range(250):
+        await client.objects.create_bucket(f"c{number:03}", "other", b"")
+    for name in ("yyy", "zzz"):
+        await client("PUT", f"/{name}")
+    page = await client("GET", "/", "max-buckets=2")
+    assert page.texts("Buckets/Bucket/Name") == ["bkt", "yyy"]
+    assert page.text("ContinuationToken") == "yyy"
+
+
 @pytest.mark.parametrize(
     "name", ["ab", "Upper", "under_score", "-dash", "dash-", "1.2.3.4", "a..b", "x" * 64, "%C3%BC"]
 )

@@ -198,8 +198,7 @@ function editObjectLock(bucket, { isOn, mode, unit, length }) {
 }
 
 async function dedup(bucket, signal) {
-  const buckets = await api.get("/buckets", {}, { signal });
-  const isOn = buckets.some((one) => one.bucket === bucket && one.dedup);
+  const [{ dedup: isOn }] = await api.get("/buckets", { bucket }, { signal });
   const verb = isOn ? "Turn off" : "Turn on";
   const onclick = () =>
     editDialog({
@@ -219,8 +218,7 @@ async function dedup(bucket, signal) {
 }
 
 async function quota(bucket, signal) {
-  const usage =
-    (await api.get("/buckets", {}, { signal })).find((one) => one.bucket === bucket) ?? {};
+  const [usage] = await api.get("/buckets", { bucket }, { signal });
   return {
     content: [h("p", describeQuota(usage)), quotaMeter(usage)],
     actions:
