@@ -33,6 +33,7 @@ from tests.bench import (
     permissions,
     postgres,
     repair,
+    scale,
     transport,
     versus,
 )
@@ -72,8 +73,9 @@ CASES = {
     "postgres": postgres.postgres,
     "space": cleanup.space,
     "deletions": cleanup.deletions,
+    "scale": scale.scale,
 }
-ONLY_BY_NAME = {"postgres", "space", "deletions"}  # the last two take up to an hour each
+ONLY_BY_NAME = {"postgres", "space", "deletions", "scale"}  # the last three take up to an hour each
 COMPARED = [
     "small",
     "middle",

@@ -12,6 +12,11 @@ _START = {"seconds": 5}
 _PAGE = {"p50_ms": 15}
 _CALLS = {"ops": 15_000}
 _BESIDE_SHARDS = {"p99_ms": 15}
+# The measurements of the case `scale`. A flat cost is at most twice that in a small store.
+_FLAT = {"ratio": 0.5, **_WORKER_RSS}
+_REQUESTS = ("start", "crash", "list", "prefixes", "get", "put", "status", "some-buckets", "browse")
+_OF_ALL_BUCKETS = ("first-buckets", "buckets", "usage", "scrape", "overview", "bucket-page")
+_UPKEEP = ("settings-page", "idle", "replace", "scrub")
 
 Aim = Mapping[str, float]
 AIMS: Mapping[str, Aim] = {
@@ -51,6 +56,9 @@ AIMS: Mapping[str, Aim] = {
     "return.loaded": {"seconds": 60},
     "space.used": {"ratio": 0.91, "seconds": 3600},  # at most a tenth more
     "deletions.gone": {"seconds": 3600},
+    **{f"scale.objects-{name}": _FLAT for name in (*_REQUESTS, *_OF_ALL_BUCKETS, *_UPKEEP)},
+    **{f"scale.buckets-{name}": _FLAT for name in _REQUESTS},
+    **{f"scale.buckets-{name}": {} for name in (*_OF_ALL_BUCKETS, *_UPKEEP)},
     "restart.stopped": _START,
     "restart.killed": _START,
     "restart.list": _PAGE,

@@ -52,11 +52,11 @@ def restart(bench):
         _list_pages(bench, node, count, small)
 
 
-def fill_stopped(node, bucket, count):
+def fill_stopped(node, bucket, count, *options):
     """See tests.bench.fill."""
     done = subprocess.run(
         [sys.executable, "-m", "tests.bench.fill", f"{node.root}/drive{{1...{node.drives}}}",
-         str(node.state), bucket, str(count)],
+         str(node.state), bucket, str(count), *options],
         stdin=subprocess.DEVNULL, check=False, cwd=node.source,
     )  # fmt: skip
     assert done.returncode == 0, f"the loader's exit status is {done.returncode}"
@@ -73,7 +73,7 @@ def _started(loaded, row, case, count, note):
     listening = time.perf_counter() - began
     key = count // 2
     assert loaded.ask("GET", f"/million/{key_of(key).decode()}") == body_of(key), "wrong bytes"
-    page = loaded.ask("GET", "/million", query=_page_query(key_of(key - 1)))
+    page = loaded.ask("GET", "/million", query=page_query(key_of(key - 1)))
     assert page.count(b"<Key>") == PAGE_KEYS, "the listing is not complete"
     assert page.find(b"<Key>" + key_of(key) + b"</Key>") == page.find(b"<Key>"), "a key is missing"
     answered = time.perf_counter() - began
@@ -83,7 +83,8 @@ def _started(loaded, row, case, count, note):
     )  # fmt: skip
 
 
-def _page_query(after):
+def page_query(after):
+    """Returns the query for the page of a listing that follows a key."""
     return f"list-type=2&start-after={urllib.parse.quote(after.decode(), safe='')}"
 
 
@@ -91,7 +92,7 @@ def _count_keys(loaded, bucket):
     """The keys of a bucket, by listing all of it."""
     total, last = 0, b""
     while True:
-        page = loaded.ask("GET", f"/{bucket}", query=_page_query(last))
+        page = loaded.ask("GET", f"/{bucket}", query=page_query(last))
         total += page.count(b"<Key>")
         if b"<IsTruncated>true</IsTruncated>" not in page:
             return total
@@ -102,7 +103,7 @@ def _list_pages(bench, node, count, small):
     """Pages from all over the big bucket, beside the one of a small bucket."""
     starts = list(range(0, count - PAGE_KEYS, max(1, count // 500)))
     random.Random(1).shuffle(starts)
-    pages = [node.request("GET", "/million", query=_page_query(key_of(start))) for start in starts]
+    pages = [node.request("GET", "/million", query=page_query(key_of(start))) for start in starts]
     bench.report("restart.list", f"LIST 1,000 of {count} keys, 1 client", node.get_again(pages, 1))
     page = node.request("GET", "/bench", query="list-type=2&prefix=list%2F")
     bench.report(

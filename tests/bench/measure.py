@@ -89,8 +89,17 @@ def written_bytes(diskstats, major, minor):
 
 def process_bytes(pid):
     """Bytes that a running process has written to files so far, as far as they go to a disk."""
+    return _io_counter(pid, "write_bytes")
+
+
+def read_bytes(pid):
+    """Bytes that a running process has read from files so far, also from the page cache."""
+    return _io_counter(pid, "rchar")
+
+
+def _io_counter(pid, name):
     lines = Path(f"/proc/{pid}/io").read_text().splitlines()
-    return int(next(x for x in lines if x.startswith("write_bytes")).split()[1])
+    return int(next(x for x in lines if x.startswith(name)).split()[1])
 
 
 def ended_bytes():
