@@ -267,7 +267,7 @@ def test_at_the_limit_a_new_connection_replaces_an_idle_one_of_any_gateway(tmp_p
         stack.callback(node.kill)
         for _ in range(15):
             assert stack.enter_context(client_of(node)).ask("GET", "/-/live")[0] == 200
-        until(lambda: sum(map(tcp_connections, gateways_of(node))) <= 2)
+            until(lambda: sum(map(tcp_connections, gateways_of(node))) <= 2)
 
 
 @pytest.mark.parametrize("end", ["stop", "kill", "kill the storage process"])

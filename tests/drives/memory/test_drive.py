@@ -51,7 +51,7 @@ async def test_what_is_pending_at_a_crash_is_lost_and_nobody_is_answered():
         assert await ask(drive, query()) == Value(BOTTOM)
 
 
-async def test_a_batch_that_nobody_was_told_of_is_wholly_lost_or_wholly_there():
+async def test_a_batch_that_nobody_was_told_of_is_wholly_lost_or_wholly_there(autojump_clock):
     rows = [object_row(BUCKET, b"%d" % number) for number in range(3)]
     seen = set()
     for seed in range(20):
