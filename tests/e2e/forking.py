@@ -6,16 +6,31 @@ To load it takes most of the CPU time of a command or of a node's start. What ru
 import atexit
 import functools
 import gc
+import importlib
 import json
 import os
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).parents[2]
+# What nodes and commands import only when they need it. Nothing here may start a thread, as gRPC does.
+_LOADED_ON_DEMAND = (
+    "cli.declared.files",
+    "cli.declared.planning",
+    "cli.migrate.run",
+    "cli.remote",
+    "cli.serve.start",
+    "cli.serve.web.site",
+    "rich.console",
+    "rich.progress",
+    "rich.table",
+    "s3.remote",
+)
 
 
 class Forks:
@@ -82,6 +97,18 @@ class ForkedProcess:
         self.send_signal(9)
 
 
+def run_forked(
+    arguments: Sequence[str], environment: Mapping[str, str], timeout: float = 120
+) -> subprocess.CompletedProcess[str]:
+    """Runs a storectl command to its end, and captures its output. Raises TimeoutExpired."""
+    with tempfile.TemporaryDirectory() as directory:
+        output, errors = Path(directory, "output"), Path(directory, "errors")
+        status = ForkedProcess(arguments, environment, output, errors).wait(timeout)
+        return subprocess.CompletedProcess(
+            arguments, status, output.read_text(), errors.read_text()
+        )
+
+
 def serve() -> list[str] | None:
     """Fork for each request. Returns the arguments of storectl in a new process, and None when nobody asks any more."""
     for line in sys.stdin:
@@ -114,11 +141,21 @@ def become(
 
 if __name__ == "__main__":
     import cli.main
-    import cli.serve.start
+    from ext.loading import BUILT_IN_EXTENSIONS
 
-    dict(cli.main.main.commands)  # loads them
+    dict(cli.main.main.commands), dict(cli.main.node.commands)  # loads them
+    for name in *_LOADED_ON_DEMAND, *BUILT_IN_EXTENSIONS.values():
+        importlib.import_module(name.partition(":")[0])
 
     gc.freeze()
     asked = serve()
     if asked is not None:
-        cli.main.main(asked, prog_name="storectl")
+        try:
+            cli.main.main(asked, prog_name="storectl")
+        except SystemExit as end:
+            # To unload the modules would take most of the time of a command. A node ends as it always does.
+            if asked[:2] != ["node", "start"] and isinstance(end.code, int):
+                sys.stdout.flush()
+                sys.stderr.flush()
+                os._exit(end.code)
+            raise

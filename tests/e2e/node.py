@@ -8,7 +8,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -16,9 +15,10 @@ from typing import Any, TypeAlias
 
 import attrs
 
-from tests.e2e.forking import ForkedProcess
+from tests.e2e.forking import ForkedProcess, run_forked
 
 Running: TypeAlias = subprocess.Popen | ForkedProcess
+_UNFORKED = (sys.executable, "-m", "cli.main")
 READY_SECONDS = 120.0  # the machine may be very busy
 # The machine's own disk may be nearly full; a test that wants a full drive mounts one.
 NO_RESERVE = {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
@@ -92,7 +92,7 @@ class NodeProcess:
         drives = [f"--drives={one}" for one in self.locations or [f"{self.root}/drive{{1...{self.drives}}}"]]  # fmt: skip
         command = ("node", "start", *drives, "--listen", f"{self.host}:0", "--state", str(self.state),
                    *self.arguments)  # fmt: skip
-        self.process = self._run(command, environment, self.log, self.log, self.wrapper)
+        self.process = self._run(command, environment)
         if wait:
             self.wait_ready()
 
@@ -157,28 +157,30 @@ class NodeProcess:
     ) -> "subprocess.CompletedProcess[str]":
         """Run a storectl command against this node. `target` replaces the option --state."""
         command = (*arguments, *(target or ("--state", str(self.state))))
-        with tempfile.TemporaryDirectory() as directory:
-            output, errors = Path(directory, "output"), Path(directory, "errors")
-            status = self._run(command, os.environ, output, errors).wait(timeout)
-            return subprocess.CompletedProcess(
-                command, status, output.read_text(), errors.read_text()
-            )
+        if self.source is None:
+            return run_forked(command, os.environ, timeout)
+        return subprocess.run(
+            [*_UNFORKED, *command],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            cwd=self.source,
+            timeout=timeout,
+            check=False,
+        )
 
-    def _run(
-        self,
-        command: Sequence[str],
-        environment: Mapping[str, str],
-        output: Path,
-        errors: Path,
-        wrapper: Sequence[str] = (),
-    ) -> Running:
-        if self.source is None and not wrapper:
-            return ForkedProcess(command, environment, output, errors)
-        with output.open("ab") as out, errors.open("ab") as err:
+    def _run(self, command: Sequence[str], environment: Mapping[str, str]) -> Running:
+        if self.source is None and not self.wrapper:
+            return ForkedProcess(command, environment, self.log, self.log)
+        with self.log.open("ab") as log:
             return subprocess.Popen(
-                [*wrapper, sys.executable, "-m", "cli.main", *command],
-                stdout=out, stderr=err, stdin=subprocess.DEVNULL, env=environment, cwd=self.source,
-            )  # fmt: skip
+                [*self.wrapper, *_UNFORKED, *command],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=environment,
+                cwd=self.source,
+            )
 
 
 @contextlib.contextmanager

@@ -3,13 +3,13 @@
 import json
 import time
 
-import botocore.session
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from cli import exits
 from tests.e2e.node import running_node
+from tests.migrate.stores import SESSION
 
 pytestmark = pytest.mark.e2e
 POLICY = {
@@ -23,7 +23,7 @@ POLICY = {
 
 
 def client(node, access_key, secret_key, signature="s3v4"):
-    return botocore.session.Session().create_client(
+    return SESSION.create_client(
         "s3", endpoint_url=node.endpoint, region_name="us-east-1", aws_access_key_id=access_key,
         aws_secret_access_key=secret_key, config=Config(retries={"max_attempts": 1}, signature_version=signature),
     )  # fmt: skip

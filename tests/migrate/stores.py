@@ -4,7 +4,6 @@ import hashlib
 import json
 import os
 import random
-import subprocess
 from datetime import UTC, datetime
 
 import botocore.session
@@ -12,7 +11,9 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from storectl.__main__ import STORECTL_COMMAND
+from tests.e2e.forking import run_forked
 
+SESSION = botocore.session.get_session()  # each new one would parse the model of S3 again
 ODD_KEYS = ["a b+c%20&<d>", " leading", "directory/", "ünï/çödé/😀", "question?#", "z" * 200]
 LATER = datetime(2099, 1, 1, tzinfo=UTC)
 _HEADERS = (
@@ -23,7 +24,7 @@ _HEADERS = (
 
 def connect(server):
     """Returns a botocore client for anything that has an endpoint and a key pair."""
-    return botocore.session.get_session().create_client(
+    return SESSION.create_client(
         "s3",
         endpoint_url=server.endpoint,
         region_name="us-east-1",
@@ -48,10 +49,14 @@ def migration(source, target, *arguments, source_url=None, target_url=None):
     }
 
 
+def run_to_end(command):
+    """Runs what `migration` has returned to its end, and returns a CompletedProcess."""
+    return run_forked(command["args"][len(STORECTL_COMMAND) :], command["env"], timeout=600)
+
+
 def migrate(source, target, *arguments, status=0, **urls):
     """Runs a migration, and returns its report."""
-    command = migration(source, target, *arguments, "--json", **urls)
-    done = subprocess.run(**command, capture_output=True, text=True, timeout=600, check=False)
+    done = run_to_end(migration(source, target, *arguments, "--json", **urls))
     assert done.returncode == status, done.stdout + done.stderr
     return json.loads(done.stdout)
 

@@ -7,7 +7,6 @@ import json
 import random
 import socket
 import socketserver
-import subprocess
 import threading
 from contextlib import closing, contextmanager, suppress
 from datetime import timedelta
@@ -18,7 +17,16 @@ import pytest
 
 from tests.e2e.client import Client
 from tests.e2e.node import running_node
-from tests.migrate.stores import LATER, connect, fill, migrate, migration, put_parts, snapshot
+from tests.migrate.stores import (
+    LATER,
+    connect,
+    fill,
+    migrate,
+    migration,
+    put_parts,
+    run_to_end,
+    snapshot,
+)
 
 pytestmark = pytest.mark.e2e
 BUCKETS = ("locked", "plain", "suspended", "versioned")
@@ -102,7 +110,7 @@ def test_what_is_not_carried_over_is_reported_and_newer_data_stays(stores, tmp_p
     named = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "only-there"}
     put_parts(old, "partly", "kms", [9], **named)
     command = migration(source, target, "partly", "absent", "--report", tmp_path / "report")
-    done = subprocess.run(**command, capture_output=True, text=True, timeout=120, check=False)
+    done = run_to_end(command)
     assert done.returncode == 1
     assert "storectl encryption-key create" in done.stdout
     assert "NoSuchBucket" in done.stdout
@@ -209,5 +217,5 @@ def test_a_wrong_key_or_address_ends_the_command_at_once(stores):
         (migration(source, target, target_url="http://127.0.0.1:1"), 4, "127.0.0.1:1"),
         (migration(source, target, target_url=target.endpoint.replace("http", "https")), 4, "SSL"),
     ]:
-        done = subprocess.run(**command, capture_output=True, text=True, timeout=120, check=False)
+        done = run_to_end(command)
         assert (done.returncode, text in done.stderr) == (status, True), done.stderr
