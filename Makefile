@@ -11,7 +11,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus nats-serve
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test quick check fmt lint types long sim e2e postgres interop bench fuzz dist env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test bytecode quick check fmt lint types long sim e2e postgres interop bench fuzz dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -66,10 +66,16 @@ debian-packages:
 # would recompile all its modules.
 test quick long sim e2e postgres interop bench: export PYTHONDONTWRITEBYTECODE =
 
-# Run more tests at once than there are cores, because tests with real nodes are idle more than half of the time.
-test: $(STAMP)
-	@$(MAKE) --no-print-directory --jobs=$(WORKERS) clients debian-packages lint types
-	@$(BIN)/pytest --numprocesses $$(($(WORKERS) * 3 / 2)) --dist worksteal --quiet -m "not long and not interop"
+# Run more jobs than there are cores, because downloads and tests with real nodes are idle half of the time. A worker
+# takes whole files, so that it starts the node or the browser of a file only once. tests/conftest.py orders them.
+JOBS = $$(($(WORKERS) * 2 + 1))
+test:
+	@$(MAKE) --no-print-directory --jobs=$(JOBS) debian-packages types lint bytecode clients
+	@$(BIN)/pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --quiet -m "not long and not interop"
+
+# Compiles the tests and what they import once. Otherwise all workers would do that at the same time.
+bytecode: $(STAMP)
+	@$(BIN)/pytest --collect-only --quiet >/dev/null || true  # the workers report any error
 
 quick: $(STAMP)
 	@$(BIN)/pytest --numprocesses $(WORKERS) --quiet -m "not slow and not long and not e2e and not interop"

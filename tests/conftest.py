@@ -5,8 +5,8 @@ import os
 import signal
 import subprocess
 import sys
+from collections import defaultdict
 from contextlib import suppress
-from itertools import islice
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -26,6 +26,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 MEMORY = "/dev/shm"
 NEEDED_BYTES = 4 << 30  # most of it for tests that fail, whose directories are kept
+REAL_NODES_END = 0.4  # the share of the other files that start before the last one with real nodes
 
 
 def pytest_addoption(parser):
@@ -66,26 +67,24 @@ def pytest_configure():
 
 @pytest.hookimpl(trylast=True)  # when it is known which tests run
 def pytest_collection_modifyitems(items):
-    """Orders the tests so that all workers are busy until the end.
+    """Orders the files so that all cores are busy until the end.
 
-    Each worker gets an equal part of the list, and takes over from the end of another's part when it is through. Tests
-    with real nodes wait for much of their time, so half of the workers begin with these, and the others with long
-    calculations. Quick tests come last everywhere.
+    Tests with real nodes wait for much of their time, so their files alternate with those that only calculate, of which
+    the slow ones come first. The run ends with quick files alone, which the workers can share evenly.
     """
-    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    nodes, long, quick = [], [], []
+    files = defaultdict(list)
     for item in items:
-        is_real, is_slow = (item.get_closest_marker(name) for name in ("e2e", "slow"))
-        (nodes if is_real else long if is_slow else quick).append(item)
-    long.sort(key=lambda item: not item.get_closest_marker("sim"))  # the longest of these
-    half = (workers + 1) // 2
-    parts = [nodes[first::half] for first in range(half)]
-    parts += [long[first :: workers - half] for first in range(workers - half)]
-    ordered, rest = [], iter(quick if workers > 1 else [*long, *quick])
-    for number, part in enumerate(parts):
-        size = (len(items) - len(ordered)) // (workers - number)
-        ordered += [*part, *islice(rest, max(0, size - len(part)))]
-    items[:] = [*ordered, *rest]
+        files[item.path].append(item)
+
+    def has(marker, path):
+        return any(item.get_closest_marker(marker) for item in files[path])
+
+    paths = sorted(files, key=lambda path: not (has("slow", path) or has("sim", path)))
+    real = [path for path in paths if has("e2e", path)]
+    others = [path for path in paths if path not in real]
+    position = {path: number / len(others) for number, path in enumerate(others)}
+    position |= {path: number / len(real) * REAL_NODES_END for number, path in enumerate(real)}
+    items[:] = [item for path in sorted(files, key=position.get) for item in files[path]]
 
 
 @pytest.hookimpl(tryfirst=True)
