@@ -10,7 +10,7 @@ from tests.access.revocation import AccessWorld, Change, Lookup, check_lookup, r
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep
+from tests.sim.seeds import batches, find_violation, sweep
 
 pytestmark = pytest.mark.sim
 BATCHES = 5
@@ -119,7 +119,7 @@ async def test_a_node_that_is_cut_off_can_change_nothing(world, key):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("batch", range(BATCHES))
+@pytest.mark.parametrize("batch", batches(BATCHES, usual=2))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds") // SHARE
     sweep(revocations, range(WATCHED + batch, WATCHED + seeds, BATCHES), "access")

@@ -54,6 +54,7 @@ def clock_warnings(node):
     return [line for line in status_of(node)["warnings"] if line.startswith("the clock of")]
 
 
+@pytest.mark.long
 def test_a_cluster_that_was_formed_in_the_future_survives_the_correction(tmp_path):
     clock = Clock(tmp_path / "clock", 400 * DAY_MS)
     with running_cluster(tmp_path, place_of=lambda _: Place(wrapper=clock.wrapper)) as cluster:

@@ -60,7 +60,7 @@ def keep_accounts_and_quotas(cluster, clients):
         assert (answer[0], b"<Code>QuotaExceeded<" in answer[1]) == (403, True)
 
 
-@pytest.mark.parametrize("transport", ["auto", "quic"])
+@pytest.mark.parametrize("transport", ["auto", pytest.param("quic", marks=pytest.mark.long)])
 def test_every_node_serves_every_object_and_a_dead_one_is_not_missed(
     tmp_path, monkeypatch, transport
 ):

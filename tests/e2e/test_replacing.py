@@ -102,6 +102,7 @@ def kill_until_whole(node):
     wait_for(lambda: all(row["is_complete"] for row in said(node, "drive", "list") if row["votes"]))
 
 
+@pytest.mark.long
 def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
     with running_node(tmp_path) as node:
         write(node)

@@ -191,6 +191,7 @@ def warnings_of(node: NodeProcess) -> str:
     return "\n".join(json.loads(node.storectl("cluster", "status", "--json").stdout)["warnings"])
 
 
+@pytest.mark.long
 @entry(LOST_NODE)
 def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
     with running_cluster(tmp_path, nodes=2, drives=3, erasure="3+3") as cluster:
@@ -277,6 +278,7 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         verify(cluster.client(0))
 
 
+@pytest.mark.long
 @entry(SNAPSHOT)
 def test_a_forced_recovery_takes_back_drives_that_were_all_rolled_back(tmp_path):
     with running_cluster(tmp_path, nodes=2, drives=1, erasure="1+1") as cluster:

@@ -23,7 +23,9 @@ def test_every_state_after_a_power_cut_keeps_what_was_acknowledged(tmp_path):
     assert " 0 broken" in done.stdout
 
 
-@pytest.mark.parametrize("mutant", MUTANTS)
+@pytest.mark.parametrize(
+    "mutant", [MUTANTS[0], *(pytest.param(one, marks=pytest.mark.long) for one in MUTANTS[1:])]
+)
 def test_an_engine_without_a_sync_is_caught(tmp_path, mutant):
     done = cut(tmp_path, mutant)
     assert done.returncode == 1, done.stdout + done.stderr

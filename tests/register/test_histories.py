@@ -12,13 +12,16 @@ CAUGHT_WITHIN = 2000
 RARE_WITHIN = 20_000
 RARE = {
     "activate-before-adoption", "collect-at-accept", "collect-what-was-accepted", "no-ceiling", "orphans-of-open-uploads",
-    "refuse-before-unknown", "shared-proposer",
+    "refuse-before-unknown", "shared-proposer", "witness-must-be-live",
 }  # fmt: skip
 
 
 @pytest.mark.slow
-def test_thousands_of_faulty_histories_are_linearizable_and_lose_nothing():
-    assert run(range(3000)) == (3000, None)
+@pytest.mark.parametrize(
+    "seeds", [range(1000), pytest.param(range(1000, 3000), marks=pytest.mark.long)], ids=str
+)
+def test_thousands_of_faulty_histories_are_linearizable_and_lose_nothing(seeds):
+    assert run(seeds) == (len(seeds), None)
 
 
 @pytest.mark.slow

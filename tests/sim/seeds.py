@@ -1,7 +1,16 @@
 """Seed after seed of a world: none may fail; or, where a safeguard is switched off, one must be found that shows it."""
 
+import pytest
+
 from tests.sim.checkers import ViolationError
 from tests.sim.run import simulate
+
+
+def batches(count, *, usual):
+    """Returns the numbers of `count` batches of seeds as parameters. Only the first `usual` run in `make test`."""
+    return [
+        pytest.param(one, marks=() if one < usual else pytest.mark.long) for one in range(count)
+    ]
 
 
 def sweep(scenario, seeds, world=""):

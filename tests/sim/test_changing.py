@@ -4,14 +4,14 @@ import pytest
 
 from tests.sim.changing import scenario
 from tests.sim.run import simulate
-from tests.sim.seeds import see_all, sweep
+from tests.sim.seeds import batches, see_all, sweep
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 BATCHES = 5
 SHARE = 8  # of the seeds of a single node
 
 
-@pytest.mark.parametrize("batch", range(BATCHES))
+@pytest.mark.parametrize("batch", batches(BATCHES, usual=2))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds") // SHARE
     sweep(scenario, range(batch, seeds, BATCHES), "changing")

@@ -10,7 +10,7 @@ from tests.sim.cluster import FAULTS, LASTING, LINKS, PROFILE, scenario, space_s
 from tests.sim.mutants import Forgetful
 from tests.sim.nasty import Nasty
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, see_all, sweep
+from tests.sim.seeds import batches, find_violation, see_all, sweep
 from tests.sim.workload import Habits
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -64,7 +64,7 @@ def test_the_clients_store_bodies_of_all_sizes_at_which_something_changes():
     assert drawn >= wanted, wanted - drawn
 
 
-@pytest.mark.parametrize("batch", range(4))
+@pytest.mark.parametrize("batch", batches(4, usual=1))
 def test_nothing_is_left_that_nobody_refers_to_and_all_drives_hold_the_same(request, batch):
     seeds = request.config.getoption("--seeds") // 8
     sweep(space_scenario, range(50 + batch, 50 + seeds, 4), "cluster-space")

@@ -42,7 +42,10 @@ LEADER, SECOND, THIRD = NODES
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("world", "scenario", "share"),
-    [("feed", feed.scenario, 10), ("feed-changing", feed.changing_scenario, 20)],
+    [
+        ("feed", feed.scenario, 10),
+        pytest.param("feed-changing", feed.changing_scenario, 20, marks=pytest.mark.long),
+    ],
     ids=["cluster", "changing"],
 )
 def test_seeds(request, world, scenario, share):

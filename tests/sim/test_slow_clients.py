@@ -83,7 +83,7 @@ async def timed_requests(store, bucket, size):
 
 
 @pytest.mark.parametrize("clients", [100])
-@pytest.mark.parametrize("burst", [0, 300 * KI])
+@pytest.mark.parametrize("burst", [pytest.param(0, marks=pytest.mark.long), 300 * KI])
 def test_nobody_waits_for_slow_clients(clients, burst):
     size = 16 * MI
 
