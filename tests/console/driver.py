@@ -32,8 +32,8 @@ _RUN_AXE = """async runOnly => {
 
 @contextlib.contextmanager
 def running_browser() -> Iterator[Browser]:
-    """Debian's Chromium, without its background traffic."""
-    program = require("chromium")
+    """Debian's Chromium. Its headless shell does not draw a browser around the page, and so needs far less CPU time."""
+    program = require("chromium-headless-shell")
     expect.set_options(timeout=_TIMEOUT_MS)
     with sync_playwright() as playwright:
         with playwright.chromium.launch(executable_path=program, args=["--disable-gpu"]) as browser:
