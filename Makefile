@@ -2,7 +2,11 @@
 # every check and test. Each creates the virtual environment (.venv) first. They require only Python 3.11 or newer,
 # and make.
 
-PYTHON ?= python3
+# Prefer the system's Python if its minor version is that of python3. Distributions build it with profile-guided
+# optimisation, which pyenv omits, and it is the one in the container image.
+VERSION_OF := -c 'import ensurepip, sys; print(sys.version_info[:2])' 2>/dev/null
+PYTHON ?= $(shell system=$$(/usr/bin/python3 $(VERSION_OF)) && [ "$$system" = "$$(python3 $(VERSION_OF))" ] \
+  && echo /usr/bin/python3 || echo python3)
 BIN := .venv/bin
 STAMP := .venv/.installed
 CLIENTS := boto3 awscli s3cmd minio s3fs
