@@ -137,8 +137,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     async def _expire(self, bucket: Bucket) -> bool:
         """Removes what has expired in a bucket. Returns False if it stopped because the clock is not trusted."""
         try:
-            versions = await self._expire_versions(bucket, settings_of(bucket).lifecycle)
-            uploads = await self._expire_uploads(bucket, settings_of(bucket).lifecycle)
+            versions = await self._expire_versions(bucket)
+            uploads = await self._expire_uploads(bucket)
         except _ClockDoubtError as error:
             self.emit(ExpiryFailed(bucket=bucket.name, reason=str(error)))
             return False
@@ -182,15 +182,27 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             successor_arrived = arrived
         return found
 
-    async def _expire_versions(self, bucket: Bucket, rules: Sequence[LifecycleRule]) -> int:
+    async def _read_again(self, bucket: Bucket) -> Bucket:
+        """Returns the present record of a bucket. Raises NotFoundError if it was deleted.
+
+        A scan can last, or be paused, for days. It must not go on applying a rule that the owner has taken back.
+        """
+        present = await self.objects.get_bucket(bucket.name)
+        if present.bucket_id != bucket.bucket_id:
+            raise NotFoundError("bucket", bucket.name)
+        return present
+
+    async def _expire_versions(self, bucket: Bucket) -> int:
         """Removes expired versions page by page, and returns their number."""
+        rules = settings_of(bucket).lifecycle
         prefixes = [rule.prefix for rule in rules if rule.enabled and rule.expires_versions]
         removed, pages = 0, KeyPages(self.objects, bucket, prefixes)
-        while pages.has_more:
+        while pages.has_more and rules:
             await self.wait_running()
             began = trio.current_time()
             keys = await pages.read()
-            now = self._trusted_now()
+            bucket = await self._read_again(bucket)
+            rules, now = settings_of(bucket).lifecycle, self._trusted_now()
             removed += await self._remove_all(bucket, self._find_expired(rules, keys, now))
             await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
         return removed
@@ -257,7 +269,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             return False
         return True
 
-    async def _expire_uploads(self, bucket: Bucket, rules: Sequence[LifecycleRule]) -> int:
+    async def _expire_uploads(self, bucket: Bucket) -> int:
         """Aborts abandoned multipart uploads, and returns their number."""
         removed, start, more = 0, b"", True
         while more:
@@ -266,6 +278,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             uploads, more = await self.objects.list_uploads(
                 bucket, prefix=b"", start=start, limit=_PAGE
             )
+            rules = settings_of(await self._read_again(bucket)).lifecycle if uploads else ()
             for info in uploads:
                 key, now = info.key.decode(), self._trusted_now()
                 begun = self._date_of(info.upload.mtime_ms, info.upload.created.hlc, now)

@@ -23,6 +23,7 @@ from s3.errors import S3Error
 from tests.s3.client import Client
 from tests.s3.fake_objects import START_MS, FakeObjects
 from tests.s3.ops.test_versioning import configuration
+import msgspec
 
 NOON = 1_700_000_000 // 86_400 * 86_400 + 43_200
 TAG = "<Tag><Key>a</Key><Value> b</Value></Tag>"
@@ -413,3 +414,22 @@ async def test_a_version_that_waits_for_replication_does_not_expire(autojump_clo
     await expirer(client.objects, START_MS / 1000 + 99 * DAY_SECONDS, events).run_once()
     kept = (await client("GET", "/bkt", "versions")).texts("Version/Key")
     assert kept == ["other", "waits", "waits"]
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+async def test_a_scan_that_has_begun_does_not_apply_a_removed_rule(autojump_clock, is_replaced):
+    client, events = await bucket_with_a_rule_an_object_and_an_upload(), []
+    await client("PUT", "/bkt", "lifecycle", body=document(rule(), rule(ABORT, name="<ID>a</ID>")))
+
+    async def take_the_rules_back():
+        if is_replaced:
+            other = rule(about="<Filter><Prefix>tmp/</Prefix></Filter>")
+            assert (await client("PUT", "/bkt", "lifecycle", body=document(other))).status == 200
+        else:
+            assert (await client("DELETE", "/bkt", "lifecycle")).status == 204
+
+    scan = expirer(client.objects, START_MS / 1000 + 90 * DAY_SECONDS, events, upload_days=0)
+    assert await msgspec.structs.replace(scan, wait_running=take_the_rules_back).run_once()
+    assert events == []
+    assert (await client("HEAD", "/bkt/k")).status == 200
+    assert (await client("GET", "/bkt", "uploads")).texts("Upload/Key") == ["big"]
