@@ -25,14 +25,14 @@ from cli.output.console import paragraph, show
 from cli.output.text import escaped
 from cluster.admin.api import iam as api
 from cluster.admin.api.buckets import SetUserQuota
+from cli.commands.options import TEXT_FILE, TRUST, read_certificates
 
-_FILE = click.File(encoding="utf-8")
 _SECRET_FILE = click.option(
-    "--secret-file", type=_FILE, help="Take the secret from this file, or from standard input (-)."
+    "--secret-file", type=TEXT_FILE, help="Take the secret from this file, or from standard input (-)."
 )
 _EXPIRES = duration_option("--expires", "Let the key expire, such as after 12h or 90d.")
 _KEY_POLICY = click.option(
-    "--policy-file", type=_FILE, help="Narrow the user's permissions to what this policy allows."
+    "--policy-file", type=TEXT_FILE, help="Narrow the user's permissions to what this policy allows."
 )
 
 
@@ -90,7 +90,7 @@ def user_remove(name: str, state: Path | None) -> None:
 @user.command("password")
 @click.argument("name")
 @click.option(
-    "--password-file", type=_FILE, help="Take it from this file, or from standard input (-)."
+    "--password-file", type=TEXT_FILE, help="Take it from this file, or from standard input (-)."
 )
 @click.option("--none", "remove", is_flag=True, help="Remove the password.")
 @STATE
@@ -291,7 +291,7 @@ def policy() -> None:
 
 @policy.command("set")
 @click.argument("name")
-@click.argument("file", type=_FILE)
+@click.argument("file", type=TEXT_FILE)
 @STATE
 def policy_set(name: str, file: IO[str], state: Path | None) -> None:
     """Create or replace a policy from a JSON file, or from standard input (-)."""

@@ -39,6 +39,12 @@ TARGET_NODE = click.option(
     "--node", default="", metavar="NODE", help="Act on this node instead of the one that is asked."
 )
 
+TEXT_FILE = click.File(encoding="utf-8")
+TRUST = click.option(
+    "--trust",
+    type=TEXT_FILE,
+    help="A PEM file with the certificate authorities to trust, instead of those of the system.",
+)
 _TIME_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
@@ -75,6 +81,14 @@ def read_text(file: IO[str] | None) -> str:
 def read_secret(file: IO[str] | None) -> str:
     """Like `read_text`, but without the line break at the end."""
     return read_text(file).rstrip("\r\n")
+
+
+def read_certificates(file: IO[str] | None) -> str:
+    """Like `read_text`, for certificates. It refuses a private key, since even a refused request is logged."""
+    pem = read_text(file)
+    if file is not None and ("BEGIN CERTIFICATE" not in pem or "PRIVATE KEY" in pem):
+        fail(f"{file.name} must contain certificates in PEM, and no key", exits.CONFIG)
+    return pem
 
 
 def absolute_drive(name: str) -> str:

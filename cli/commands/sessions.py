@@ -14,8 +14,8 @@ from cli.output import access as output
 from cli.output.console import paragraph, show
 from cli.output.text import escaped
 from cluster.admin.api import providers, sessions
+from cli.commands.options import TEXT_FILE, TRUST, read_certificates
 
-_FILE = click.File(encoding="utf-8")
 
 
 @click.group()
@@ -33,7 +33,7 @@ def token() -> None:
     help="Allow an action such as admin:GetMetrics or 'admin:List*'. May be repeated.",
 )
 @click.option(
-    "--policy-file", type=_FILE, help="Allow what this policy allows, instead of --allow."
+    "--policy-file", type=TEXT_FILE, help="Allow what this policy allows, instead of --allow."
 )
 @duration_option("--expires", "How long it is valid, such as 12h or 90d.", "365d")
 @click.option("--user", default="", help="Derive the token from this user instead of from you.")
@@ -124,7 +124,7 @@ def _parse_grants(
 )
 @click.option("--account", default="", help="The account of its identities (default: root).")
 @click.option("--client-id", default="", help="Offer the provider on the console's sign-in page.")
-@click.option("--client-secret-file", type=_FILE, help="The console's secret at the provider.")
+@click.option("--client-secret-file", type=TEXT_FILE, help="The console's secret at the provider.")
 @click.option(
     "--scope",
     "scopes",
@@ -135,9 +135,9 @@ def _parse_grants(
 )
 @click.option("--label", default="", help="Its name on the sign-in page (default: NAME).")
 @click.option(
-    "--issuer-ca-file", type=_FILE, help="Trust these certificate authorities for the provider."
+    "--issuer-ca-file", type=TEXT_FILE, help="Trust these certificate authorities for the provider."
 )
-@click.option("--keys-file", type=_FILE, help="Use this JSON Web Key Set instead of discovery.")
+@click.option("--keys-file", type=TEXT_FILE, help="Use this JSON Web Key Set instead of discovery.")
 @click.option("--allow-http", is_flag=True, help="Accept an issuer without TLS.")
 @STATE
 def oidc_set(
@@ -151,7 +151,7 @@ def oidc_set(
 ) -> None:
     """Create or replace a provider. Any change ends the sessions of its identities."""
     settings = providers.ProviderSettings(
-        ca_certificates=read_text(issuer_ca_file), keys=read_text(keys_file), **fields
+        ca_certificates=read_certificates(issuer_ca_file), keys=read_text(keys_file), **fields
     )
     done = call_node(state, providers.SetProvider(name, settings, read_secret(client_secret_file)))
     paragraph(f"provider {name} {'set' if done.is_changed else 'is unchanged'}")

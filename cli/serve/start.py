@@ -45,6 +45,7 @@ from cluster.state.secrets import read_private, root_key_files
 from ext.api import Extension
 from ext.loading import load_extensions
 from ext.minio.environment import MinioVariablesIgnored, translate_variables
+from cluster.state.directory import NODE_FILE
 
 
 def start_node(
@@ -70,6 +71,8 @@ def start_node(
         shared = SharedState(choose_workers(config))
         drives = expand_drives(config.drives)
         state = find_state_directory(config, drives)
+        if token_file is not None and not seeds and not (state / NODE_FILE).exists():
+            raise ConfigError("to join with --token-file, name a node of the cluster with --seed")
         _wait_for_disks(config, drives)
         check_user(state, only_directories(drives), allow_root=config.allow_root)
         open_state_directory(state).lock()

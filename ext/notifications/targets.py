@@ -22,6 +22,7 @@ from cluster.objects.model import Bucket
 from ext.notifications.api import TargetKind, TargetSettings
 from ext.notifications.senders.base import Sender, TargetAccess, TargetDownError
 from s3.buckets.ownership import bucket_owner_id
+from s3.http.certificate import trust_authorities
 
 TARGETS = EntryKind("target", TargetSettings)
 SIGNING_PREFIX = "whsec_"
@@ -146,7 +147,4 @@ def _is_signing_secret(text: str) -> bool:
 def _check_certificates(settings: TargetSettings) -> None:
     if not settings.url.startswith(("https:", "tls:", "rediss:", "kafkas:")):
         raise ConfigError("certificate authorities have no effect, because the URL is without TLS")
-    try:
-        ssl.create_default_context(cadata=settings.ca_certificates)
-    except (ssl.SSLError, TypeError) as error:
-        raise ConfigError(f"the certificate authorities are not in PEM: {error}") from error
+    trust_authorities(settings.ca_certificates)

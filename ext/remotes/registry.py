@@ -11,6 +11,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.base.runtime import Runtime
 from cluster.node.coordinator import Coordinator
+from s3.http.certificate import trust_authorities
 
 if TYPE_CHECKING:
     from s3.remote import RemoteS3
@@ -58,11 +59,7 @@ async def make_client(settings: RemoteSettings, secret_key: str, runtime: Runtim
     """Returns a client that has not connected yet. Raises ConfigError if the certificates cannot be read."""
     from s3.remote import RemoteS3  # noqa: PLC0415 - a node without remotes need not load it
 
-    trust = partial(ssl.create_default_context, cadata=settings.ca_certificates or None)
-    try:
-        tls = await runtime.offload(trust)
-    except (ssl.SSLError, TypeError, ValueError) as error:
-        raise ConfigError(f"the certificate authorities are not in PEM: {error}") from error
+    tls = await runtime.offload(partial(trust_authorities, settings.ca_certificates))
     return RemoteS3(
         settings.url,
         settings.access_key,

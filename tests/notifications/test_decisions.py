@@ -77,6 +77,7 @@ def test_every_event_is_documented():
         ("webhook", "http://host/", {"topic": "a"}, "does not apply"),
         ("webhook", "http://host/", {"ca_certificates": "x"}, "without TLS"),
         ("webhook", "https://host/", {"ca_certificates": "x"}, "not in PEM"),
+        ("webhook", "https://host/", {"ca_certificates": "BEGIN PRIVATE KEY"}, "a private key"),
         ("nats", "nats://a:1,b:2", {"topic": "a.*"}, "without wildcards"),
         ("redis", "redis://host/0?password=x", {"topic": "a"}, "must be like"),
         ("redis", "redis://host", {"topic": "a", "jetstream": True}, "does not apply"),

@@ -14,8 +14,8 @@ from cli.exits import fail
 from cli.output.console import paragraph, show, table
 from cli.output.text import escaped, format_size
 from cluster.admin.api import remotes as api
+from cli.commands.options import TEXT_FILE, TRUST, read_certificates
 
-_FILE = click.File(encoding="utf-8")
 
 
 @click.group()
@@ -28,14 +28,10 @@ def remote() -> None:
 @click.argument("url")
 @click.option("--access-key", required=True, metavar="ID", help="An access key of that server.")
 @click.option(
-    "--secret-file", required=True, type=_FILE, help="A file with its secret key, or - for stdin."
+    "--secret-file", required=True, type=TEXT_FILE, help="A file with its secret key, or - for stdin."
 )
 @click.option("--region", default="us-east-1", show_default=True, help="The region to sign for.")
-@click.option(
-    "--trust",
-    type=_FILE,
-    help="A PEM file with the certificate authorities to trust, instead of those of the system.",
-)
+@TRUST
 @click.option(
     "--account",
     "accounts",
@@ -68,9 +64,7 @@ def remote_add(
     **fields: Any,
 ) -> None:
     """Add the S3 server at URL under a name. Its secret key is stored encrypted with the master key."""
-    pem = read_text(trust)
-    if pem and ("BEGIN CERTIFICATE" not in pem or "PRIVATE KEY" in pem):  # settings are logged
-        fail("the file of --trust must contain certificates in PEM, and no key", exits.CONFIG)
+    pem = read_certificates(trust)
     settings = api.RemoteSettings(url=url.rstrip("/"), ca_certificates=pem, **fields)
     done = call_node(state, api.AddRemote(name, settings, read_secret(secret_file), replace))
     paragraph(f"remote {name} added; replication rules name it as arn:storectl:remote:::{name}")

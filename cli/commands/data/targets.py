@@ -14,8 +14,8 @@ from cli.exits import fail
 from cli.output.console import paragraph, print_warning, show, table
 from cli.output.text import format_duration, format_time, plural
 from ext.notifications import api
+from cli.commands.options import TEXT_FILE, TRUST, read_certificates
 
-_FILE = click.File(encoding="utf-8")
 
 
 @click.group()
@@ -30,11 +30,11 @@ def target() -> None:
 @click.option("--topic", default="", help="The NATS subject, Redis stream or Kafka topic.")
 @click.option("--user", default="", help="Sign in to NATS, Redis or Kafka as this user.")
 @click.option(
-    "--token-file", type=_FILE, help="A file with the token, or with the password; - is stdin."
+    "--token-file", type=TEXT_FILE, help="A file with the token, or with the password; - is stdin."
 )
 @click.option(
     "--signing-secret-file",
-    type=_FILE,
+    type=TEXT_FILE,
     help="Sign a webhook's messages with this secret (whsec_BASE64), instead of a new one.",
 )
 @click.option("--jetstream", is_flag=True, help="Wait until a NATS stream has stored each message.")
@@ -43,11 +43,7 @@ def target() -> None:
     type=click.Choice(get_args(api.SaslMechanism)),
     help="How the user signs in to Kafka (default: PLAIN).",
 )
-@click.option(
-    "--trust",
-    type=_FILE,
-    help="A PEM file with the certificate authorities to trust, instead of those of the system.",
-)
+@TRUST
 @click.option(
     "--account",
     "accounts",
@@ -77,7 +73,7 @@ def target_add(
     The URL is like https://HOST/PATH, nats://HOST:4222, redis://HOST:6379/0 or kafka://HOST:9092. The last three use
     TLS as tls://, rediss:// and kafkas://. Secrets are stored encrypted with the master key.
     """
-    settings = api.TargetSettings(ca_certificates=read_text(trust), **fields)
+    settings = api.TargetSettings(ca_certificates=read_certificates(trust), **fields)
     secrets = read_secret(token_file), read_secret(signing_secret_file)
     added = call_node(state, api.AddTarget(name, settings, *secrets, replace))
     show(added, _print_added, as_json=as_json)

@@ -20,6 +20,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.runtime import Runtime
 from ext.identity.oidc.errors import ProviderError, UnknownSignerError
 from ext.identity.oidc.id_tokens import SigningKey, parse_key_set, verify_id_token
+from s3.http.certificate import trust_authorities
 
 FRESH_SECONDS = 300.0  # how long a key that the provider has withdrawn is still accepted
 STALE_SECONDS = 3600.0  # the same while the provider is down
@@ -56,10 +57,7 @@ class ProviderClient:
         self._fetched_at = self._began_at = self._tried_at = -math.inf
         self._problem = ""  # why the last attempt has failed
         self._fetching = trio.Lock()
-        try:
-            self._tls = ssl.create_default_context(cadata=provider.ca_certificates or None)
-        except (ssl.SSLError, TypeError, ValueError) as error:
-            raise ConfigError(f"the CA certificates cannot be used: {error}") from None
+        self._tls = trust_authorities(provider.ca_certificates)
         try:
             self._keys = parse_key_set(json.loads(provider.keys)) if provider.keys else ()
         except (ValueError, RecursionError) as error:
