@@ -165,6 +165,25 @@ class S3PortSite:
     find_s3: Callable[[], DelegatedS3]  # may be called once the process serves
 
 
+class SiteOfProcess:
+    """Gives an extension the S3PortSite of its process, which exists only once that serves."""
+
+    def __init__(self) -> None:
+        self._site: S3PortSite | None = None
+        self._has_site = trio.Event()
+
+    async def attach(self, site: S3PortSite, _has_stopped: trio.Event) -> None:
+        """Keeps the site. Pass this method as the extension's `process_task`."""
+        self._site = site
+        self._has_site.set()
+
+    async def find(self) -> S3PortSite:
+        """Waits until the process serves, and returns its site."""
+        await self._has_site.wait()
+        assert self._site is not None
+        return self._site
+
+
 @attrs.frozen(kw_only=True)
 class ListenerSite:
     """What an extension needs to serve a port of its own in the storage process.

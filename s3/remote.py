@@ -7,7 +7,7 @@ keeps its own idle connections, because the library's pool polls all of them for
 import base64
 import hashlib
 import ssl
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
 from urllib.parse import quote, urlsplit
@@ -18,7 +18,7 @@ import trio
 
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
-from s3.protocol.xml import Element, parse_xml  # noqa: TID251 - it parses responses, not requests
+from s3.protocol.xml import Element, document, element, parse_xml  # noqa: TID251 - it parses responses, not requests
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
 _CONNECT_SECONDS = 15.0
@@ -219,6 +219,12 @@ class RemoteS3:
         if code == "AuthorizationHeaderMalformed":
             self.region = error.get("Region") or self.region
         return RemoteError(self.url, status, code, error.get("Message") or "")
+
+
+def completion_document(parts: Iterable[tuple[int, str]]) -> bytes:
+    """Returns the body of a CompleteMultipartUpload, given the number and the ETag of each part."""
+    listed = (f"<Part>{element('PartNumber', n)}{element('ETag', tag)}</Part>" for n, tag in parts)
+    return document("CompleteMultipartUpload", "".join(listed))
 
 
 @contextmanager

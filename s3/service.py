@@ -152,9 +152,9 @@ class S3Service:
         request_id = trace.request_id
         try:
             if identify is None:
-                response = await self._answer(head, body, request_id, trace)
+                response = await self._answer(head, body, trace)
             else:
-                response = await self._answer_delegated(head, body, identify, request_id, trace)
+                response = await self._answer_delegated(head, body, identify, trace)
         except S3Error as error:
             trace.reason = error.reason or error.message
             trace.code, response = error.code, _error_response(head, error, request_id)
@@ -204,9 +204,7 @@ class S3Service:
         faults = self._health.describe_faults() if trace.code == "ServiceUnavailable" else ""
         return f"{trace.reason} ({faults})" if faults else trace.reason
 
-    async def _answer(
-        self, head: RequestHead, body: RequestBody, request_id: str, trace: RequestTrace
-    ) -> Response:
+    async def _answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
         for claim in self._hosts:
             if (handler := claim(head.host)) is not None:
                 self._settings.limits.address.check(address_group(head.remote), trio.current_time())
@@ -231,13 +229,13 @@ class S3Service:
         if found.operation == PREFLIGHT:
             return await self._cors.answer_preflight(head, found.bucket)
         if found.operation == POST_OBJECT:
-            return await self._post_object(head, body, request_id, trace)
+            return await self._post_object(head, body, trace)
         verified, credential = await self._authenticate(sent, head)
-        return await self._run_signed(head, found, body, verified, credential, request_id, trace)
+        return await self._run_signed(head, found, body, verified, credential, trace)
 
     async def _answer_delegated(
-        self, head: RequestHead, body: RequestBody, identify: Identify, request_id: str, trace: RequestTrace
-    ) -> Response:  # fmt: skip
+        self, head: RequestHead, body: RequestBody, identify: Identify, trace: RequestTrace
+    ) -> Response:
         self._settings.limits.address.check(address_group(head.remote), trio.current_time())
         route = trace.route = self._router.route(head)
         identity = await identify()
@@ -248,7 +246,7 @@ class S3Service:
             access_key=identity.access_key, presigned=False, signature="", scope="delegated",
             payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
         )  # fmt: skip
-        return await self._run(head, route, body, verified, identity, identify, request_id, trace)
+        return await self._run(head, route, body, verified, identity, identify, trace)
 
     async def _run_anonymously(self, trace: RequestTrace, head: RequestHead) -> Response:
         """See RunAnonymously. The trace keeps the route of the client's own request."""
@@ -256,9 +254,7 @@ class S3Service:
         try:
             if route.operation == PREFLIGHT:
                 return await self._cors.answer_preflight(head, route.bucket)
-            return await self._run_signed(
-                head, route, NO_BODY, UNSIGNED, None, trace.request_id, trace
-            )
+            return await self._run_signed(head, route, NO_BODY, UNSIGNED, None, trace)
         except ClusterError as error:
             raise translate(error, subject_of(route, head.headers)) from error
         finally:
@@ -266,15 +262,15 @@ class S3Service:
 
     def _run_signed(
         self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, credential: Credential | None,
-        request_id: str, trace: RequestTrace,
+        trace: RequestTrace,
     ) -> Awaitable[Response]:  # fmt: skip
         identity = ANONYMOUS if credential is None else credential.identity
         identify = partial(identify_again, self._credentials, credential)
-        return self._run(head, route, body, verified, identity, identify, request_id, trace)
+        return self._run(head, route, body, verified, identity, identify, trace)
 
     async def _run(
         self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, identity: Identity,
-        identify: Identify, request_id: str, trace: RequestTrace,
+        identify: Identify, trace: RequestTrace,
     ) -> Response:  # fmt: skip
         """Authorizes an authenticated request, and runs its operation."""
         context, limits, now = self._context, self._settings.limits, self._context.now()
@@ -287,7 +283,7 @@ class S3Service:
         operation = self._operations[route.operation]
         refuse_unsupported(head, operation.accepts)
         target = operation.target_of(route)
-        start_early = partial(self._start_early, head, body, route.bucket, request_id)
+        start_early = partial(self._start_early, head, body, route.bucket, trace.request_id)
 
         def new_access(cached: Bucket | None) -> RequestAccess:
             facts = RequestFacts(
@@ -299,8 +295,8 @@ class S3Service:
             if body.length != 0:
                 body = ReauthorizedBody(body, access, identify)
             request = S3Request(
-                head=head, route=route, raw_body=body, verified=verified, identity=identity, request_id=request_id,
-                target=target, access=access, start_early=start_early,
+                head=head, route=route, raw_body=body, verified=verified, identity=identity,
+                request_id=trace.request_id, target=target, access=access, start_early=start_early,
             )  # fmt: skip
             try:
                 handler = await operation.authorize(context, request, access)
@@ -337,7 +333,7 @@ class S3Service:
             )
 
     async def _post_object(
-        self, head: RequestHead, body: RequestBody, request_id: str, trace: RequestTrace
+        self, head: RequestHead, body: RequestBody, trace: RequestTrace
     ) -> Response:
         """Handles POST Object, the upload of an HTML form, by running it as a PutObject."""
         settings = self._settings
@@ -346,7 +342,7 @@ class S3Service:
             region=settings.region, signature_v2=settings.signature_v2, now=self._context.now(),
         )  # fmt: skip
         stored = await self._run_signed(
-            form.head, form.route, form.body, form.verified, form.credential, request_id, trace
+            form.head, form.route, form.body, form.verified, form.credential, trace
         )
         return form.answer(stored)
 

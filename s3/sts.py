@@ -18,7 +18,7 @@ from s3.authorization.admin_actions import may_assume_role
 from s3.errors import S3Error
 from s3.policies.conditions import PolicyError
 from s3.policies.language import check_cost, parse_policy
-from s3.protocol.messages import RequestBody, RequestHead, Response
+from s3.protocol.messages import RequestBody, RequestHead, Response, read_short_body
 from s3.protocol.router import QueryString, Route
 from s3.protocol.xml import DECLARATION, XML_TYPE, element, timestamp
 from s3.request import Credential, Credentials
@@ -91,7 +91,7 @@ class TokenService:
     async def answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
         """Returns the response, which for an error has the format of STS. Raises BodyError."""
         try:
-            return await self._answer(head, await _read_form(body), trace)
+            return await self._answer(head, body, trace)
         except StsError as error:
             failure = error
         except S3Error as error:
@@ -106,7 +106,9 @@ class TokenService:
         content = f"<Error>{fields}</Error>{element('RequestId', trace.request_id)}"
         return _response(failure.status, "ErrorResponse", content)
 
-    async def _answer(self, head: RequestHead, form: bytes, trace: RequestTrace) -> Response:
+    async def _answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
+        if (form := await read_short_body(body, _MAX_FORM_BYTES)) is None:
+            raise StsError("ValidationError", f"the request has more than {_MAX_FORM_BYTES} bytes")
         action, fields = _parse_fields(head, form)
         trace.route = Route(operation=action, bucket=None, key=None, query=QueryString(()))
         if action == "AssumeRoleWithWebIdentity":
@@ -159,15 +161,6 @@ class TokenService:
         claims = dict(trace.identity.claims)
         about = element("SubjectFromWebIdentityToken", claims["sub"][0])
         return _describe_session(session, fields) + about + element("Provider", claims["iss"][0])
-
-
-async def _read_form(body: RequestBody) -> bytes:
-    buffer, size = memoryview(bytearray(_MAX_FORM_BYTES + 1)), 0
-    while count := await body.readinto(buffer[size:]):
-        size += count
-        if size > _MAX_FORM_BYTES:
-            raise StsError("ValidationError", f"the request has more than {_MAX_FORM_BYTES} bytes")
-    return bytes(buffer[:size])
 
 
 def _parse_fields(head: RequestHead, form: bytes) -> tuple[str, Mapping[str, str]]:

@@ -13,6 +13,7 @@ from cli.client import call_node
 from cli.commands.options import (
     JSON,
     STATE,
+    TEXT_FILE,
     check_quota_options,
     duration_option,
     quota_options,
@@ -21,18 +22,20 @@ from cli.commands.options import (
 )
 from cli.exits import fail
 from cli.output import access as output
-from cli.output.console import paragraph, show
-from cli.output.text import escaped
+from cli.output.console import paragraph, show, warn
 from cluster.admin.api import iam as api
 from cluster.admin.api.buckets import SetUserQuota
-from cli.commands.options import TEXT_FILE, TRUST, read_certificates
 
 _SECRET_FILE = click.option(
-    "--secret-file", type=TEXT_FILE, help="Take the secret from this file, or from standard input (-)."
+    "--secret-file",
+    type=TEXT_FILE,
+    help="Take the secret from this file, or from standard input (-).",
 )
 _EXPIRES = duration_option("--expires", "Let the key expire, such as after 12h or 90d.")
 _KEY_POLICY = click.option(
-    "--policy-file", type=TEXT_FILE, help="Narrow the user's permissions to what this policy allows."
+    "--policy-file",
+    type=TEXT_FILE,
+    help="Narrow the user's permissions to what this policy allows.",
 )
 
 
@@ -250,10 +253,9 @@ def key_rotate(
     pair = call_node(state, api.RotateRootKey())
     show(pair, output.print_key_pair, as_json=as_json)
     if pair.was_given:
-        print(
-            "storectl: warning: this node was started with STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY: "
-            "update or unset these variables, or its next start will be refused",
-            file=sys.stderr,
+        warn(
+            "this node was started with STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY: "
+            "update or unset these variables, or its next start will be refused"
         )
 
 
@@ -298,9 +300,7 @@ def policy_set(name: str, file: IO[str], state: Path | None) -> None:
     done = call_node(state, api.SetPolicy(name, read_text(file)))
     paragraph(f"policy {name} set")
     for action in done.without_effect:
-        print(
-            f"storectl: warning: {escaped(action)} names no action of this version", file=sys.stderr
-        )
+        warn(f"{action} names no action of this version")
 
 
 @policy.command("list")

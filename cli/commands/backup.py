@@ -1,6 +1,5 @@
 """The commands of `storectl cluster` that back up the cluster's secrets, restore them, or replace lost ones."""
 
-import copy
 import os
 import sys
 from collections.abc import Iterator
@@ -15,7 +14,7 @@ from cli import exits
 from cli.client import call_node, require_state
 from cli.commands.options import JSON, STATE, YES
 from cli.exits import fail
-from cli.output.console import show
+from cli.output.console import show, warn
 from cli.output.text import escaped
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
 from cluster.base.errors import ConfigError, SealedError
@@ -156,20 +155,7 @@ def _print_replaced_keys(done: dict[str, Any]) -> None:
         print("These secrets are not shown again: give each to its user.")
 
 
-def _hidden_alias(command: click.Command) -> click.Command:
-    alias = copy.copy(command)
-    alias.name, alias.hidden = f"{command.name}-key", True
-    return alias
-
-
-BACKUP_COMMANDS = (
-    backup,
-    restore,
-    new_authority,
-    replace_key,
-    _hidden_alias(backup),
-    _hidden_alias(restore),
-)
+BACKUP_COMMANDS = (backup, restore, new_authority, replace_key)
 
 
 def read_backup(file: Path, passphrase_file: Path | None) -> "Backup":
@@ -187,7 +173,7 @@ def _read_passphrase(file: Path | None, *, is_new: bool) -> str:
     if file is not None:
         try:
             if warning := describe_exposure(file):
-                print(f"storectl: warning: {warning}", file=sys.stderr)
+                warn(warning)
             return file.read_text().rstrip("\n")
         except (OSError, UnicodeDecodeError) as error:
             raise ConfigError(f"--passphrase-file {file} cannot be read: {error}") from error

@@ -1,6 +1,5 @@
 """`storectl token` and `storectl oidc`: the two sources of temporary credentials that an operator manages."""
 
-import sys
 from pathlib import Path
 from typing import IO, Any
 
@@ -8,14 +7,19 @@ import click
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, STATE, duration_option, read_secret, read_text
+from cli.commands.options import (
+    JSON,
+    STATE,
+    TEXT_FILE,
+    duration_option,
+    read_certificates,
+    read_secret,
+    read_text,
+)
 from cli.exits import fail
 from cli.output import access as output
-from cli.output.console import paragraph, show
-from cli.output.text import escaped
+from cli.output.console import paragraph, show, warn
 from cluster.admin.api import providers, sessions
-from cli.commands.options import TEXT_FILE, TRUST, read_certificates
-
 
 
 @click.group()
@@ -158,7 +162,7 @@ def oidc_set(
     if settings.client_id:
         paragraph(f"Its redirect URI is the console's address and /api/v1/oidc/{name}/callback")
     if done.problem:
-        print(f"storectl: warning: {escaped(done.problem)}", file=sys.stderr)
+        warn(done.problem)
 
 
 @oidc.command("list")

@@ -8,8 +8,8 @@ from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.keys import migrate_key
 from cli.migrate.report import Finding
 from cli.migrate.settings import copy_settings, prepare_bucket
+from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion, list_key
-from ext.remotes.steps import run_all
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
@@ -26,9 +26,7 @@ async def migrate_bucket(run: Migration, name: str) -> None:
     """Migrates a bucket, and reports what fails. Raises RemoteError if a server cannot be reached."""
     try:
         originals = KeyListing(run.source, name)
-        first = (
-            await originals.next()
-        )  # fails before anything is created if there is no such bucket
+        first = await originals.next()  # fails for a missing bucket, before anything is created
         bucket = await prepare_bucket(run, name)
         await _migrate_keys(bucket, first, originals)
         await copy_settings(run, name)
@@ -54,7 +52,7 @@ async def _migrate_keys(
         async with jobs:
             await _merge_listings(bucket, first, originals, jobs)
 
-    await run_all([list_keys, *[work] * bucket.run.parallel])
+    await run_together(list_keys, *[work] * bucket.run.parallel)
 
 
 async def _merge_listings(

@@ -18,15 +18,15 @@ import trio
 
 from cli.migrate.attributes import import_headers, report_dropped, source_attributes
 from cli.migrate.context import BucketMigration
+from cluster.base.supervision import run_for_each
 from ext.remotes.listing import ListedVersion
-from ext.remotes.steps import run_all, with_retries
+from ext.remotes.steps import with_retries
+from s3.bodies.decoding import MAX_PUT_BYTES
 from s3.ops.objects import MAX_PARTS
 from s3.protocol.checksums import ALGORITHMS
-from s3.protocol.xml import document, element
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, completion_document
 
 _MD5_ETAG = re.compile(r"[0-9a-f]{32}(?:-([1-9][0-9]{0,4}))?")
-_MAX_PUT_BYTES = 5 << 30
 _RANGE_BYTES = 64 << 20  # of a part, if the original parts are unknown
 _PARTS_AT_ONCE = 4  # of one object
 _ABORT_SECONDS = 10.0
@@ -50,7 +50,7 @@ class VersionCopy:
     async def run(self) -> str:
         """Returns the id of the copy, which is empty in an unversioned bucket. Raises RemoteError."""
         etag = _MD5_ETAG.fullmatch(self.version.etag)
-        is_multipart = (etag is not None and etag[1]) or self.version.size > _MAX_PUT_BYTES
+        is_multipart = (etag is not None and etag[1]) or self.version.size > MAX_PUT_BYTES
         transfer = self._upload if is_multipart else self._put
         if etag is not None:
             with suppress(_ETagMismatchError):
@@ -122,9 +122,8 @@ class VersionCopy:
                 sizes.append(int(headers.get("content-length", "0")))
                 if sum(sizes) > self.version.size:  # the server ignores the parameter
                     break
-        except (
-            RemoteError
-        ) as error:  # MinIO refuses if the numbers of the parts have gaps, or a part is empty
+        except RemoteError as error:
+            # MinIO refuses if the numbers of the parts have gaps, or a part is empty.
             if error.is_transient:
                 raise
         is_whole = len(sizes) == count and sum(sizes) == self.version.size
@@ -153,36 +152,30 @@ class VersionCopy:
     async def _send_parts(
         self, upload: Mapping[str, str], reads: Sequence[RemoteRequest], *, trusts_etag: bool
     ) -> list["_SentPart"]:
-        run, pending = self.bucket.run, enumerate(reads, 1)
+        run = self.bucket.run
         sent: dict[int, _SentPart] = {}
 
         async def send(number: int, read: RemoteRequest) -> None:
             md5 = "" if trusts_etag else await digest_of(run.source, read, "md5")
             async with run.source.open(read) as part:
-                query, headers = (
-                    {"partNumber": str(number), **upload},
-                    _body_headers(part.headers, md5),
-                )
+                query = {"partNumber": str(number), **upload}
+                headers = _body_headers(part.headers, md5)
                 stored, _ = await run.target.call(self._write("PUT", query, headers, part.body))
             etag = stored["etag"].strip('"')
             sent[number] = _SentPart(number, etag, md5 or etag)
             run.report.counts.copied_bytes += int(headers["content-length"])
 
-        async def work() -> None:
-            for number, read in pending:
-                async with run.transfers:
-                    await with_retries(partial(send, number, read))
+        async def keep_sending(index: int) -> None:
+            async with run.transfers:
+                await with_retries(partial(send, index + 1, reads[index]))
 
-        await run_all([work] * _PARTS_AT_ONCE)
+        await run_for_each(range(len(reads)), keep_sending, _PARTS_AT_ONCE)
         return [sent[number] for number in sorted(sent)]
 
     async def _complete(self, upload: Mapping[str, str], parts: Sequence["_SentPart"]) -> str:
-        listed = "".join(
-            f"<Part>{element('PartNumber', part.number)}{element('ETag', part.etag)}</Part>"
-            for part in parts
-        )
+        body = completion_document((part.number, part.etag) for part in parts)
         headers = {"x-amz-mp-object-size": str(self.version.size), **self.conditions}
-        request = self._write("POST", upload, headers, document("CompleteMultipartUpload", listed))
+        request = self._write("POST", upload, headers, body)
         target = self.bucket.run.target
         await target.document(request, "CompleteMultipartUploadResult")
         # A slow completion has no version id in its head, whereas a repeated one is quick and has the same result.

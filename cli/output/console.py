@@ -64,6 +64,11 @@ def print_warning(text: str) -> None:
     paragraph(text, label="warning: ", colour="yellow")
 
 
+def warn(text: str) -> None:
+    """Prints a warning on standard error, where it does not disturb a script that reads the output."""
+    print(f"storectl: warning: {escaped(text)}", file=sys.stderr)
+
+
 def table(names: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Prints a table. On a terminal, well-known states are coloured, and the last column is wrapped if necessary."""
     cells = [[escaped(str(cell)) for cell in row] for row in rows]

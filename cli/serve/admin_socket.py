@@ -39,7 +39,13 @@ from s3.delegation import DelegatedS3, local_caller
 from s3.operations import S3_OPERATIONS, S3Operation, all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, parse_policy, without_effect
-from s3.protocol.messages import BodyError, RequestBody, RequestHead, Response
+from s3.protocol.messages import (
+    BodyError,
+    RequestBody,
+    RequestHead,
+    Response,
+    read_short_body,
+)
 
 
 def node_operations(
@@ -126,11 +132,8 @@ async def _execute_during_bootstrap(
 
 
 async def _read_body(body: RequestBody) -> bytes:
-    data, buffer = b"", bytearray(16 * 1024)
-    while count := await body.readinto(memoryview(buffer)):
-        data += buffer[:count]
-        if len(data) > MAX_REQUEST_BYTES:
-            raise AdminError(400, f"the request is larger than {MAX_REQUEST_BYTES} bytes")
+    if (data := await read_short_body(body, MAX_REQUEST_BYTES)) is None:
+        raise AdminError(400, f"the request is larger than {MAX_REQUEST_BYTES} bytes")
     return data
 
 

@@ -1,6 +1,5 @@
 """Handles the admin operations on share links, public buckets and policy documents, which need the S3 layer."""
 
-import ipaddress
 import socket
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
@@ -12,6 +11,7 @@ import trio
 from cluster.admin.api import sharing as api
 from cluster.admin.api.base import AdminError
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.listening import is_loopback_host
 from cluster.objects.model import Bucket
 from cluster.state.config import Config
 from ext.identity.authenticator import Authenticator
@@ -50,10 +50,10 @@ def sharing_operations(
     find_port: Callable[[], S3Port], s3_actions: Sequence[str]
 ) -> list[AdminOperation[Any]]:
     """Returns the operations. `find_port` is called only while the node serves."""
-    turn = trio.CapacityLimiter(1)
+    limiter = trio.CapacityLimiter(1)
 
     async def check_policy(context: AdminContext, request: api.ValidatePolicy) -> api.PolicyCheck:
-        return await _check_policy(turn, s3_actions, context, request)
+        return await _check_policy(limiter, s3_actions, context, request)
 
     async def create_link(context: AdminContext, request: api.CreateShareLink) -> api.ShareLink:
         return await _create_link(find_port(), context, request)
@@ -100,7 +100,8 @@ async def _create_link(
         warnings.append("the link expires early, together with the credential that has made it")
     if request.key in _DOT_SEGMENTS:
         warnings.append("browsers remove this key from a URL: use `curl --path-as-is`")
-    if _is_loopback(origin) and not _is_loopback(f"//{request.host or 'localhost'}"):
+    is_caller_local = is_loopback_host(request.host.strip("[]") or "localhost")
+    if is_loopback_host(urlsplit(origin).hostname or "") and not is_caller_local:
         warnings.append("the link works only on the node's own machine: set `s3.public_url`")
     return api.ShareLink(f"{origin}{path}?{query}", (now + seconds) * 1000, seconds, warnings)
 
@@ -151,15 +152,6 @@ async def _try_link(
     return [problems[response.status]] if response.status in problems else []
 
 
-def _is_loopback(url: str) -> bool:
-    host = url.partition("//")[2]
-    name = host[1:].partition("]")[0] if host.startswith("[") else host.partition(":")[0]
-    try:
-        return ipaddress.ip_address(name).is_loopback
-    except ValueError:
-        return name == "localhost"
-
-
 async def _list_public_buckets(context: AdminContext, _: api.ListPublicBuckets) -> list[str]:
     names = []
     for bucket in await context.node.store.list_buckets():
@@ -179,7 +171,7 @@ def _is_public(bucket: Bucket) -> bool:
 
 
 async def _check_policy(
-    turn: trio.CapacityLimiter,
+    limiter: trio.CapacityLimiter,
     s3_actions: Sequence[str],
     context: AdminContext,
     request: api.ValidatePolicy,
@@ -191,5 +183,5 @@ async def _check_policy(
         return api.PolicyCheck(str(error), [], is_public=False)
     of_admins = [*(one.request.action() for one in context.operations), *ROUTE_ACTIONS, ASSUME_ROLE]
     actions = [*s3_actions, *(() if request.bucket else of_admins)]
-    unknown = await trio.to_thread.run_sync(without_effect, statements, actions, limiter=turn)
+    unknown = await trio.to_thread.run_sync(without_effect, statements, actions, limiter=limiter)
     return api.PolicyCheck(None, list(unknown), is_public(statements))

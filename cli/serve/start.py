@@ -39,13 +39,12 @@ from cluster.node.join.rejoining import prepare_rejoin
 from cluster.node.preparation import open_state_directory
 from cluster.node.running import RETRY_SECONDS, NodeWaits, find_state_directory
 from cluster.state.config import Config, expand_drives, expand_range, load_config
-from cluster.state.directory import StateDirectory
+from cluster.state.directory import NODE_FILE, StateDirectory
 from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import read_private, root_key_files
 from ext.api import Extension
 from ext.loading import load_extensions
 from ext.minio.environment import MinioVariablesIgnored, translate_variables
-from cluster.state.directory import NODE_FILE
 
 
 def start_node(
@@ -79,8 +78,7 @@ def start_node(
         check_audit_settings(config)
         _warn_of_exposed_secrets(config, state, token_file, secret_file)
         if "minio" not in extensions and translate_variables(os.environ):
-            with open_log(as_json=config.log_format == "json", requests="none") as log:
-                log(MinioVariablesIgnored())
+            _log_events(config, MinioVariablesIgnored())
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
         os.umask(0o077)  # the index holds small objects in plaintext
@@ -120,8 +118,13 @@ def _warn_of_exposed_secrets(config: Config, state: Path, *files: Path | None) -
     given = [
         Path(path) for path in (*files, config.tls_key, config.audit_webhook_token_file) if path
     ]
+    _log_events(config, *protect_secrets(state, [*given, *root_key_files(os.environ)]))
+
+
+def _log_events(config: Config, *events: object) -> None:
+    """Logs events before the node has opened its log."""
     with open_log(as_json=config.log_format == "json", requests="none") as log:
-        for event in protect_secrets(state, [*given, *root_key_files(os.environ)]):
+        for event in events:
             log(event)
 
 
@@ -129,10 +132,8 @@ def _rejoin_if_wanted(config: Config, state: Path, join: JoinOptions) -> None:
     """Lets a member with new disks start as a new node. Raises ConfigError."""
     now_ms = system_ms()
     rejoins = prepare_rejoin(config, StateDirectory(state), join.token, now_ms)
-    if rejoins is None:
-        return
-    with open_log(as_json=config.log_format == "json", requests="none") as log:
-        log(rejoins)
+    if rejoins is not None:
+        _log_events(config, rejoins)
 
 
 def _wait_for_disks(config: Config, paths: Sequence[DriveLocation]) -> None:
@@ -151,8 +152,7 @@ def _wait_for_disks(config: Config, paths: Sequence[DriveLocation]) -> None:
             return
         if not is_reported:
             is_reported = True
-            with open_log(as_json=config.log_format == "json", requests="none") as log:
-                log(NodeWaits("its drives", "; ".join(causes)))
+            _log_events(config, NodeWaits("its drives", "; ".join(causes)))
         if away:
             time.sleep(RETRY_SECONDS)  # noqa: TID251 - no event loop runs yet
 

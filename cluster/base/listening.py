@@ -4,7 +4,7 @@ import errno
 import socket
 from collections.abc import Sequence
 from contextlib import ExitStack
-from ipaddress import IPv6Address
+from ipaddress import IPv6Address, ip_address
 
 import trio
 
@@ -49,6 +49,14 @@ def listener_url(host: str, port: int, *, is_secure: bool) -> str:
     """Returns the URL at which a client on this machine reaches a listener."""
     shown = "127.0.0.1" if host in {"", "0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
     return f"{'https' if is_secure else 'http'}://{f'[{shown}]' if ':' in shown else shown}:{port}"
+
+
+def is_loopback_host(host: str) -> bool:
+    """Returns whether a name, or an address without brackets, reaches only this machine."""
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 def address_group(address: str) -> str:

@@ -23,7 +23,7 @@ from s3.answered import Answered
 from s3.buckets.ownership import bucket_owner_id
 from s3.delegation import DelegatedS3, S3Call, S3Caller
 from s3.http.proxies import UNKNOWN_CLIENT
-from s3.protocol.messages import Headers
+from s3.protocol.messages import BytesBody, Headers
 from s3.protocol.xml import parse_xml  # noqa: TID251 - a response of this process
 from s3.request import Context, Identity
 
@@ -220,7 +220,7 @@ class AccessLogger:
         response = await self._s3.run(
             S3Call("PUT", batch.target.bucket, batch.key, headers=Headers(headers.items())),
             S3Caller(identify=identify, remote=UNKNOWN_CLIENT, is_secure=True),
-            _BodyInMemory(batch.data),
+            BytesBody(batch.data),
         )
         assert isinstance(response.body, bytes)
         response.end(received=size, sent=len(response.body), is_complete=True)
@@ -244,15 +244,3 @@ class AccessLogger:
                 AccessLogRecordsLost(bucket=bucket, records=records, reason="the buffer was full")
             )
         self._overflowed.clear()
-
-
-class _BodyInMemory:
-    """A RequestBody."""
-
-    def __init__(self, data: bytearray) -> None:
-        self._rest, self.length = memoryview(data), len(data)
-
-    async def readinto(self, buffer: memoryview) -> int:
-        count = min(len(buffer), len(self._rest))
-        buffer[:count], self._rest = self._rest[:count], self._rest[count:]
-        return count

@@ -11,7 +11,7 @@ import trio
 from grpc import StatusCode
 
 from cluster.base.errors import ClusterError
-from cluster.base.listening import listener_url
+from cluster.base.listening import is_loopback_host, listener_url
 from cluster.base.supervision import run_isolated
 from cluster.state.config import Config
 from ext.grpc.calls import CallStatus, GrpcCall
@@ -108,8 +108,7 @@ class GrpcServer:
                 f"cannot listen at {config.grpc_listen} (grpc.listen): the port is in use, or the "
                 "address is not one of this machine"
             ) from None
-        is_loopback = config.grpc_listen.startswith(("127.", "[::1]:", "localhost:"))
-        if certificate is None and not (is_loopback or config.trusted_proxies):
+        if certificate is None and not (is_loopback_host(host) or config.trusted_proxies):
             self._site.port.emit(GrpcListenerUnencrypted(config.grpc_listen))
         return listener_url(host, port, is_secure=certificate is not None)
 

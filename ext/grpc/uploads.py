@@ -12,11 +12,11 @@ from ext.grpc.schema import PROTO
 from s3.bodies.decoding import MAX_PUT_BYTES
 from s3.delegation import S3Call, read_document
 from s3.errors import S3Error
+from s3.ops.complete_upload import MIN_PART_BYTES
 from s3.protocol.checksums import ALGORITHMS
-from s3.protocol.messages import Headers
+from s3.protocol.messages import BytesBody, Headers
 from s3.protocol.xml import document, element
 
-_MIN_PART_BYTES = 5 << 20
 _DEFAULT_PART_BYTES = 1 << 30
 _ABORT_SECONDS = 5.0
 # The headers that every request of a multipart upload needs. The others describe the object.
@@ -124,24 +124,6 @@ class _StreamBody:
         return taken
 
 
-@attrs.define
-class _DocumentBody:
-    """The RequestBody for bytes in memory."""
-
-    _data: bytes
-    received: int = 0
-
-    @property
-    def length(self) -> int:
-        return len(self._data)
-
-    async def readinto(self, buffer: memoryview) -> int:
-        piece = self._data[self.received : self.received + len(buffer)]
-        buffer[: len(piece)] = piece
-        self.received += len(piece)
-        return len(piece)
-
-
 async def _put_in_parts(
     exchange: GrpcExchange,
     header: Any,
@@ -151,7 +133,7 @@ async def _put_in_parts(
 ) -> tuple[str, dict[str, str]]:
     """Returns the ETag and the headers of the completed upload. After a failure, the upload is aborted."""
     part_size = header.part_size or _DEFAULT_PART_BYTES
-    if not _MIN_PART_BYTES <= part_size <= MAX_PUT_BYTES:
+    if not MIN_PART_BYTES <= part_size <= MAX_PUT_BYTES:
         raise S3Error("InvalidArgument", "The part size must be between 5 MiB and 5 GiB.")
     address = header.bucket, header.key
     create = exchange.s3_call("POST", *address, query=[("uploads", "")], headers=described)
@@ -176,7 +158,7 @@ async def _put_in_parts(
             parts.append(f"<Part>{fields}</Part>")
             if not await stream.has_more():
                 break
-        body = _DocumentBody(document("CompleteMultipartUpload", "".join(parts)))
+        body = BytesBody(document("CompleteMultipartUpload", "".join(parts)))
         call = of_upload("POST", kept=(*_OF_EVERY_REQUEST, b"if-"))
         headers, result = await exchange.ask(call, body)
     except BaseException:

@@ -24,7 +24,7 @@ from ext.site import S3PortSite, WebCaller
 from s3.answered import RequestTrace
 from s3.errors import S3Error
 from s3.http.health import HEALTH_PREFIX, answer_health
-from s3.protocol.messages import RequestBody, RequestHead, Response
+from s3.protocol.messages import RequestBody, RequestHead, Response, read_short_body
 from s3.protocol.router import HEALTH, NOWHERE
 from s3.signatures import sigv4
 from s3.signatures.presigned import session_token_of
@@ -131,7 +131,8 @@ class MinioAdminServer:
         operation, received = _find_operation(head), site.now()
         trace.route = replace(NOWHERE, operation=f"Minio:{operation.route.split()[1]}")
         await _authorize(site, head, operation, received, trace)
-        content = await _read_body(body)
+        if (content := await read_short_body(body, MAX_REQUEST_BYTES)) is None:
+            raise AdminError(400, f"the request has more than {MAX_REQUEST_BYTES} bytes")
         # The client may have held its body back until after a revocation.
         caller = await _authorize(site, head, operation, received, trace)
         if caller.signed_payload not in {sigv4.UNSIGNED_PAYLOAD, sha256(content).hexdigest()}:
@@ -204,15 +205,6 @@ async def _authorize(
     if refusal := caller.refusal_of(operation.needs):
         raise AdminError(403, refusal)
     return caller
-
-
-async def _read_body(body: RequestBody) -> bytes:
-    buffer, size = memoryview(bytearray(MAX_REQUEST_BYTES + 1)), 0
-    while count := await body.readinto(buffer[size:]):
-        size += count
-        if size > MAX_REQUEST_BYTES:
-            raise AdminError(400, f"the request has more than {MAX_REQUEST_BYTES} bytes")
-    return bytes(buffer[:size])
 
 
 def _json_response(status: int, content: object) -> Response:

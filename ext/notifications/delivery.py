@@ -4,7 +4,7 @@ The feed decides which node does this for which erasure set, and when a batch is
 """
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -14,7 +14,7 @@ import trio
 from cluster.access.registries import RegistryEntry
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.meters import CounterMeter, HistogramMeter
-from cluster.base.supervision import Background, run_together
+from cluster.base.supervision import Background, run_for_each
 from cluster.feed.model import ObjectChange, SubscriberUnavailableError
 from cluster.node.core import Core
 from ext.notifications.api import TargetSettings
@@ -187,18 +187,15 @@ class Deliveries:
         for change, message in messages:
             by_object[message.subject].append((change, message))
 
-        async def work(objects: Iterator[list[tuple[ObjectChange, Notification]]]) -> None:
-            for of_one_object in objects:
-                for change, message in of_one_object:
-                    if batch.is_down or (batch.failure and target.attempts.suggest_outage):
-                        return
-                    if not await self._send(target, sender, change, message, batch):
-                        break
-                    batch.finished.add(change)
+        async def send_in_order(of_one_object: list[tuple[ObjectChange, Notification]]) -> None:
+            for change, message in of_one_object:
+                is_outage = batch.is_down or (batch.failure and target.attempts.suggest_outage)
+                if is_outage or not await self._send(target, sender, change, message, batch):
+                    return
+                batch.finished.add(change)
 
         ranked = sorted(by_object.values(), key=lambda one: target.attempts.rank(one[0][1].id))
-        worker = partial(work, iter(ranked))
-        await run_together(*[worker] * min(len(by_object), PARALLEL_SENDS))
+        await run_for_each(ranked, send_in_order, PARALLEL_SENDS)
 
     async def _send(
         self,

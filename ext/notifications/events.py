@@ -4,7 +4,6 @@ Source: "Event notification types and destinations" and "Event message structure
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote_plus
 
@@ -18,6 +17,7 @@ from ext.notifications.senders.base import Notification
 from s3.encryption.digests import NO_CIPHER, DigestCipher, is_encrypted
 from s3.objects.causes import CauseName, decode_details
 from s3.objects.etags import ETagCodec
+from s3.objects.lock import date_text
 from s3.request import KeySource
 
 _CREATED, _MARKER = ChangeKind.CREATED, ChangeKind.MARKER
@@ -95,7 +95,7 @@ def event_record(event: ObjectEvent, *, rule: str, region: str, owner: str) -> d
         "eventVersion": "2.1",
         "eventSource": "aws:s3",
         "awsRegion": region,
-        "eventTime": format_event_time(event.time_ms),
+        "eventTime": date_text(event.time_ms),
         "eventName": event.name.removeprefix("s3:"),
         "userIdentity": {"principalId": event.principal},
         "requestParameters": {"sourceIPAddress": event.remote},
@@ -111,11 +111,6 @@ def event_record(event: ObjectEvent, *, rule: str, region: str, owner: str) -> d
             "object": {name: value for name, value in about.items() if value is not None},
         },
     }
-
-
-def format_event_time(time_ms: int) -> str:
-    """Formats milliseconds since 1970 as in 2026-12-26T23:40:00.123Z."""
-    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"
 
 
 def _event_of(change: ObjectChange, cipher: DigestCipher) -> ObjectEvent:

@@ -2,8 +2,6 @@
 
 from functools import partial
 
-import trio
-
 from cluster.admin.service import AdminOperation
 from cluster.base.supervision import Emit
 from cluster.node.running import Node
@@ -15,30 +13,13 @@ from ext.notifications.listening import listen_operation
 from ext.notifications.operations import sample_targets, target_operations
 from ext.notifications.s3_operations import NOTIFICATION_OPERATIONS
 from ext.notifications.watching import FindChanges, RecentChanges, answer_watch
-from ext.site import S3PortSite
+from ext.site import SiteOfProcess
 from s3.request import DEFAULT_S3_REGION
-
-
-class _SiteOfProcess:
-    """The S3 port of this process, which exists only once the process serves."""
-
-    def __init__(self) -> None:
-        self._site: S3PortSite | None = None
-        self._has_site = trio.Event()
-
-    async def note(self, site: S3PortSite, _has_stopped: trio.Event) -> None:
-        self._site = site
-        self._has_site.set()
-
-    async def find(self) -> S3PortSite:
-        await self._has_site.wait()
-        assert self._site is not None
-        return self._site
 
 
 def setup_notifications() -> Extension:
     """Returns the extension."""
-    site, states = _SiteOfProcess(), TargetStates()
+    site, states = SiteOfProcess(), TargetStates()
 
     async def deliver(node: Node, _emit: Emit) -> None:
         collector_of(node).add_source("notifications", partial(sample_targets, node.core))
@@ -53,5 +34,5 @@ def setup_notifications() -> Extension:
         ],
         queries={FindChanges: RecentChanges().find},
         task=deliver,
-        process_task=site.note,
+        process_task=site.attach,
     )

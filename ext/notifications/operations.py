@@ -26,7 +26,6 @@ from ext.metrics.status import Sample
 from ext.notifications import api
 from ext.notifications.dead_letters import DEAD, DeadLetters, drain_queue
 from ext.notifications.delivery import TargetStates
-from ext.notifications.events import format_event_time
 from ext.notifications.rules import PENDING, rules_of
 from ext.notifications.s3_operations import write_notification_rules
 from ext.notifications.senders.base import DeliveryError, Notification, send_in_time
@@ -40,6 +39,7 @@ from ext.notifications.targets import (
     may_use,
     secrets_of,
 )
+from s3.objects.lock import date_text
 
 _gauge = partial(GaugeMeter, is_summed=False)
 _PENDING = _gauge(
@@ -231,7 +231,7 @@ async def _probe(context: AdminContext, request: api.ProbeTarget) -> None:
     document = {
         "Service": "Amazon S3",
         "Event": "s3:TestEvent",
-        "Time": format_event_time(now_ms),
+        "Time": date_text(now_ms),
         "Bucket": "",
         "RequestId": message_id,
         "HostId": message_id,

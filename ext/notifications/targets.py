@@ -5,7 +5,6 @@ import binascii
 import importlib
 import importlib.util
 import re
-import ssl
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple

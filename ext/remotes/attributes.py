@@ -6,6 +6,7 @@ import attrs
 
 from ext.remotes.listing import ListedVersion
 from s3.objects.lock import Lock, date_text
+from s3.objects.tags import tagging_xml
 from s3.protocol.dates import parse_date
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
@@ -63,11 +64,7 @@ def attribute_updates(
     """Returns the requests that give a copy the tags, the legal hold and the retention of its original."""
     bodies = {}
     if wanted.tags != found.tags:
-        tags = "".join(
-            f"<Tag>{element('Key', name)}{element('Value', value)}</Tag>"
-            for name, value in wanted.tags.items()
-        )
-        bodies["tagging"] = document("Tagging", f"<TagSet>{tags}</TagSet>")
+        bodies["tagging"] = document("Tagging", tagging_xml(wanted.tags))
     lock = wanted.lock
     if lock.hold != found.lock.hold:
         bodies["legal-hold"] = document(

@@ -1,13 +1,11 @@
 """The registry of remotes, and the clients with which a process talks to them."""
 
-import ssl
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import TYPE_CHECKING
 
 from cluster.access.registries import EntryKind, RegistryEntry
 from cluster.admin.api.remotes import RemoteSettings
-from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.base.runtime import Runtime
 from cluster.node.coordinator import Coordinator

@@ -1,6 +1,6 @@
-"""Runs steps that talk to other S3 servers: again after a transient error, or several at once."""
+"""Repeats a step that talks to another S3 server after a transient error."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 import trio
@@ -28,21 +28,3 @@ async def with_retries(step: Callable[[], Awaitable[_T]]) -> _T:
     except RemoteError as error:
         error.was_retried = True
         raise
-
-
-async def run_all(steps: Iterable[Callable[[], Awaitable[None]]]) -> None:
-    """Runs steps concurrently. The first RemoteError cancels the others, and is raised by itself."""
-    errors: list[RemoteError] = []
-
-    async def run(step: Callable[[], Awaitable[None]]) -> None:
-        try:
-            await step()
-        except RemoteError as error:
-            errors.append(error)
-            nursery.cancel_scope.cancel()
-
-    async with trio.open_nursery() as nursery:
-        for step in steps:
-            nursery.start_soon(run, step)
-    if errors:
-        raise errors[0]

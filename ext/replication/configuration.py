@@ -20,6 +20,7 @@ from s3.buckets.replication import REPLICATION, USE_REMOTE, Replication, Replica
 from s3.buckets.settings import BucketSettings, change_settings
 from s3.errors import S3Error, invalid_argument
 from s3.operations import BUCKET, S3Operation
+from s3.ops.updates import write_settings
 from s3.protocol.messages import Response
 from s3.protocol.xml import xml_response
 from s3.request import Context, Need, S3Request, find_bucket, parse_large_body
@@ -134,6 +135,5 @@ async def _get(_context: Context, request: S3Request) -> Response:
 
 async def _delete(context: Context, request: S3Request) -> Response:
     """DeleteBucketReplication. Changes that are still waiting are dropped."""
-    bucket, change = await find_bucket(request), change_settings(REPLICATION.set_to(None))
-    await context.objects.change_bucket(bucket, change, Resubscribe(QUEUE_PREFIX, ()))
-    return Response(status=204)
+    change, nothing = REPLICATION.set_to(None), Resubscribe(QUEUE_PREFIX, ())
+    return await write_settings(context, request, change, 204, resubscribe=nothing)

@@ -7,7 +7,7 @@ from s3.buckets.replication import Replication, ReplicationRule
 from s3.errors import S3Error, invalid_argument
 from s3.objects.tags import MAX_OBJECT_TAGS, parse_tag_set, tags_xml
 from s3.protocol.documents import parse_document
-from s3.protocol.xml import Element, element
+from s3.protocol.xml import Element, element, nested
 from s3.request import parse_count
 
 REMOTE_ARN, _BUCKET_ARN = "arn:storectl:remote:::", "arn:aws:s3:::"
@@ -91,7 +91,7 @@ def _header_value(parent: Element, name: str) -> str | None:
 
 def replication_xml(replication: Replication) -> str:
     """Formats the content of the document that parse_replication reads."""
-    rules = "".join(_wrap("Rule", _rule_xml(rule)) for rule in replication.rules)
+    rules = "".join(nested("Rule", _rule_xml(rule)) for rule in replication.rules)
     return element("Role", REMOTE_ARN + replication.remote) + rules
 
 
@@ -99,26 +99,22 @@ def _rule_xml(rule: ReplicationRule) -> str:
     about = element("Prefix", rule.prefix) + tags_xml(rule.tags.items())
     for name in reversed(rule.wrappers):
         about = f"<{name}>{about}</{name}>"
-    criteria = _wrap("SseKmsEncryptedObjects", _status_xml(rule.kms_objects))
-    criteria += _wrap("ReplicaModifications", _status_xml(rule.replica_changes))
+    criteria = nested("SseKmsEncryptedObjects", _status_xml(rule.kms_objects))
+    criteria += nested("ReplicaModifications", _status_xml(rule.replica_changes))
     destination = element("Bucket", _BUCKET_ARN + rule.bucket)
     destination += element("StorageClass", rule.storage_class)
-    destination += _wrap("EncryptionConfiguration", element("ReplicaKmsKeyID", rule.kms_key))
+    destination += nested("EncryptionConfiguration", element("ReplicaKmsKeyID", rule.kms_key))
     return (
         element("ID", rule.rule_id)
         + element("Priority", rule.priority)
         + about
         + _status_xml(rule.enabled)
-        + _wrap("SourceSelectionCriteria", criteria)
-        + _wrap("ExistingObjectReplication", _status_xml(rule.existing))
-        + _wrap("Destination", destination)
-        + _wrap("DeleteMarkerReplication", _status_xml(rule.markers))
+        + nested("SourceSelectionCriteria", criteria)
+        + nested("ExistingObjectReplication", _status_xml(rule.existing))
+        + nested("Destination", destination)
+        + nested("DeleteMarkerReplication", _status_xml(rule.markers))
     )
 
 
 def _status_xml(is_enabled: bool | None) -> str:
     return "" if is_enabled is None else element("Status", "Enabled" if is_enabled else "Disabled")
-
-
-def _wrap(name: str, content: str) -> str:
-    return f"<{name}>{content}</{name}>" if content else ""

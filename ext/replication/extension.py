@@ -21,7 +21,7 @@ from ext.api import Extension
 from ext.metrics.collector import collector_of
 from ext.replication.configuration import replication_operations
 from ext.replication.queues import QUEUE_PREFIX, ReplicationScan, enqueue_scan
-from ext.site import S3PortSite
+from ext.site import SiteOfProcess
 
 if TYPE_CHECKING:
     from ext.replication.replicator import Replicator
@@ -37,37 +37,31 @@ def setup_replication() -> Extension:
         admin_operations=[AdminOperation[Any](kind, process.answer) for kind in _ADMIN_REQUESTS],
         requires=["remotes"],
         task=process.run,
-        process_task=process.attach,
+        process_task=process.site.attach,
     )
 
 
 class _Process:
     """The state of the extension in one process."""
 
-    _site: S3PortSite
-
     def __init__(self) -> None:
-        self._is_attached = trio.Event()
+        self.site = SiteOfProcess()
         self._running: tuple[Node, Background] | None = None
         self._replicator: Replicator | None = None
 
-    async def attach(self, site: S3PortSite, _has_stopped: trio.Event) -> None:
-        self._site = site
-        self._is_attached.set()
-
     async def begin_rules(self, bucket: Bucket, scan_queues: Sequence[str]) -> int:
-        await self._is_attached.wait()
+        core = (await self.site.find()).core
         # The bucket's drives have just raised this clock above every write that the rules have missed.
-        since = self._site.core.clock.tick().hlc
+        since = core.clock.tick().hlc
         for queue in scan_queues:
-            await enqueue_scan(self._site.core, bucket, queue, ReplicationScan())
+            await enqueue_scan(core, bucket, queue, ReplicationScan())
         return since
 
     async def run(self, node: Node, emit: Emit) -> None:
         try:
             async with trio.open_nursery() as nursery:
                 self._running = node, Background(nursery, emit)
-                await self._is_attached.wait()
+                await self.site.find()
                 await node.core.feed.serve(QUEUE_PREFIX, self._deliver)
         finally:
             replicator, self._replicator, self._running = self._replicator, None, None
@@ -87,15 +81,15 @@ class _Process:
         return await (await self._load()).deliver(subscriber, changes)
 
     async def _load(self) -> "Replicator":
-        await self._is_attached.wait()
+        site = await self.site.find()
         if self._replicator is None:  # in a thread, so that the node keeps answering its peers
-            await self._site.context.offload(partial(importlib.import_module, "httpcore2"))
+            await site.context.offload(partial(importlib.import_module, "httpcore2"))
         if self._running is None:
             raise UnavailableError("the replicator of this node is not running")
         if self._replicator is None:
             from ext.replication.replicator import Replicator
 
             node, background = self._running
-            self._replicator = Replicator(node, self._site.context, background, self._site.emit)
+            self._replicator = Replicator(node, site.context, background, site.emit)
             collector_of(node).add_source("replication", self._replicator.read_gauges)
         return self._replicator

@@ -7,7 +7,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, NotFoundError
-from cluster.base.supervision import Background, Emit, run_together
+from cluster.base.supervision import Background, Emit, run_for_each
 from cluster.feed.model import ObjectChange, SubscriberUnavailableError
 from cluster.node.running import Node
 from cluster.objects.model import Bucket, VersionPosition
@@ -69,20 +69,16 @@ class Replicator:
         if route is None:
             return ()
         destination = await self.links.open(route)
-        scans, waiting = by_key.pop(b"", ()), iter(by_key.items())
-        undone: set[bytes] = set()
+        scans, undone = by_key.pop(b"", ()), set[bytes]()
 
-        async def work() -> None:
-            for key, some in waiting:
-                attempt = partial(self._attempt, route, destination, key, some)
-                sequencers = frozenset(change.sequencer for change in some)
-                left = await self.attempts.run((route.queue, key), sequencers, attempt)
+        async def replicate(key: bytes) -> None:
+            attempt = partial(self._attempt, route, destination, key, by_key[key])
+            sequencers = frozenset(change.sequencer for change in by_key[key])
+            if left := await self.attempts.run((route.queue, key), sequencers, attempt):
                 undone.update(left)
-                if left:
-                    await self.links.open(route)  # the attempt may have found it unavailable
+                await self.links.open(route)  # the attempt may have found it unavailable
 
-        if by_key:
-            await run_together(*[work] * min(_KEYS_AT_ONCE, len(by_key)))
+        await run_for_each(list(by_key), replicate, _KEYS_AT_ONCE)
         for scan in {decode_scan(change.details) for change in scans if change.cause == SCAN}:
             await self._continue_scan(route, subscriber, scan)
         return [change for change in changes if change.sequencer in undone]

@@ -11,12 +11,11 @@ from contextlib import suppress
 import attrs
 from msgspec.structs import replace
 
-from cluster.base.supervision import run_together
+from cluster.base.supervision import run_for_each
 from ext.replication.bandwidth import Bandwidth
 from ext.replication.reports import REPLICATED_BYTES
 from ext.replication.source import ObjectRange, SourceVersion
-from s3.protocol.xml import document, element
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, completion_document
 
 _PARTS_AT_ONCE = 4
 _NO_VALUES: Mapping[str, str] = {}
@@ -97,12 +96,8 @@ class Transfer:
             upload_id, etags = created.get("UploadId") or "", {}
             await source.record(replace(source.state, upload_id=upload_id))
         await self._send_parts([piece for piece in pieces if piece.number not in etags], etags)
-        listed = "".join(
-            f"<Part>{element('PartNumber', one.number)}{element('ETag', etags[one.number])}</Part>"
-            for one in pieces
-        )
         request = self.request("POST", {"uploadId": source.state.upload_id})
-        body = document("CompleteMultipartUpload", listed)
+        body = completion_document((one.number, etags[one.number]) for one in pieces)
         stored, content = await server.call(attrs.evolve(request, body=body))
         server.parse(content, "CompleteMultipartUploadResult")
         return stored
@@ -127,12 +122,8 @@ class Transfer:
         return None
 
     async def _send_parts(self, pieces: Sequence[ObjectRange], etags: dict[int, str]) -> None:
-        waiting, upload_id = iter(pieces), self._source.state.upload_id
+        async def send(piece: ObjectRange) -> None:
+            query = {"partNumber": str(piece.number), "uploadId": self._source.state.upload_id}
+            etags[piece.number] = (await self._put(piece, query, {})).get("etag", "")
 
-        async def work() -> None:
-            for piece in waiting:
-                query = {"partNumber": str(piece.number), "uploadId": upload_id}
-                stored = await self._put(piece, query, {})
-                etags[piece.number] = stored.get("etag", "")
-
-        await run_together(*[work] * _PARTS_AT_ONCE)
+        await run_for_each(pieces, send, _PARTS_AT_ONCE)

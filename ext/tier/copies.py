@@ -9,8 +9,7 @@ import attrs
 import trio
 
 from cluster.objects.tier_storage import CopyContent
-from s3.protocol.xml import document, element
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, completion_document
 
 _T = TypeVar("_T")
 _MAX_PARTS = 10_000
@@ -34,14 +33,12 @@ class RemoteCopy:
             return
         begin = partial(self._client.document, self._request("POST", {"uploads": ""}))
         upload = {"uploadId": (await self._retrying(begin)).get("UploadId") or ""}
-        listed = ""
+        parts = []
         for number, start in enumerate(range(0, content.size, step), 1):
             query = upload | {"partNumber": str(number)}
             put = partial(self._put, content, start, min(start + step, content.size), query)
-            etag = await self._retrying(put)
-            listed += f"<Part>{element('PartNumber', number)}{element('ETag', etag)}</Part>"
-        body = document("CompleteMultipartUpload", listed)
-        complete = attrs.evolve(self._request("POST", upload), body=body)
+            parts.append((number, await self._retrying(put)))
+        complete = attrs.evolve(self._request("POST", upload), body=completion_document(parts))
         await self._retrying(partial(self._client.document, complete))
 
     async def _put(

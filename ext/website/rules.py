@@ -11,7 +11,7 @@ import msgspec
 from s3.errors import S3Error, invalid_argument
 from s3.protocol.documents import parse_document
 from s3.protocol.names import MAX_KEY_BYTES
-from s3.protocol.xml import Element, element
+from s3.protocol.xml import Element, element, nested
 
 MAX_ROUTING_RULES = 50
 _REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
@@ -146,19 +146,19 @@ def _status(node: Element, name: str) -> int | None:
 def website_xml(website: Website) -> str:
     """Formats the content of the document that parse_website reads."""
     if website.redirect_all is not None:
-        return _wrap("RedirectAllRequestsTo", _redirect_xml(website.redirect_all))
+        return nested("RedirectAllRequestsTo", _redirect_xml(website.redirect_all))
     return (
-        _wrap("IndexDocument", element("Suffix", website.index_suffix))
-        + _wrap("ErrorDocument", element("Key", website.error_key or None))
-        + _wrap("RoutingRules", "".join(map(_rule_xml, website.rules)))
+        nested("IndexDocument", element("Suffix", website.index_suffix))
+        + nested("ErrorDocument", element("Key", website.error_key or None))
+        + nested("RoutingRules", "".join(map(_rule_xml, website.rules)))
     )
 
 
 def _rule_xml(rule: RoutingRule) -> str:
     condition = element("HttpErrorCodeReturnedEquals", rule.error_status)
     condition += element("KeyPrefixEquals", rule.key_prefix)
-    content = _wrap("Condition", condition) + _wrap("Redirect", _redirect_xml(rule.redirect))
-    return _wrap("RoutingRule", content)
+    content = nested("Condition", condition) + nested("Redirect", _redirect_xml(rule.redirect))
+    return nested("RoutingRule", content)
 
 
 def _redirect_xml(redirect: WebsiteRedirect) -> str:
@@ -169,7 +169,3 @@ def _redirect_xml(redirect: WebsiteRedirect) -> str:
         + element("ReplaceKeyPrefixWith", redirect.key_prefix)
         + element("ReplaceKeyWith", redirect.key)
     )
-
-
-def _wrap(name: str, content: str) -> str:
-    return f"<{name}>{content}</{name}>" if content else ""

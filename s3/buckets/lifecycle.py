@@ -16,7 +16,7 @@ from s3.objects.metadata import decode, size_of
 from s3.objects.tags import MAX_OBJECT_TAGS, parse_tag_set, tags_xml
 from s3.protocol.dates import MAX_DATE_SECONDS, parse_date
 from s3.protocol.documents import parse_boolean, parse_document
-from s3.protocol.xml import Element, element
+from s3.protocol.xml import Element, element, nested
 from s3.request import parse_count
 
 DAY_SECONDS = 86_400.0
@@ -347,7 +347,7 @@ def _rule_xml(rule: LifecycleRule) -> str:
         + element("NewerNoncurrentVersions", rule.old_kept or None),
         "AbortIncompleteMultipartUpload": element("DaysAfterInitiation", rule.upload_days),
     }
-    rows = "".join(f"<{name}>{content}</{name}>" for name, content in actions.items() if content)
+    rows = "".join(nested(name, content) for name, content in actions.items())
     rows += _transitions_xml(_TRANSITIONS[0], "Days", rule.transitions)
     rows += _transitions_xml(_TRANSITIONS[1], "NoncurrentDays", rule.old_transitions)
     status = element("Status", "Enabled" if rule.enabled else "Disabled")

@@ -121,7 +121,7 @@ def lock_headers(lock: Lock) -> list[tuple[bytes, bytes]]:
 
 
 def date_text(ms: int) -> str:
-    """Formats the end of a retention period in ISO 8601, with milliseconds."""
+    """Formats milliseconds since 1970 in ISO 8601, as in 2030-01-31T23:40:00.123Z."""
     when = datetime.fromtimestamp(ms // 1000, UTC)
     return f"{when:%Y-%m-%dT%H:%M:%S}.{ms % 1000:03d}Z"
 

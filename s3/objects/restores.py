@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from cluster.base.errors import NotFoundError
-from cluster.base.supervision import run_together
+from cluster.base.supervision import run_for_each
 from cluster.objects.model import NULL_VERSION, Bucket, Entry, Tiered
 from s3.objects.metadata import decode
 from s3.protocol.messages import Headers, http_date
@@ -43,16 +43,13 @@ async def read_restore_statuses(
 ) -> Mapping[bytes, str]:
     """Returns `restore_status_xml` by key. It reads each version that has a storage class, as entries do not show it."""
     statuses: dict[bytes, str] = {}
-    waiting = iter(
-        [e for e in entries if e.versions and decode(e.versions[0].attributes).storage_class]
-    )
 
-    async def read() -> None:
-        for entry in waiting:
-            version_id = entry.versions[0].version_id or NULL_VERSION
-            with suppress(NotFoundError):  # it was deleted meanwhile
-                found = await context.objects.get(bucket, entry.key, version_id)
-                statuses[entry.key] = restore_status_xml(found.version.tiered)
+    async def read(entry: Entry) -> None:
+        version_id = entry.versions[0].version_id or NULL_VERSION
+        with suppress(NotFoundError):  # it was deleted meanwhile
+            found = await context.objects.get(bucket, entry.key, version_id)
+            statuses[entry.key] = restore_status_xml(found.version.tiered)
 
-    await run_together(*[read] * _LOOKUPS_AT_ONCE)
+    classed = [e for e in entries if e.versions and decode(e.versions[0].attributes).storage_class]
+    await run_for_each(classed, read, _LOOKUPS_AT_ONCE)
     return statuses

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, NotFoundError, NotShareableError
 from cluster.base.ids import UploadId
-from cluster.base.supervision import run_together
+from cluster.base.supervision import run_for_each
 from cluster.objects.model import (
     Bucket,
     Cause,
@@ -88,14 +88,11 @@ async def share_object(
 async def _share_parts(
     context: Context, bucket: Bucket, key: bytes, upload: UploadId, parts: Sequence[Part]
 ) -> list[PartChoice]:
-    left = iter(parts)
+    async def share(part: Part) -> None:
+        request = _same_as(part, Seal(etag=part.etag, attributes=part.attributes))
+        await context.objects.put_part(bucket, key, upload, part.number, request)
 
-    async def share() -> None:
-        for part in left:
-            request = _same_as(part, Seal(etag=part.etag, attributes=part.attributes))
-            await context.objects.put_part(bucket, key, upload, part.number, request)
-
-    await run_together(*[share] * min(len(parts), _PARTS_AT_ONCE))
+    await run_for_each(parts, share, _PARTS_AT_ONCE)
     return [PartChoice(number=part.number, etag=part.etag) for part in parts]
 
 

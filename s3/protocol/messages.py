@@ -144,6 +144,30 @@ class _NoBody:
 NO_BODY: RequestBody = _NoBody()
 
 
+class BytesBody:
+    """The RequestBody for bytes in memory."""
+
+    def __init__(self, data: bytes | bytearray) -> None:
+        self._data, self.length, self.received = data, len(data), 0
+
+    async def readinto(self, buffer: memoryview) -> int:
+        """See RequestBody."""
+        piece = self._data[self.received : self.received + len(buffer)]
+        buffer[: len(piece)] = piece
+        self.received += len(piece)
+        return len(piece)
+
+
+async def read_short_body(body: RequestBody, limit: int) -> bytes | None:
+    """Returns a whole body, or None if it has more than `limit` bytes. Raises BodyError."""
+    data, buffer = bytearray(), memoryview(bytearray(16 * 1024))
+    while count := await body.readinto(buffer):
+        data += buffer[:count]
+        if len(data) > limit:
+            return None
+    return bytes(data)
+
+
 class EarlyStart(msgspec.Struct, frozen=True, kw_only=True):
     """The beginning of a slow handler's response: status 200, the headers, the prefix, and then a space each second."""
 

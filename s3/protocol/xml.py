@@ -40,6 +40,11 @@ def element(name: str, value: object) -> str:
     return "" if value is None else f"<{name}>{text(value)}</{name}>"
 
 
+def nested(name: str, content: str) -> str:
+    """Returns an element around other elements, or "" if there are none."""
+    return f"<{name}>{content}</{name}>" if content else ""
+
+
 def document(root: str, body: str) -> bytes:
     """Returns a complete XML document with this root element and content."""
     # Text from a query that is not UTF-8 becomes question marks, so that the document stays valid.

@@ -1,21 +1,24 @@
 """`storectl remote`: the other S3 servers that replication and tiering write to."""
 
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Any
 
 import click
 
-from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, STATE, parse_size_option, read_secret, read_text
-from cli.exits import fail
-from cli.output.console import paragraph, show, table
-from cli.output.text import escaped, format_size
+from cli.commands.options import (
+    JSON,
+    STATE,
+    TEXT_FILE,
+    TRUST,
+    parse_size_option,
+    read_certificates,
+    read_secret,
+)
+from cli.output.console import paragraph, show, table, warn
+from cli.output.text import format_size
 from cluster.admin.api import remotes as api
-from cli.commands.options import TEXT_FILE, TRUST, read_certificates
-
 
 
 @click.group()
@@ -28,7 +31,10 @@ def remote() -> None:
 @click.argument("url")
 @click.option("--access-key", required=True, metavar="ID", help="An access key of that server.")
 @click.option(
-    "--secret-file", required=True, type=TEXT_FILE, help="A file with its secret key, or - for stdin."
+    "--secret-file",
+    required=True,
+    type=TEXT_FILE,
+    help="A file with its secret key, or - for stdin.",
 )
 @click.option("--region", default="us-east-1", show_default=True, help="The region to sign for.")
 @TRUST
@@ -69,7 +75,7 @@ def remote_add(
     done = call_node(state, api.AddRemote(name, settings, read_secret(secret_file), replace))
     paragraph(f"remote {name} added; replication rules name it as arn:storectl:remote:::{name}")
     if done.problem:
-        print(f"storectl: warning: {escaped(done.problem)}", file=sys.stderr)
+        warn(done.problem)
 
 
 @remote.command("list")

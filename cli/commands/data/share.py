@@ -10,8 +10,8 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, STATE, duration_option
 from cli.exits import fail
-from cli.output.console import show
-from cli.output.text import escaped, format_time
+from cli.output.console import show, warn
+from cli.output.text import format_time
 from cli.target import find_endpoint
 from cluster.admin.api.sharing import MAX_SHARE_SECONDS, CreateShareLink, ShareLink
 
@@ -59,5 +59,5 @@ def _print_link(link: ShareLink) -> None:
     """Prints only the URL on standard output, and never wraps it."""
     print(link.url)
     for warning in link.warnings:
-        print(f"storectl: warning: {escaped(warning)}", file=sys.stderr)
+        warn(warning)
     print(f"It expires at {format_time(link.expires_ms)} UTC.", file=sys.stderr)

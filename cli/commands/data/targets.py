@@ -9,13 +9,20 @@ import msgspec
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, STATE, YES, confirm, read_secret, read_text
+from cli.commands.options import (
+    JSON,
+    STATE,
+    TEXT_FILE,
+    TRUST,
+    YES,
+    confirm,
+    read_certificates,
+    read_secret,
+)
 from cli.exits import fail
 from cli.output.console import paragraph, print_warning, show, table
 from cli.output.text import format_duration, format_time, plural
 from ext.notifications import api
-from cli.commands.options import TEXT_FILE, TRUST, read_certificates
-
 
 
 @click.group()

@@ -1,18 +1,17 @@
 """Examines the machine, the settings and the state directory of this node. All functions block."""
 
-import ipaddress
 import os
 import platform
 import resource
 import socket
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 from cryptography import x509
 
 from cli.serve.diagnosis.mounts import InspectedDrive
 from cluster.admin.api.diagnosis import CheckResult, NodeSystem
+from cluster.base.listening import is_loopback_host
 from cluster.state.backup import judge_last_backup
 from cluster.state.config import Config
 from cluster.state.directory import CERTIFICATE_FILE, StateDirectory
@@ -78,7 +77,7 @@ def check_certificates(config: Config, state: Path, now_ms: int) -> Iterator[Che
             ("admin.listen", config.admin_address),
             ("grpc.listen", config.grpc_address),
         ):
-            if address is not None and not _is_loopback(address[0]):
+            if address is not None and not is_loopback_host(address[0]):
                 problem = f"{name} serves plain HTTP to the network: set s3.tls_certificate and s3.tls_key"
                 yield CheckResult("certificates", "warning", problem)
     if config.peer_listen:
@@ -103,9 +102,3 @@ def _check_expiry(path: Path, now_ms: int, least_days: int, advice: str) -> Iter
         yield CheckResult(
             "certificates", "warning", f"{path} expires on {expires:%Y-%m-%d}: {advice}"
         )
-
-
-def _is_loopback(host: str) -> bool:
-    with suppress(ValueError):
-        return ipaddress.ip_address(host).is_loopback
-    return host == "localhost"

@@ -18,6 +18,7 @@ from cli.serve.web.s3 import s3_routes
 from cli.serve.web.server import WebServer
 from cli.serve.web.sessions import SESSION_REQUESTS, SessionRoutes
 from cluster.admin.service import AdminService
+from cluster.base.listening import is_loopback_host
 from cluster.state.config import Config
 from ext.api import Extension
 from s3.delegation import DelegatedS3
@@ -61,8 +62,9 @@ class AdminListener:
         application = publishing_calls(build_application(routes), self.emit)
         self._server = WebServer(application, _limits(config), certificate, self.emit)
         self.serve, self.stop = self._server.serve, self._server.stop
-        is_loopback = config.admin_listen.startswith(("127.", "[::1]:", "localhost:"))
-        if certificate is None and not (is_loopback or config.trusted_proxies):
+        assert config.admin_address is not None
+        is_local = is_loopback_host(config.admin_address[0])
+        if certificate is None and not (is_local or config.trusted_proxies):
             self.emit(AdminListenerUnencrypted(config.admin_listen))
 
     def configure(self, config: Config) -> None:

@@ -6,7 +6,6 @@ many tokens arrive, a process asks a provider for its keys at most once in REFET
 
 import json
 import math
-import ssl
 from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote_plus

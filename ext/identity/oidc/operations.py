@@ -1,6 +1,5 @@
 """Handles the admin operations on OpenID Connect providers."""
 
-import ipaddress
 from contextlib import suppress
 from urllib.parse import urlsplit
 
@@ -20,6 +19,7 @@ from cluster.admin.api import providers as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError, SealedError
 from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.base.listening import is_loopback_host
 from cluster.state.secrets import KeyPair, Vault
 from ext.identity.oidc.errors import ProviderError
 from ext.identity.oidc.web_identities import WebIdentities
@@ -125,8 +125,7 @@ def _is_safe_url(url: str, *, allow_http: bool) -> bool:
             return False
         if parts.scheme != "http":
             return parts.scheme == "https"
-        is_local = parts.hostname == "localhost"
-        return allow_http or is_local or ipaddress.ip_address(parts.hostname).is_loopback
+        return allow_http or is_loopback_host(parts.hostname)
     return False
 
 

@@ -2,6 +2,7 @@
 
 import random
 
+import msgspec
 import pytest
 import trio
 
@@ -23,7 +24,6 @@ from s3.errors import S3Error
 from tests.s3.client import Client
 from tests.s3.fake_objects import START_MS, FakeObjects
 from tests.s3.ops.test_versioning import configuration
-import msgspec
 
 NOON = 1_700_000_000 // 86_400 * 86_400 + 43_200
 TAG = "<Tag><Key>a</Key><Value> b</Value></Tag>"
