@@ -1,1 +1,1 @@
-"""Extensions: optional parts of a node, found by Python entry points and loaded only when they are enabled."""
+"""Extensions, which add features to a node. ext.loading lists the built-in ones; others have entry points."""

@@ -202,7 +202,7 @@ async def send_body(
 
 
 def read_document(response: Response, *, received: int = 0) -> ET.Element:
-    """Ends a response that is not a stream, and returns its XML, which may be empty. Raises S3Error if it is an error."""
+    """Ends a response that is not a stream, and returns its XML, which may be empty. Raises S3Error for an error."""
     body = response.body
     assert isinstance(body, bytes)
     response.end(received=received, sent=len(body), is_complete=True)

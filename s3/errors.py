@@ -23,20 +23,28 @@ CODES: Mapping[str, tuple[int, str]] = {
     "InternalError": (500, "An internal error occurred. Try again."),
     "InvalidAccessKeyId": (403, "The access key ID that you provided does not exist in our records."),
     "InvalidArgument": (400, "Invalid argument."),
-    "InvalidBucketAclWithObjectOwnership": (400, "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting."),
+    "InvalidBucketAclWithObjectOwnership": (
+        400, "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting."
+    ),
     "InvalidBucketState": (409, "The request is not valid for the current state of the bucket."),
     "InvalidBucketName": (400, "The specified bucket is not valid."),
     "InvalidChunkSizeError": (400, "The chunk size is not valid."),
     "InvalidDigest": (400, "The Content-MD5 or checksum value that you specified is not valid."),
-    "InvalidEncryptionAlgorithmError": (400, "The encryption request that you specified is not valid. The valid value is AES256."),
+    "InvalidEncryptionAlgorithmError": (
+        400, "The encryption request that you specified is not valid. The valid value is AES256."
+    ),
     "InvalidLocationConstraint": (400, "The specified location constraint is not valid."),
     "InvalidObjectState": (403, "The operation is not valid for the object's storage class."),
     "InvalidPart": (400, "One or more of the specified parts could not be found, or its entity tag did not match."),
     "InvalidPartNumber": (416, "The requested partnumber is not satisfiable."),
     "InvalidPartOrder": (400, "The list of parts was not in ascending order."),
-    "InvalidPolicyDocument": (400, "The content of the form does not meet the conditions specified in the policy document."),
+    "InvalidPolicyDocument": (
+        400, "The content of the form does not meet the conditions specified in the policy document."
+    ),
     "InvalidRange": (416, "The requested range is not satisfiable."),
-    "InvalidRedirectLocation": (400, "The website redirect location must have a prefix of 'http://' or 'https://' or '/'."),
+    "InvalidRedirectLocation": (
+        400, "The website redirect location must have a prefix of 'http://' or 'https://' or '/'."
+    ),
     "InvalidRequest": (400, "Invalid Request."),
     "InvalidStorageClass": (400, "The storage class that you specified is not valid."),
     "InvalidTag": (400, "The tag provided was not a valid tag."),
@@ -46,11 +54,15 @@ CODES: Mapping[str, tuple[int, str]] = {
     "KMS.DisabledException": (400, "The request was rejected because the specified KMS key is not enabled."),
     "KMS.NotFoundException": (400, "The specified KMS key does not exist."),
     "KeyTooLongError": (400, "Your key is too long."),
-    "MalformedACLError": (400, "The ACL that you provided was not well formed or did not validate against our published schema."),
+    "MalformedACLError": (
+        400, "The ACL that you provided was not well formed or did not validate against our published schema."
+    ),
     "MalformedPOSTRequest": (400, "The body of your POST request is not well-formed multipart/form-data."),
     "MalformedPolicy": (400, "The policy is not in the valid format."),
     "MalformedTrailerError": (400, "The request contained trailing data that was not well-formed."),
-    "MalformedXML": (400, "The XML that you provided was not well formed or did not validate against our published schema."),
+    "MalformedXML": (
+        400, "The XML that you provided was not well formed or did not validate against our published schema."
+    ),
     "MaxPostPreDataLengthExceeded": (400, "Your POST request fields preceding the upload file were too large."),
     "MaxMessageLengthExceeded": (400, "Your request was too large."),
     "MetadataTooLarge": (400, "Your metadata headers exceed the maximum allowed metadata size."),
@@ -80,11 +92,15 @@ CODES: Mapping[str, tuple[int, str]] = {
     "ReplicationConfigurationNotFoundError": (404, "The replication configuration was not found."),
     "RequestHeaderSectionTooLarge": (400, "Your request header section exceeds the maximum allowed size."),
     "RequestTimeTooSkewed": (403, "The difference between the request time and the server's time is too large."),
-    "RequestTimeout": (400, "Your socket connection to the server was not read from or written to within the timeout period."),
+    "RequestTimeout": (
+        400, "Your socket connection to the server was not read from or written to within the timeout period."
+    ),
     "ServerSideEncryptionConfigurationNotFoundError": (404, "The server side encryption configuration was not found."),
     "RestoreAlreadyInProgress": (409, "Object restore is already in progress."),
     "ServiceUnavailable": (503, "Service is unable to handle the request. Try again."),
-    "SignatureDoesNotMatch": (403, "The request signature that we calculated does not match the signature that you provided."),
+    "SignatureDoesNotMatch": (
+        403, "The request signature that we calculated does not match the signature that you provided."
+    ),
     "SlowDown": (503, "Please reduce your request rate."),
     "StorageFull": (507, "The drives do not have enough free space for this object."),
     "UnexpectedContent": (400, "This request contains unsupported content."),

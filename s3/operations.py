@@ -68,7 +68,7 @@ class S3Operation(Generic[_ParsedT]):
     """One operation of the S3 API.
 
     Attributes:
-        name: Its name in AWS's API reference, which also appears in the access log.
+        name: Its name in AWS's API reference, which also appears in logs and metrics.
         method: The HTTP method.
         target: What the URL addresses.
         query: The sub-resource, a query parameter that selects the operation. Empty for none.

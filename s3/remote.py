@@ -34,9 +34,7 @@ class RemoteError(Exception):
     def __init__(self, server: str, status: int, code: str, message: str) -> None:
         super().__init__(f"{server}: {code}: {message}" if message else f"{server}: {code}")
         self.server, self.status, self.code = server, status, code
-        self.was_retried = (
-            False  # set by a caller that has given up, so that its own callers do too
-        )
+        self.was_retried = False  # set by a caller that gives up, so that its own callers do too
 
     @property
     def is_transient(self) -> bool:

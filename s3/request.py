@@ -37,9 +37,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     claims: tuple[tuple[str, tuple[str, ...]], ...] = ()  # of a web identity, by lowercase name
     parent_key: str = ""  # for a session, the access key or the user whose rate limit it shares
     has_signed_in: bool = False  # with the user's password
-    acting_user: str = (
-        ""  # the user of another account who acts as this root user; only for records
-    )
+    acting_user: str = ""  # for records: the user of another account who acts as this root user
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "owner_id", self.owner_id or self.owner)

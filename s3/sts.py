@@ -1,7 +1,7 @@
 """Serves the part of AWS's Security Token Service that issues temporary credentials, at `/` of the S3 port.
 
-There are no roles. As in MinIO, a session has the permissions of its caller or its web identity, narrowed by its session
-policy. Source: AWS Security Token Service API Reference, version 2011-06-15.
+There are no roles. As in MinIO, a session has the permissions of its caller or its web identity, narrowed by its
+session policy. Source: AWS Security Token Service API Reference, version 2011-06-15.
 """
 
 import re

@@ -182,7 +182,8 @@ def _read_passphrase(file: Path | None, *, is_new: bool) -> str:
         return given
     if not sys.stdin.isatty():
         raise ConfigError(
-            "there is no terminal to prompt for the passphrase: name a file with --passphrase-file, or set STORECTL_PASSPHRASE"
+            "there is no terminal to prompt for the passphrase: "
+            "name a file with --passphrase-file, or set STORECTL_PASSPHRASE"
         )
     return str(click.prompt("Passphrase", hide_input=True, confirmation_prompt=is_new, err=True))
 

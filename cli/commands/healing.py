@@ -83,7 +83,8 @@ def scrub() -> None:
 def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) -> None:
     """Verify the data of all drives, or of DRIVE, now.
 
-    The scrub runs as fast as client traffic allows. Without this command, each drive is scrubbed once within `healing.scrub_days`.
+    The scrub runs as fast as client traffic allows. Without this command, each drive is scrubbed once within
+    `healing.scrub_days`.
     """
 
     def print_start(done: api.BackgroundState) -> None:

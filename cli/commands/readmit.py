@@ -88,8 +88,9 @@ def _select(state: Path, names: Sequence[str]) -> list[str]:
             or (len(text) >= _SHORTEST_ID and drive.startswith(text.lower()))
         ]
         if len({known[drive] for drive in found}) != 1:
+            shown = parse_location(text) if is_url(text) else text
             fail(
-                f"{parse_location(text) if is_url(text) else text} matches {len(found)} drives of this node. The node is stopped, so it cannot reach others",
+                f"{shown} matches {len(found)} drives of this node. The node is stopped, so it cannot reach others",
                 exits.NOT_FOUND,
             )
         selected += found

@@ -19,7 +19,7 @@ from s3.protocol.names import check_bucket_name
 
 
 def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | None]) -> None:
-    """Plans the buckets. Only an empty one can be deleted. Raises ConfigError, and the errors of the `current` module."""
+    """Plans the buckets. Only an empty one can be deleted. Raises ConfigError, and the errors of `current`."""
     found = current.read_buckets(plan.state)
     for name, entry in declared.items():
         subject, old, new = f"bucket {name}", found.get(name), entry or DeclaredBucket()

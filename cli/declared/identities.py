@@ -184,9 +184,7 @@ def plan_providers(plan: DeclarationPlan, declared: Mapping[str, DeclaredProvide
         has_secret = old is not None and plan.has_secret("provider", name, secret)
         if secret and not has_secret:
             details.append("+ client_secret (hidden)")
-        elif (
-            details and old is not None and not has_secret
-        ):  # it has a secret, which the file omits
+        elif details and old is not None and not has_secret:  # the file omits its secret
             raise ConfigError(f"{subject}: changing it needs its `client_secret`")
         if details:
             request = providers.SetProvider(name, settings, secret)

@@ -88,7 +88,7 @@ class DeclarationPlan:
     def has_secret(
         self, kind: Literal["key", "password", "provider"], name: str, secret: str
     ) -> bool:
-        """Returns whether the store has this secret already. Writing it again would end the sessions that rest on it."""
+        """Returns whether the store has this secret already. Writing it again would end its sessions."""
         return send_request(self.state, CompareSecret(kind, name, secret))
 
     def set_quota(

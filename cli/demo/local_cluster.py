@@ -68,8 +68,12 @@ class LocalNode:
         command = [*STORECTL_COMMAND, *shlex.split(self.command)[1:], *arguments]
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(  # noqa: S603
-                command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env={**_ONE_WORKER, **os.environ, **self.settings}
-            )  # fmt: skip
+                command,
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env={**_ONE_WORKER, **os.environ, **self.settings},
+            )
         (self.directory / "pid").write_text(f"{self.process.pid}\n")
 
     def is_ready(self) -> bool:

@@ -58,7 +58,8 @@ def _print_instructions(nodes: list[LocalNode]) -> None:
     )
     print(
         f"""
-storectl is running: a cluster of {_NODES} nodes with {DRIVES} directories each as drives under {_DIRECTORY}/, erasure code {CODE}.
+storectl is running: a cluster of {_NODES} nodes with {DRIVES} directories each as drives
+under {_DIRECTORY}/, erasure code {CODE}.
 Every node serves every object, and any one of them may die.
 
 {endpoints}
@@ -91,7 +92,8 @@ def _watch_nodes(nodes: list[LocalNode]) -> None:
                 running.remove(node)
                 how = f"was killed (signal {-status})" if status < 0 else f"ended (status {status})"
                 print(
-                    f"node {node.number} {how}; {len(running)} of {_NODES} are running. To start it again, in another terminal:\n"
+                    f"node {node.number} {how}; {len(running)} of {_NODES} are running. "
+                    "To start it again, in another terminal:\n"
                     f"\n  {node.command}\n",
                     flush=True,
                 )

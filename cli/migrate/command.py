@@ -88,7 +88,8 @@ _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
 @click.option(
     "--iam-export",
     type=_READABLE,
-    help="The file of MinIO's `mc admin cluster iam export`. Its users, keys, groups and policies, and the quotas of the buckets, are carried over, too. This needs --state, --endpoint or --profile for TARGET.",
+    help="The file of MinIO's `mc admin cluster iam export`. Its users, keys, groups and policies, and "
+    "the quotas of the buckets, are carried over, too. This needs --state, --endpoint or --profile for TARGET.",
 )
 @STATE
 @JSON

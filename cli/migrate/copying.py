@@ -2,7 +2,8 @@
 
 An ETag is normally the MD5 of the data, or of the MD5s of its parts. The target computes these anyway, so an object is
 streamed once, in its original parts, and is committed only if they yield the source's ETag. If the ETag is something
-else, as for encrypted objects, each piece is read twice: once for its MD5, and once to be sent with that as Content-MD5.
+else, as for encrypted objects, each piece is read twice: once for its MD5, and once to be sent with that as
+Content-MD5.
 """
 
 import base64

@@ -110,9 +110,7 @@ async def _migrate(
             except RemoteError as error:
                 interruption = f"{error}. {_RESUME}", exits.UNREACHABLE
             nursery.cancel_scope.cancel()
-        if (
-            minio is not None and interruption is None
-        ):  # last, because a bucket may exceed its quota
+        if minio is not None and interruption is None:  # last, as a bucket may exceed its quota
             await import_quotas(run, names, minio.state)
     return interruption
 

@@ -86,7 +86,7 @@ class DeclarationApplier:
             delay = min(2 * delay, _MAX_DELAY_SECONDS)
 
     def _apply(self) -> tuple[int, int, str]:
-        """Returns the number of changes, and the HTTP status and the reason of a failure. The reason is "" on success."""
+        """Returns the number of changes, an HTTP status, and the reason of a failure, which is "" on success."""
         subject = ""
         try:
             steps = plan_declaration(self._state, read_declaration(self._file), self._file.parent)

@@ -7,7 +7,8 @@ from cluster.base.meters import HistogramMeter
 _INTERVAL_SECONDS = 1.0
 _LAG = HistogramMeter(
     "event_loop_lag_seconds",
-    "How late a timer fired. Each process measures this once a second; tens of milliseconds mean that it is overloaded.",
+    "How late a timer fired. Each process measures this once a second; "
+    "tens of milliseconds mean that it is overloaded.",
 )
 
 

@@ -82,7 +82,7 @@ class GrpcCall:
         return received
 
     async def send(self, message: bytes, seconds: float) -> None:
-        """Sends a message, and waits until the client has room for it. Raises BodyError like `receive`."""
+        """Sends a message, and waits until flow control has accepted it. Raises BodyError like `receive`."""
         await self._run_step(message, seconds)
 
     def finish(self, status: CallStatus) -> None:

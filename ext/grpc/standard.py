@@ -23,7 +23,7 @@ _POLL_SECONDS = 0.5
 
 
 class StandardServices:
-    """The methods of both services. They raise S3Error for a malformed request, and BodyError if the client has left."""
+    """The methods of both services. They raise S3Error for a bad request, and BodyError if the client has left."""
 
     def __init__(self, site: ListenerSite) -> None:
         self._site = site
@@ -41,7 +41,7 @@ class StandardServices:
         }
 
     async def answer(self, path: str, call: GrpcCall) -> CallStatus:
-        """Runs a method. If too many calls are open, the oldest is cancelled, so idle ones cannot block a health check."""
+        """Runs a method. If too many are open, the oldest is cancelled, so idle ones cannot block a health check."""
         if len(self._calls) >= MAX_ANONYMOUS_CALLS:
             oldest = next(iter(self._calls))
             del self._calls[oldest]

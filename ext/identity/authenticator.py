@@ -46,8 +46,8 @@ _PARSED_FACTOR = 16  # the bytes of memory for each character of a policy
 class Authenticator:
     """A process's implementation of s3.request.Credentials, and the issuer of its sessions.
 
-    The coroutines raise UnavailableError if there is no quorum. Those that return an optional credential return None for
-    one that is wrong, unknown, expired or revoked, and do not say which.
+    The coroutines raise UnavailableError if there is no quorum. Those that return an optional credential return None
+    for one that is wrong, unknown, expired or revoked, and do not say which.
     """
 
     def __init__(
@@ -277,7 +277,7 @@ class Authenticator:
         return found
 
     def _master_key(self) -> bytes:
-        """Returns the master key, or that of the state directory until a quorum has confirmed it. Raises SealedError."""
+        """Returns the master key, or the saved one until a quorum has confirmed it. Raises SealedError."""
         vault, saved = self._core.vault, self._core.credentials.saved_keys
         return vault.key if vault.is_open or saved is None else saved[0]
 

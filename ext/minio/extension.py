@@ -20,7 +20,10 @@ class MinioBucketShadowed(msgspec.Struct, frozen=True):
     """Event: there is a bucket named minio, some of whose keys cannot be addressed by path."""
 
     paths: str = " ".join(path.decode() for path in MINIO_PATHS)
-    advice: str = "these paths do not reach the bucket minio: use s3.domains for it, or remove minio from node.extensions"
+    advice: str = (
+        "these paths do not reach the bucket minio: use s3.domains for it, "
+        "or remove minio from node.extensions"
+    )
 
 
 def setup_minio() -> Extension:

@@ -109,7 +109,7 @@ class EventStream:
         return [memoryview(msgspec.json.encode({"Records": one}) + b"\n") for one in lines]
 
     async def next_page(self) -> WatchPage | None:
-        """Waits half a second, and returns the events, or None if nothing is to be sent. Raises S3Error or ClusterError."""
+        """Waits half a second, and returns the events, or None if there is no news. Raises S3Error or ClusterError."""
         try:
             page = await self._watch.next()
         except AdminError as error:

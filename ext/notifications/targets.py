@@ -46,11 +46,25 @@ class _Kind(NamedTuple):
 _HOST = r"(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(?::[0-9]{1,5})?"
 _HOSTS = rf"{_HOST}(?:,{_HOST})*"
 _KINDS: dict[TargetKind, _Kind] = {
-    "webhook": _Kind("WebhookSender", "httpx2", rf"https?://{_HOST}(?:[/?][!-~]*)?", "https://HOST/PATH"),
-    "nats": _Kind("NatsSender", "nats", rf"(?:nats|tls)://{_HOSTS}", "nats://HOST:4222, or tls:// for TLS"),
-    "redis": _Kind("RedisSender", "redis", rf"rediss?://{_HOST}(?:/[0-9]+)?", "redis://HOST:6379/0, or rediss:// for TLS"),
-    "kafka": _Kind("KafkaSender", "confluent_kafka", rf"kafkas?://{_HOSTS}", "kafka://HOST:9092, or kafkas:// for TLS"),
-}  # fmt: skip
+    "webhook": _Kind(
+        "WebhookSender", "httpx2", rf"https?://{_HOST}(?:[/?][!-~]*)?", "https://HOST/PATH"
+    ),
+    "nats": _Kind(
+        "NatsSender", "nats", rf"(?:nats|tls)://{_HOSTS}", "nats://HOST:4222, or tls:// for TLS"
+    ),
+    "redis": _Kind(
+        "RedisSender",
+        "redis",
+        rf"rediss?://{_HOST}(?:/[0-9]+)?",
+        "redis://HOST:6379/0, or rediss:// for TLS",
+    ),
+    "kafka": _Kind(
+        "KafkaSender",
+        "confluent_kafka",
+        rf"kafkas?://{_HOSTS}",
+        "kafka://HOST:9092, or kafkas:// for TLS",
+    ),
+}
 _TOPICS = {"nats": r"[^\s.*>]+(?:\.[^\s.*>]+)*", "redis": r"\S+", "kafka": r"[\w.-]+"}
 _secrets_decoder = msgspec.json.Decoder(TargetSecrets)
 

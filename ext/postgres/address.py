@@ -34,8 +34,8 @@ class SchemaAddress:
 def parse_schema_address(url: DriveUrl) -> SchemaAddress:
     """Parses postgresql://[USER[:PASSWORD]@]HOST[:PORT]/DATABASE[/SCHEMA][?OPTIONS]. Raises ConfigError."""
     credentials, at, rest = url.secret_url.partition("://")[2].rpartition("@")
-    place, _, query = rest.partition("?")
-    host, _, path = place.partition("/")
+    location, _, query = rest.partition("?")
+    host, _, path = location.partition("/")
     database, _, schema = path.partition("/")
     if not re.fullmatch(r"([a-z_][a-z0-9_]{0,62})?", schema):
         raise ConfigError("the name of a schema must be lowercase letters, digits and underscores")

@@ -1,7 +1,8 @@
 """Stores the data of shards in the table `block` (docs/formats/postgres.md). Everything here blocks.
 
 A shard is cut into rows of 1 MiB, which have a checksum for each page of 64 KiB. The rows count only while the index
-has the row of their shard. At all other times the table `loose` lists the shard, so that its rows are found and deleted.
+has the row of their shard. At all other times the table `loose` lists the shard, so that its rows are found and
+deleted.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,7 +23,8 @@ _DELETED_ROWS = 32  # in one transaction, for which commits wait
 
 _WRITE = """
 WITH listed AS (INSERT INTO loose VALUES ($1, $2) ON CONFLICT DO NOTHING)
-INSERT INTO block VALUES {} ON CONFLICT (data_id, position, number) DO UPDATE SET crcs = excluded.crcs, data = excluded.data"""
+INSERT INTO block VALUES {}
+ON CONFLICT (data_id, position, number) DO UPDATE SET crcs = excluded.crcs, data = excluded.data"""
 # No result means that there is no such shard, and one row of nulls that its blocks are lost.
 _FROM_SHARD = """
 FROM shard LEFT JOIN block ON block.data_id = $1 AND block.position = $2 AND number BETWEEN $3 AND $4

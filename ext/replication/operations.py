@@ -36,7 +36,7 @@ _INCOMPLETE = "the last PutBucketReplication has not been completed: repeat it"
 async def _get_status(
     replicator: Replicator, context: AdminContext, request: api.GetReplicationStatus
 ) -> list[api.DestinationStatus]:
-    """Returns the status of each destination. A forwarded request only asks for the problems that this node has seen."""
+    """Returns the status of each destination. A forwarded request asks only for the problems seen here."""
     core = context.node.core
     store = core.store
     buckets = (

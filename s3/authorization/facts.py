@@ -33,7 +33,8 @@ _ACL = frozenset({
 _NEW_OBJECT = _TAGS | _RETENTION | _HOLD | _ACL | {
     "s3:if-match", "s3:if-none-match", "s3:objectcreationoperation", "s3:x-amz-copy-source",
     "s3:x-amz-metadata-directive", "s3:x-amz-server-side-encryption", "s3:x-amz-server-side-encryption-aws-kms-key-id",
-    "s3:x-amz-server-side-encryption-customer-algorithm", "s3:x-amz-storage-class", "s3:x-amz-website-redirect-location",
+    "s3:x-amz-server-side-encryption-customer-algorithm", "s3:x-amz-storage-class",
+    "s3:x-amz-website-redirect-location",
 }  # fmt: skip
 # The keys that each action takes from the arguments of its request. REQUEST_TAG stands for all tags.
 ARGUMENT_KEYS: Mapping[str, frozenset[str]] = {

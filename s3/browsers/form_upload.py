@@ -39,9 +39,7 @@ _HEADERS = frozenset({
 _SIGNATURE_FIELDS = frozenset({
     "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature", "x-amz-security-token",
 })  # fmt: skip
-_KEPT_HEADERS = frozenset(
-    {b"host", b"referer", b"user-agent"}
-)  # all other headers describe the form
+_KEPT_HEADERS = frozenset({b"host", b"referer", b"user-agent"})  # all others describe the form
 _VALUE = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")  # what s3.http.guard allows in a header
 _FILENAME = "${filename}"
 _NAME = re.compile(r"x-amz-[a-z0-9_.-]+")

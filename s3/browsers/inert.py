@@ -29,7 +29,7 @@ _HARMLESS = frozenset({
 _UNSAFE_IN_NAMES = re.compile(
     r'[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff\\/:*?"<>|]'
 )
-_MAX_NAME_BYTES = 240  # most file systems allow 255, which leaves room for a number
+_MAX_NAME_BYTES = 240  # most file systems allow 255, which leaves space for a number
 
 
 def inert_headers(

@@ -1,1 +1,1 @@
-"""The settings of buckets: CORS, default encryption, lifecycle rules and ownership."""
+"""The settings of buckets, such as CORS, encryption, ownership, lifecycle and replication rules, and expiry."""

@@ -53,7 +53,8 @@ def wanted_encryption(headers: Headers) -> Encryption:
         if algorithm is not None:
             raise S3Error(
                 "InvalidArgument",
-                "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
+                "Server Side Encryption with Customer provided key is incompatible with "
+                "the encryption method specified",
             )
         return Encryption(algorithm=CUSTOMER)
     if algorithm is None:

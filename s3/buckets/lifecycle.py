@@ -20,9 +20,7 @@ from s3.protocol.xml import Element, element, nested
 from s3.request import parse_count
 
 DAY_SECONDS = 86_400.0
-_LAST_MIDNIGHT = (
-    MAX_DATE_SECONDS // DAY_SECONDS * DAY_SECONDS
-)  # later dates are clamped to this one
+_LAST_MIDNIGHT = MAX_DATE_SECONDS // DAY_SECONDS * DAY_SECONDS  # later dates are clamped to it
 _MAX_RULES = 1000
 _MAX_ID = 255
 _ACTIONS = ("Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload")

@@ -36,7 +36,8 @@ def require_https(head: RequestHead) -> None:
     if has_key and head.scheme != "https":
         raise S3Error(
             "InvalidRequest",
-            "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
+            "Requests specifying Server Side Encryption with Customer provided keys must be made "
+            "over a secure connection.",
         )
 
 

@@ -126,8 +126,8 @@ def wrap(
 ) -> bytes:
     """Encrypts an object's key with a key-encryption key.
 
-    `random_nonce` is a random nonce of 12 bytes, which is safe for 2^32 wrapped keys. `bound` is associated data that `unwrap`
-    must be given, too.
+    `random_nonce` is a random nonce of 12 bytes, which is safe for 2^32 wrapped keys. `bound` is associated data that
+    `unwrap` must be given, too.
     """
     return random_nonce + AESGCM(key_encryption_key).encrypt(random_nonce, key, bound)
 

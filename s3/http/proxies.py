@@ -14,10 +14,8 @@ from msgspec.structs import replace
 from s3.http.guard import HOST, HeadError
 from s3.protocol.messages import Headers, RequestHead
 
-UNKNOWN_CLIENT = (
-    # The proxy has hidden the client's address (RFC 7239, 6.2). This value matches no network.
-    "unknown"
-)
+# The proxy has hidden the client's address (RFC 7239, 6.2). This value matches no network.
+UNKNOWN_CLIENT = "unknown"
 _MAX_HOPS = 16
 _X_FORWARDED = (b"x-forwarded-for", b"x-forwarded-proto", b"x-forwarded-host")
 _PAIR = re.compile(r'([A-Za-z0-9_-]+)=(?:"([^"\\]*)"|([^"\\\s]+))')

@@ -1,8 +1,8 @@
 """Translates between the ETags that clients see and those that the store holds (ADR 30).
 
 They differ only for SSE-S3, and for encrypted objects with an imported ETag. Such an ETag is the MD5 of the content,
-which must not be readable on a drive, so it is stored encrypted with the cluster's default key. Listings and conditional
-writes need only that key, and not the keys of individual objects.
+which must not be readable on a drive, so it is stored encrypted with the cluster's default key. Listings and
+conditional writes need only that key, and not the keys of individual objects.
 """
 
 from collections.abc import Callable, Iterable

@@ -41,7 +41,7 @@ def restore_status_xml(tiered: Tiered | None) -> str:
 async def read_restore_statuses(
     context: Context, bucket: Bucket, entries: Sequence[Entry]
 ) -> Mapping[bytes, str]:
-    """Returns `restore_status_xml` by key. It reads each version that has a storage class, as entries do not show it."""
+    """Returns `restore_status_xml` by key. It reads each version with a storage class, as entries lack the status."""
     statuses: dict[bytes, str] = {}
 
     async def read(entry: Entry) -> None:

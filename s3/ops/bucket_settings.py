@@ -145,7 +145,8 @@ async def put_bucket_lifecycle(context: Context, request: S3Request) -> Response
         if name not in await context.find_registered(TIER_KIND, _Tier):
             raise S3Error(
                 "InvalidStorageClass",
-                "The storage class of a transition must be a tier, which an administrator adds with `storectl tier add`.",
+                "The storage class of a transition must be a tier, which an administrator "
+                "adds with `storectl tier add`.",
                 StorageClassRequested=name,
             )
     response = await write_settings(

@@ -270,8 +270,8 @@ def _refuse_pointless_copy(request: S3Request, source: CopySource, meta: ObjectM
     if is_same and b"x-amz-storage-class" not in request.headers and not changes:
         raise S3Error(
             "InvalidRequest",
-            "This copy request is illegal because it is trying to copy an object to itself without changing the object's "
-            "metadata, storage class, website redirect location or encryption attributes.",
+            "This copy request is illegal because it is trying to copy an object to itself without changing the "
+            "object's metadata, storage class, website redirect location or encryption attributes.",
         )
 
 

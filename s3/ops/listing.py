@@ -151,7 +151,8 @@ def _contents(
     meta = decode(version.attributes)
     owner, checksum = owner_xml(bucket, meta) if with_owner else "", ""
     if meta.checksum_value:
-        checksum = f"<ChecksumAlgorithm>{meta.checksum}</ChecksumAlgorithm><ChecksumType>{meta.checksum_type}</ChecksumType>"
+        checksum = f"<ChecksumAlgorithm>{meta.checksum}</ChecksumAlgorithm>"
+        checksum += f"<ChecksumType>{meta.checksum_type}</ChecksumType>"
     return (
         f"<Contents><Key>{params.encode(entry.key)}</Key><LastModified>{timestamp(version.mtime_ms)}</LastModified>"
         f'<ETag>"{version.etag}"</ETag>{checksum}<Size>{size_of(version)}</Size>{owner}'

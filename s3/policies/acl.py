@@ -177,8 +177,8 @@ def acl_xml(acl: Acl, owner_id: str, names: Mapping[str, str]) -> str:
             account_id = grantee.removeprefix(_ACCOUNT)
             kind, content = "CanonicalUser", account_xml(names.get(account_id, account_id))
         grants.append(
-            f'<Grant><Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="{kind}">{content}</Grantee>'
-            f"{element('Permission', permission)}</Grant>"
+            f'<Grant><Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="{kind}">'
+            f"{content}</Grantee>{element('Permission', permission)}</Grant>"
         )
     owner = account_xml(names.get(owner_id, owner_id))
     return f"<Owner>{owner}</Owner><AccessControlList>{''.join(grants)}</AccessControlList>"

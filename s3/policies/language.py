@@ -372,7 +372,7 @@ def _principals(
 
 
 def without_effect(statements: Sequence[Statement], actions: Iterable[str]) -> Sequence[str]:
-    """Lists the action patterns that match none of `actions`: typing errors, or actions that are not supported yet."""
+    """Lists the action patterns that match none of `actions`: typing errors, or actions of features that are absent."""
     patterns = {pattern.text: pattern for s in statements for pattern in s.actions}
     known = list(actions)
     return [text for text, p in sorted(patterns.items()) if not any(map(p.matches, known))]

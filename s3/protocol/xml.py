@@ -87,7 +87,7 @@ class Element(msgspec.Struct):
 
 
 def parse_xml(data: bytes, root: str | None) -> Element:
-    """Parses a plain document with that root element, or any if it is None. Raises S3Error MalformedXML for anything else."""
+    """Parses a plain document with that root element, or any if it is None. Raises S3Error (MalformedXML)."""
     # Expat stores all attributes of a tag before any handler can count them.
     for start_at in range(0, len(data) - _MAX_TOKEN_BYTES, _MAX_TOKEN_BYTES):
         if data.find(b"<", start_at, start_at + _MAX_TOKEN_BYTES + 1) < 0:

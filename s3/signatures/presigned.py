@@ -14,7 +14,8 @@ from s3.protocol.messages import Headers, RequestHead, decode_header
 _AMZ_HEADER = r"x-amz-[!#$%&'*+\-.^_`|~0-9a-z]+"
 _VERSION_2 = re.compile(rf"{_AMZ_HEADER}|content-type|content-md5")
 _VERSION_4 = re.compile(
-    rf"(?!x-amz-(algorithm|content-sha256|credential|date|expires|security-token|signature|signedheaders)$){_AMZ_HEADER}"
+    r"(?!x-amz-(algorithm|content-sha256|credential|date|expires|security-token|signature|signedheaders)$)"
+    + _AMZ_HEADER
 )
 _VALUE = re.compile(rb"[^\x00-\x08\x0a-\x1f\x7f]*")  # what s3.http.guard allows in a header
 # The SDK for JavaScript presigns without the body, and adds the checksum of an empty one. That checksum must be

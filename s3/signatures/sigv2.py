@@ -26,11 +26,11 @@ from s3.signatures.sigv4 import (
 # The sub-resources that AWS documents as signed, and others that its SDKs sign. All other sub-resources are refused,
 # except in reads that are signed in a header.
 SIGNED_PARAMETERS = frozenset({
-    "accelerate", "acl", "analytics", "cors", "defaultObjectAcl", "delete", "inventory", "lifecycle", "location", "logging", "metrics",
-    "notification", "object-lock", "partNumber", "policy", "replication", "requestPayment", "restore", "select", "select-type",
-    "storageClass", "tagging", "torrent", "uploadId", "uploads", "versionId", "versioning", "versions", "website",
-    "response-cache-control", "response-content-disposition", "response-content-encoding", "response-content-language",
-    "response-content-type", "response-expires",
+    "accelerate", "acl", "analytics", "cors", "defaultObjectAcl", "delete", "inventory", "lifecycle", "location",
+    "logging", "metrics", "notification", "object-lock", "partNumber", "policy", "replication", "requestPayment",
+    "restore", "select", "select-type", "storageClass", "tagging", "torrent", "uploadId", "uploads", "versionId",
+    "versioning", "versions", "website", "response-cache-control", "response-content-disposition",
+    "response-content-encoding", "response-content-language", "response-content-type", "response-expires",
 })  # fmt: skip
 # Values are signed without encoding, so "a=1%26versionId%3D2" has the signature of "a=1&versionId=2".
 _EMBEDDED_PARAMETER = re.compile(rf"&(?:{'|'.join(sorted(SIGNED_PARAMETERS))})(?:[=&]|\Z)")
@@ -65,7 +65,9 @@ def _parse_header(head: RequestHead) -> SignedV2:
     credential = (head.headers.get(b"authorization") or "").removeprefix("AWS ").strip()
     access_key, colon, signature = credential.rpartition(":")
     if not colon or not access_key or not signature:
-        raise S3Error("InvalidArgument", "AWS authorization header is invalid: expected AWS KEY:SIGNATURE.")  # fmt: skip
+        raise S3Error(
+            "InvalidArgument", "AWS authorization header is invalid: expected AWS KEY:SIGNATURE."
+        )
     # x-amz-date is signed with the other x-amz-* headers. If it is present, the Date line is signed as empty.
     date = "" if b"x-amz-date" in head.headers else head.headers.get(b"date") or ""
     return SignedV2(access_key=access_key, signature=signature, date=date, presigned=False)

@@ -443,5 +443,6 @@ def sign_request(
     key = signing_key(secret, amz_date[:8], region)
     to_sign = _string_to_sign(canonical_request(whole, signed), signed)
     signature = hmac.digest(key, to_sign.encode(), "sha256").hex()
-    value = f"{ALGORITHM} Credential={access_key}/{signed.scope.text},SignedHeaders={';'.join(names)},Signature={signature}"
+    value = f"{ALGORITHM} Credential={access_key}/{signed.scope.text},"
+    value += f"SignedHeaders={';'.join(names)},Signature={signature}"
     return [*extra, (b"authorization", value.encode())]

@@ -78,7 +78,7 @@ model.
 | an element or a header of a missing feature: MFA, event holds, grants on access logs, appending, directory buckets | 501 NotImplemented |
 | in a request that changes something, any `x-amz-*` header, precondition or `Content-Range` that the operation does not evaluate | 501 NotImplemented |
 | in such a request, `versionId`, `partNumber`, `prefix` or `delimiter` where it does not apply | 400 InvalidArgument |
-| an extension of MinIO, Ceph, Google Cloud Storage or another server, such as `x-minio-force-delete` on an object, or the `events` of `mc watch` | 501 NotImplemented |
+| an extension of MinIO, Ceph, Google Cloud Storage or another server, such as `x-minio-force-delete` on an object | 501 NotImplemented |
 | metadata, tags, a storage class or an encryption algorithm on a part or a completion that differ from those of the upload | 400 InvalidArgument |
 
 Some members are accepted because they cannot change anything here: `x-amz-request-payer`,

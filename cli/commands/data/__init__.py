@@ -1,1 +1,1 @@
-"""The commands for buckets, accounts, multipart uploads and share links."""
+"""The commands for buckets and accounts, and for where their data and events go: remotes, tiers and targets."""

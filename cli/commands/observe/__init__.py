@@ -1,1 +1,1 @@
-"""The commands that observe a running cluster: `top`, `trace` and `doctor`."""
+"""The commands that observe a running cluster: `top`, `trace`, `watch` and `doctor`."""

@@ -36,16 +36,15 @@ from s3.policies.conditions import PolicyError
 from s3.policies.language import ARN, BUILT_IN
 
 _ENABLED = frozenset({"enabled", "on"})
-_OF_PROVIDER = frozenset(
-    {"ldapUser", "ldapUsername", "iss", "roleArn"}
-)  # claims of a service account
+# The claims of a service account that belongs to an LDAP or OpenID Connect identity.
+_OF_PROVIDER = frozenset({"ldapUser", "ldapUsername", "iss", "roleArn"})
 _EXTERNAL = (
     "The policies of LDAP and OpenID Connect identities are not carried over. Set up single sign-on with "
     "`storectl oidc set`, or create users."
 )
 _NO_PARENT = (
-    "This service account belongs to an LDAP or OpenID Connect identity, to a user that was left out, or to a root user "
-    "other than --source-access-key. Create it with `storectl key create`."
+    "This service account belongs to an LDAP or OpenID Connect identity, to a user that was left out, or to a root "
+    "user other than --source-access-key. Create it with `storectl key create`."
 )
 
 
@@ -59,7 +58,7 @@ class ImportedIdentities:
 
 
 def convert_export(export: IamExport, *, source_key: str, now_ms: int) -> ImportedIdentities:
-    """Converts an export. `source_key` is a valid access key of MinIO, which is its root user if the export lacks it."""
+    """Converts an export. `source_key` is an access key of MinIO: that of its root if the export lacks it."""
     conversion = _Conversion(export, now_ms)
     conversion.add_policies()
     conversion.add_groups()

@@ -21,7 +21,10 @@ from ext.minio.capacity import MinioQuota
 from ext.remotes.steps import with_retries
 from s3.remote import RemoteError, RemoteRequest
 
-_NOT_IN_EXPORT = "This exists only in the target. If it was removed from MinIO since an earlier run, remove it here, too."
+_NOT_IN_EXPORT = (
+    "This exists only in the target. If it was removed from MinIO since an earlier run, "
+    "remove it here, too."
+)
 
 
 def import_identities(run: Migration, export: IamExport, state: Path | None) -> None:

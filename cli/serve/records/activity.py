@@ -13,9 +13,8 @@ _WINDOW_SECONDS = 10
 _MAX_NAMES = 1000  # clients, and buckets, in one second
 _OTHERS = ("(others)", "")
 
-_Totals = dict[
-    tuple[str, str], list[float]
-]  # requests, errors, received and sent bytes by name and address
+# The requests, the errors, and the received and sent bytes, by name and address.
+_Totals = dict[tuple[str, str], list[float]]
 
 
 class ProcessActivity(msgspec.Struct, frozen=True):
