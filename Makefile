@@ -188,6 +188,7 @@ UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-vers
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --group dev --all-extras -o requirements-dev.txt
+	@$(UV_COMPILE) pyproject.toml requirements.in --all-extras -c requirements-dev.txt -o deploy/requirements.txt
 	@$(UV_COMPILE) --group docs -o tests/docs/requirements.txt
 	@$(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
 

@@ -10,6 +10,18 @@ from cluster.state.config import load_config
 ROOT = Path(__file__).parents[2]
 
 
+def test_the_image_has_all_extras_in_the_tested_versions():
+    def pins(name):
+        return dict(re.findall(r"^([\w.-]+)==(\S+)", (ROOT / name).read_text(), re.MULTILINE))
+
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extras = [one for group in project["optional-dependencies"].values() for one in group]
+    image = pins("deploy/requirements.txt")
+    assert {re.split(r"[\[>=]", one)[0] for one in extras} <= image.keys()
+    assert pins("requirements.txt").keys() <= image.keys()
+    assert image.items() <= pins("requirements-dev.txt").items()
+
+
 def test_the_image_gets_every_package_of_the_project():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     packages = project["tool"]["hatch"]["build"]["targets"]["wheel"]["only-include"]
