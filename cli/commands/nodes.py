@@ -112,7 +112,8 @@ def node_retire(
         kept = [call_node(state, api.CancelNodeRetirement(node)) for node in nodes]
         show(kept, lambda _: paragraph(f"node {name} keeps its remaining drives"), as_json=as_json)
         return
-    plans = [call_node(state, api.PlanNodeRetirement(node)) for node in nodes]
+    is_machine = len(nodes) > 1
+    plans = [call_node(state, api.PlanNodeRetirement(node, is_machine)) for node in nodes]
     if not as_json:
         print_node_retirement(name, plans)
     confirm(yes=yes)

@@ -22,7 +22,7 @@ from cluster.topology.changes.members import set_node_state, uses_of
 from cluster.topology.changes.positions import PositionRef, begin_move, cancel_move, find_position
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.growth import FreeDrives
-from cluster.topology.spares import choose_successors
+from cluster.topology.spares import choose_successors, retiring_positions
 from cluster.topology.tolerance import set_tolerates
 
 
@@ -136,11 +136,14 @@ def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
     )
 
 
-async def check_node_retirement(node: Node, target: NodeId) -> None:
-    """Raises ConfigError if the other nodes have too few spare drives, and UnavailableError without a quorum."""
+async def check_node_retirement(node: Node, targets: Collection[NodeId]) -> None:
+    """Checks that these nodes can be retired together, in addition to those that are being retired already.
+
+    Raises ConfigError if the other nodes have too few spare drives, and UnavailableError without a quorum.
+    """
     if lost := node.core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so no node can be retired. {LAST_RESORT}")
-    drives = [p.drive for one in node.layout.sets for p in one.positions if p.node == target]
-    spares = node.core.layout_drives.free_drives()
-    spares.pop(target, None)
-    await _choose_spares(node, drives, spares)
+    free = node.core.layout_drives.free_drives()
+    spares = {host: drives for host, drives in free.items() if host not in targets}
+    leaving = [position.drive for position in retiring_positions(node.layout, targets)]
+    await _choose_spares(node, leaving, spares)

@@ -100,10 +100,14 @@ def form_pool(
 def _distribute_to_sets(
     order: Sequence[DriveRef], sets: int, machines: Machines
 ) -> list[list[DriveRef]]:
-    """Assigns each machine's drives to the sets round-robin, so that every set gets an equal share of them."""
-    by_machine = _by_machine(order, machines).values()
-    by_machine_order = [ref for refs in by_machine for ref in refs]
-    return [by_machine_order[index::sets] for index in range(sets)]
+    """Assigns the drives to the sets round-robin, so that every set gets an equal share of each machine and node."""
+    rank = {node: index for index, node in enumerate(dict.fromkeys(ref.node for ref in order))}
+    grouped = [
+        ref
+        for refs in _by_machine(order, machines).values()
+        for ref in sorted(refs, key=lambda one: rank[one.node])
+    ]
+    return [grouped[index::sets] for index in range(sets)]
 
 
 def fullest_machine(refs: Sequence[DriveRef], machines: Machines) -> tuple[str, int]:

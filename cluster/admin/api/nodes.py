@@ -100,6 +100,7 @@ class PlanNodeRetirement(AdminRequest[NodeRetirement], frozen=True):
 
     route = "GET /node/retire"
     node: Name
+    whole_machine: bool = False  # the spare drives must suffice for all nodes of its machine
 
 
 class RetireNode(AdminRequest[NodeRetirement], frozen=True):

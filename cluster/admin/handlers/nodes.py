@@ -111,7 +111,11 @@ async def _retire(
     progress = describe_node_retirement(node, target)
     if progress.is_draining or progress.is_empty:
         return progress
-    await check_node_retirement(node, target)
+    targets = [target]
+    if isinstance(request, api.PlanNodeRetirement) and request.whole_machine:
+        machines = node.layout.machines
+        targets = [other for other, machine in machines.items() if machine == machines[target]]
+    await check_node_retirement(node, targets)
     if request.is_change():
         change = partial(set_node_state, node=target, state="draining")
         await node.core.agreement.propose(node.table, change)

@@ -22,7 +22,7 @@ from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.healing.rebalance.growth import ClusterGrowth
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import DriveRef, Layout, Position
+from cluster.layout.document import DriveRef, Layout
 from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
 from cluster.topology.agreement import LayoutAgreement
@@ -34,7 +34,7 @@ from cluster.topology.changes.positions import (
     position_at,
 )
 from cluster.topology.changes.refusals import WrongStepError
-from cluster.topology.spares import choose_successors
+from cluster.topology.spares import choose_successors, retiring_positions
 
 _CHECK_SECONDS = 2.0
 _RETIRED_SECONDS = 15.0  # the much shorter wait for an absent drive of a retiring node
@@ -71,9 +71,9 @@ def find_gone(
     layout: Layout, absences: Mapping[tuple[DriveId, bool], float], settings: HealingSettings
 ) -> set[DriveId]:
     """Returns the drives that may now be treated as dead and replaced by free drives."""
-    retired = {position.drive for position in _retired_positions(layout)}
+    retired = {position.drive for position in retiring_positions(layout)}
     gone = {
-        position.drive for position in _retired_positions(layout) if position.recovery == "lost"
+        position.drive for position in retiring_positions(layout) if position.recovery == "lost"
     }
     for (drive, is_faulty), seconds in absences.items():
         limit = settings.replace_faulty_seconds if is_faulty else settings.replace_away_seconds
@@ -82,16 +82,6 @@ def find_gone(
         if (settings.auto_replace or drive in retired) and seconds >= limit:
             gone.add(drive)
     return gone
-
-
-def _retired_positions(layout: Layout) -> list[Position]:
-    draining = {entry.node for entry in layout.nodes if entry.state == "draining"}
-    return [
-        position
-        for erasure_set in layout.sets
-        for position in erasure_set.positions
-        if position.node in draining and position.learner is None
-    ]
 
 
 class SpareAssigner:
@@ -114,7 +104,7 @@ class SpareAssigner:
         while True:
             await trio.sleep(_CHECK_SECONDS)
             layout = self._agreement.current
-            if not (self._settings.auto_replace or _retired_positions(layout)):
+            if not (self._settings.auto_replace or retiring_positions(layout)):
                 self._absences = Absences()
                 await self._agreement.wait_changed()
                 continue
@@ -125,7 +115,7 @@ class SpareAssigner:
             if self._growth.is_first():
                 gone = find_gone(layout, absences, self._settings)
                 moving = [
-                    p.drive for p in _retired_positions(layout) if states[p.drive] in ANSWERING
+                    p.drive for p in retiring_positions(layout) if states[p.drive] in ANSWERING
                 ]
                 await self._use_free_drives(layout, gone, begin_replacement)
                 await self._use_free_drives(layout, moving, _begin_move_if_retired)
@@ -145,7 +135,7 @@ class SpareAssigner:
 
 
 def _begin_move_if_retired(layout: Layout, target: PositionRef, new: DriveRef) -> Layout:
-    if position_at(layout, target) not in _retired_positions(layout):
+    if position_at(layout, target) not in retiring_positions(layout):
         raise WrongStepError(f"{target} is moving already, or its node's retirement was stopped")
     return begin_move(layout, target, new)
 

@@ -367,7 +367,7 @@ def refuse_used(layout: Layout, new: DriveRef) -> None:
         raise DriveInUseError(f"drive {new.drive.hex()} is already in the layout: use an empty one")
 
 
-def is_out_of_space(layout: Layout, target: PositionRef, node: NodeId) -> bool:
+def exceeds_machine_limit(layout: Layout, target: PositionRef, node: NodeId) -> bool:
     """Returns whether the position would move to another machine, which then has more than m of the set's drives."""
     machines = layout.machines
     is_elsewhere = machines[node] != machines[position_at(layout, target).node]
@@ -384,11 +384,11 @@ def _count_on_machine(layout: Layout, target: PositionRef, node: NodeId) -> int:
 
 
 def _require_spread(layout: Layout, target: PositionRef, new: DriveRef, *, force: bool) -> None:
-    if not force and is_out_of_space(layout, target, new.node):
+    if not force and exceeds_machine_limit(layout, target, new.node):
         suitable = [
             name_of(layout, n.node)
             for n in layout.nodes
-            if not is_out_of_space(layout, target, n.node)
+            if not exceeds_machine_limit(layout, target, n.node)
         ]
         choices = f"use a drive of node {' or '.join(suitable[:3])}" if suitable else "add a node"
         raise TooManyPositionsError(
