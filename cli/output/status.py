@@ -4,7 +4,7 @@ from cli.output.console import paragraph, print_warning, short_id, table
 from cli.output.drives import print_drives
 from cli.output.healing import describe_scrub_age
 from cli.output.text import format_count, format_size, plural
-from cli.output.topology import print_nodes
+from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.status import ClusterStatus, FaultTolerance, ObjectPlacement, SetHealth
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
@@ -75,7 +75,7 @@ def _describe_reads(status: ClusterStatus) -> str:
     if counts.read_drives is None:
         answer = "not known for all objects" if unreadable.may_be_more else "yes"
         return f"{answer}; the fault tolerance is unknown until the missing shards are repaired"
-    return _reads(counts) + _describe_tolerance(counts.read_drives, counts.read_nodes)
+    return _reads(counts) + _describe_tolerance(status, counts.read_drives, counts.read_nodes)
 
 
 def _describe_writes(status: ClusterStatus) -> str:
@@ -84,15 +84,16 @@ def _describe_writes(status: ClusterStatus) -> str:
     answer = min(map(_writes, status.sets))  # capitals sort before "yes"
     if answer == "yes" and largest < _LARGEST_PUT:
         answer = f"limited by free space, the largest object that fits is {format_size(largest)}"
-    return answer + _describe_tolerance(counts.write_drives, counts.write_nodes)
+    return answer + _describe_tolerance(status, counts.write_drives, counts.write_nodes)
 
 
-def _describe_tolerance(drives: int, nodes: int | None) -> str:
+def _describe_tolerance(status: ClusterStatus, drives: int, nodes: int | None) -> str:
     if drives < 0:
         return ""
     if drives == 0:
         return "; may fail after the loss of one more drive"
-    or_nodes = f" or {plural(nodes, 'node')}" if nodes else ""
+    domain = "machine" if names_machines(status.nodes) else "node"
+    or_nodes = f" or {plural(nodes, domain)}" if nodes else ""
     return f"; can tolerate the loss of {plural(drives, 'more drive')}{or_nodes}"
 
 

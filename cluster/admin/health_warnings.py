@@ -1,5 +1,6 @@
 """Composes the warnings of the cluster's status, each with the advice that fits its cause."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 import trio
@@ -47,10 +48,17 @@ def list_warnings(
 
 
 def _warn_of_nodes(core: Core) -> Iterator[str]:
-    """Yields a warning for each node that is down or in maintenance."""
+    """Yields a warning for each node that is down or in maintenance, and a single one for a machine that is down."""
     names, notices = node_names(core.layout.nodes), core.store.context.stop_notices
-    for member in (one.node for one in core.layout.nodes if one.node not in core.layout.excluded):
-        name = names[member]
+    members = [entry for entry in core.layout.nodes if entry.node not in core.layout.excluded]
+    sizes = Counter(entry.machine for entry in members if entry.machine)
+    silent = Counter(
+        entry.machine
+        for entry in members
+        if not core.is_up(entry.node) and core.peers.node(entry.node).wall_clock is None
+    )
+    for entry in members:
+        member, name, machine = entry.node, names[entry.node], entry.machine
         if core.is_up(member):
             if notices.is_in_maintenance(member, trio.current_time()):
                 yield (
@@ -59,6 +67,12 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
                 )
         elif (peer := core.peers.node(member)).wall_clock is not None:
             yield peer.reason  # it is running, and has said why it refuses the connection
+        elif silent[machine] == sizes[machine] > 1:
+            yield (
+                f"all {sizes[machine]} nodes of machine {machine} are down. Check its power and its network; its "
+                "drives then return to service automatically. Only if it is permanently lost, run "
+                f"`storectl node retire {machine}`"
+            )
         else:
             yield (
                 f"{peer.reason}. Check that it is running and reachable; its drives then return to service "

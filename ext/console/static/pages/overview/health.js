@@ -90,8 +90,9 @@ function toleranceFigure({ tolerates: { drives, nodes }, nodes: members, code })
       toned("warning", "Nothing"),
       "Requests may fail after the next loss",
     );
-  const orNodes = nodes > 0 && [" ", h("span.muted.nowrap", `or ${plural(nodes, "node")}`)];
-  const limit = nodes > 0 ? "" : members.length > 1 ? ", but no whole node" : ", on one node";
+  const domain = members.some((member) => member.machine) ? "machine" : "node";
+  const orNodes = nodes > 0 && [" ", h("span.muted.nowrap", `or ${plural(nodes, domain)}`)];
+  const limit = nodes > 0 ? "" : members.length > 1 ? `, but no whole ${domain}` : ", on one node";
   return figure(
     "Can still lose",
     [plural(drives, "drive"), orNodes],
