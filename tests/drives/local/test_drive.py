@@ -828,3 +828,18 @@ async def test_a_shard_that_a_reader_missed_because_it_was_late_is_no_damage(ben
         assert not lacking.data
         assert (await drive.status()).missing_shards == 1
         assert not [event for event in bench.runtime.events if isinstance(event, ShardDamaged)]
+
+
+async def test_a_shard_that_arrives_while_a_read_misses_it_is_no_damage(bench, monkeypatch):
+    async with bench.open() as drive:
+        find = drive._rows.find
+
+        async def find_after_its_arrival(data_id, position):
+            monkeypatch.setattr(drive._rows, "find", find)
+            await stage(drive, header(1), LARGE)
+            return await find(data_id, position)
+
+        monkeypatch.setattr(drive._rows, "find", find_after_its_arrival)
+        with pytest.raises(ShardMissingError):
+            await drive.read_blocks(header(1), 0, [len(block) for block in LARGE])
+        assert not [event for event in bench.runtime.events if isinstance(event, ShardDamaged)]

@@ -126,7 +126,11 @@ class ShardReads:
             # Without a row, the shard was just collected or is still being written, so it needs no repair.
             if not await self._rows.find(header.data_id, header.position):
                 raise ShardMissingError(str(error)) from error
-            self._rows.queue_repair(header, str(error))
+            # A repair or a late write may also have stored the shard since the attempt to open it.
+            if isinstance(error, ShardCorruptError) or (
+                await self.stat(header.data_id, header.position) is None
+            ):
+                self._rows.queue_repair(header, str(error))
             raise
         except OSError as error:
             if classify_error(error) is ErrorClass.TRANSIENT:
