@@ -381,8 +381,8 @@ def _check(holds: bool, what: str) -> None:
 
 def _check_nodes(layout: Layout) -> None:
     _check(len(layout.nodes) <= MAX_NODES, f"{len(layout.nodes)} nodes")
-    ids = [node.node for node in layout.nodes]
-    _check(len(set(ids)) == len(ids), "a node is named twice")
+    ids = {node.node for node in layout.nodes}
+    _check(len(ids) == len(layout.nodes), "a node is named twice")
     for node in layout.nodes:
         _check(0 <= node.node <= MAX_NODE_ID, f"node id {node.node}")
         _check(len(node.address) <= _MAX_TEXT, f"the address of node {node.node}")

@@ -14,8 +14,10 @@ same rows again.
 """
 
 import heapq
-from collections.abc import Callable, Sequence
+import math
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from typing import TypeAlias
 
 import msgspec
 
@@ -54,6 +56,9 @@ class ScannedRow(msgspec.Struct, frozen=True, gc=False):
         return decode_state(self.encoded) if self.prefix_end is None else None
 
 
+_Rows: TypeAlias = tuple[list[ScannedRow], RowKey | None]  # and the start of the next page
+
+
 class Span(msgspec.Struct, frozen=True, kw_only=True):
     """The range [start, stop) of one bucket's rows to scan. A `stop` of None means the end of the index."""
 
@@ -80,35 +85,31 @@ class Scanner:
         Raises:
             QuorumError: A set has no read quorum. An incomplete page is never returned.
         """
-        pages: dict[int, tuple[list[ScannedRow], RowKey | None]] = {}
-
-        async def one(set_id: int) -> None:
-            pages[set_id] = await self._scan_set(set_id, span, limit, only_live=only_live)
-
-        if len(sets) == 1:
-            await one(sets[0])
-        else:
-            await run_together(*(partial(one, set_id) for set_id in sets))
-        return _merge_sets(list(pages.values()), limit)
+        return await _scan_sets(
+            sets,
+            lambda set_id, rows: self._scan_set(set_id, span, rows, only_live=only_live),
+            limit,
+        )
 
     async def scan_uploads(
         self, sets: Sequence[int], bucket: BucketId, bucket_epoch: int, start: bytes, limit: int
     ) -> tuple[list[ScannedRow], RowKey | None]:
         """Returns object rows with open uploads, with their chosen states, in order of keys."""
-        results = []
-        for set_id in sets:
+
+        async def scan_set(set_id: int, rows: int) -> _Rows:
             found: list[ScannedRow] = []
             cursor: RowKey | None = object_row(bucket, start)
-            while cursor is not None and len(found) < limit:
-                ask = partial(_scan_uploads, bucket, bucket_epoch, cursor, limit)
+            while cursor is not None and len(found) < rows:
+                ask = partial(_scan_uploads, bucket, bucket_epoch, cursor, rows)
                 pages = await self._ask(set_id, ask)
                 cursor, merged_rows = _complete_rows(pages)
                 for merged in merged_rows:
                     reading = await self._table.read(RegisterRef(merged.row, set_id, bucket_epoch))
                     if reading.state.uploads:
                         found.append(ScannedRow(merged.row, encode_state(reading.state)))
-            results.append((found, cursor))
-        return _merge_sets(results, limit)
+            return found, cursor
+
+        return await _scan_sets(sets, scan_set, limit)
 
     async def _scan_set(
         self, set_id: int, span: Span, limit: int, *, only_live: bool
@@ -294,12 +295,33 @@ def _merge_copies(row: RowKey, copies: list[ScanRow], asked: int) -> _MergedRow:
     )
 
 
-def _merge_sets(
-    results: list[tuple[list[ScannedRow], RowKey | None]], limit: int
-) -> tuple[list[ScannedRow], RowKey | None]:
+async def _scan_sets(
+    sets: Sequence[int], scan_set: Callable[[int, int], Awaitable[_Rows]], limit: int
+) -> _Rows:
+    """Scans the sets concurrently, and merges their rows. `scan_set` takes a set and a number of rows.
+
+    Keys are hashed to sets, so each set is first asked only for its share of the page, plus four standard deviations.
+    If a set may have more rows in the page than that, as with common prefixes, all are asked again for a whole page.
+    """
+    if len(sets) == 1:
+        return await scan_set(sets[0], limit)
+    pages: dict[int, _Rows] = {}
+
+    async def scan(set_id: int, rows: int) -> None:
+        pages[set_id] = await scan_set(set_id, rows)
+
+    mean = limit / len(sets)
+    share = min(limit, math.ceil(mean + 4 * math.sqrt(mean)) + 2)
+    while True:
+        await run_together(*(partial(scan, set_id, share) for set_id in sets))
+        rows, cursor = _merge_sets(list(pages.values()), limit)
+        if share == limit or cursor is None or all(end != cursor for _, end in pages.values()):
+            return rows, cursor
+        share = limit
+
+
+def _merge_sets(results: Sequence[_Rows], limit: int) -> _Rows:
     """Merges the pages of several sets by row key. A common prefix that occurs in several sets appears once."""
-    if len(results) == 1:
-        return results[0]
     bounds = [cursor for _, cursor in results if cursor is not None]
     horizon = min(bounds) if bounds else None
     merged: list[ScannedRow] = []

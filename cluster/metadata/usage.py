@@ -6,9 +6,11 @@ quorum are asked too, because their hints show whether that drive has missed wri
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from cluster.base.errors import QuorumError
 from cluster.base.ids import BucketId
+from cluster.base.supervision import run_together
 from cluster.metadata.table import Table
 from cluster.register.counts import NO_COUNTS, Counts, DriveCounts, ReadCounts, add_counts
 
@@ -18,20 +20,23 @@ _BUCKETS_AT_ONCE = 2000
 async def read_usage(table: Table, buckets: Mapping[BucketId, Sequence[int]]) -> list[Counts]:
     """Returns the usage of buckets, each given with its placement sets, in the same order.
 
-    It costs one round for each set and each 2,000 buckets, however many objects they have. Writes in flight may or may
-    not be included. Raises QuorumError.
+    The sets are asked concurrently, in one round for each 2,000 buckets, however many objects they have. Writes in
+    flight may or may not be included. Raises QuorumError.
     """
     by_set: defaultdict[int, list[BucketId]] = defaultdict(list)
     for bucket, placement_sets in buckets.items():
         for set_id in dict.fromkeys(placement_sets):
             by_set[set_id].append(bucket)
     usage = dict.fromkeys(buckets, NO_COUNTS)
-    for set_id, ids in by_set.items():
+
+    async def add_set(set_id: int, ids: Sequence[BucketId]) -> None:
         for at in range(0, len(ids), _BUCKETS_AT_ONCE):
             some = ids[at : at + _BUCKETS_AT_ONCE]
             for bucket, counts in zip(some, await _read_set(table, set_id, some), strict=True):
                 before = usage[bucket]
                 usage[bucket] = counts if before is NO_COUNTS else add_counts((before, counts))
+
+    await run_together(*(partial(add_set, set_id, ids) for set_id, ids in by_set.items()))
     return list(usage.values())
 
 

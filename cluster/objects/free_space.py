@@ -1,5 +1,6 @@
 """Tracks the free space of erasure sets. Measurements run in the background, so a PUT never waits for one."""
 
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -71,8 +72,10 @@ class FreeSpaceMeter:
         Returns None if there is no measurement yet or no drive reports its size. If the measurement is old, a new one
         is started in `nursery`.
         """
-        now = trio.current_time()
-        if now - self._measured_at.get(set_id, -MEASURED_SECONDS) >= MEASURED_SECONDS:
+        now, sets = trio.current_time(), len(self._measured_at) or 1
+        # Every PUT asks about all sets. However many there are, about one is measured in a second, and not all at once.
+        interval = max(MEASURED_SECONDS, sets + set_id % sets)
+        if now - self._measured_at.get(set_id, -math.inf) >= interval:
             self._measured_at[set_id] = now
             nursery.start_soon(self._measure, set_id, drives)
         return self._free.get(set_id)

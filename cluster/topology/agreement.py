@@ -90,6 +90,8 @@ class LayoutAgreement:
             LayoutConflictError: It contradicts the layout in force.
             FeatureLevelError: This version is too old for it. See `fail_when_too_old`.
         """
+        if data == self.encoded:
+            return False  # many peers send each layout, and decoding a large one takes milliseconds
         try:
             layout = decode_layout(data)
         except FeatureLevelError as error:

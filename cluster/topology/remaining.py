@@ -53,10 +53,16 @@ def remaining_tolerance(
     def count(known: Layout, lost: Collection[DriveId]) -> Tolerance:
         return tolerates(known, lost) if set_id is None else set_tolerates(known, set_id, lost)
 
-    up = {drive.drive for drive in drives if drive.state in VOTING}
-    down = {ref.drive for ref in layout.all_drives()} - up
+    if set_id is None:
+        sets, placed = layout.sets, {ref.drive for ref in layout.all_drives()}
+    else:
+        sets = (layout.erasure_set(set_id),)
+        placed = {position.drive for position in sets[0].positions}
+    drives = [drive for drive in drives if drive.drive in placed]
+    down = placed - {drive.drive for drive in drives if drive.state in VOTING}
     full = {drive.drive for drive in drives if drive.state in FULL}
-    proven, best = count(_as_proven(layout, drives, down), down), count(layout, down)
+    proven = count(replace(layout, sets=_as_proven(sets, drives, down)), down)
+    best = count(layout, down)
     writes = count(layout, down | full)
     return RemainingTolerance(
         read_drives=_known_or_none(proven.read_drives, best.read_drives) if can_read else -1,
@@ -66,17 +72,18 @@ def remaining_tolerance(
     )
 
 
-def _as_proven(layout: Layout, drives: Sequence[DriveStatus], down: Collection[DriveId]) -> Layout:
-    """Returns the layout with only those drives marked as complete that are known to have all their shards."""
+def _as_proven(
+    sets: Sequence[ErasureSet], drives: Sequence[DriveStatus], down: Collection[DriveId]
+) -> tuple[ErasureSet, ...]:
+    """Returns the sets with only those drives marked as complete that are known to have all their shards."""
     lacking = {drive.drive for drive in drives if drive.missing_shards != 0}
+    with_hints = {drive.drive for drive in drives if drive.holds_hints}
 
     def known(erasure_set: ErasureSet) -> ErasureSet:
         members = {position.drive for position in erasure_set.positions}
         # A hint means that some drive of the set missed rows, and may lack shards without knowing it. If a drive of the
         # set is down, the hint is attributed to that drive.
-        is_behind = not members & set(down) and any(
-            drive.holds_hints for drive in drives if drive.drive in members
-        )
+        is_behind = members.isdisjoint(down) and not members.isdisjoint(with_hints)
         return replace(
             erasure_set,
             positions=tuple(
@@ -89,7 +96,7 @@ def _as_proven(layout: Layout, drives: Sequence[DriveStatus], down: Collection[D
             ),
         )
 
-    return replace(layout, sets=tuple(known(erasure_set) for erasure_set in layout.sets))
+    return tuple(known(erasure_set) for erasure_set in sets)
 
 
 def _known_or_none(proven: int, best: int) -> int | None:

@@ -55,3 +55,14 @@ async def test_a_drive_that_does_not_answer_hides_no_other_and_nobody_waits_for_
         assert 100 / MEASURED_SECONDS - 1 <= hung.asked <= 100 / MEASURED_SECONDS + 1
         assert ask() == 30
         nursery.cancel_scope.cancel()
+
+
+async def test_the_rate_of_measurements_does_not_grow_with_the_number_of_sets(autojump_clock):
+    drives, meter = [Drive(1) for _ in range(100)], FreeSpaceMeter()
+    async with trio.open_nursery() as nursery:
+        for _ in range(60):
+            for set_id, drive in enumerate(drives):
+                meter.least(set_id, [drive], Background(nursery, print))
+            await trio.sleep(5)
+    assert min(drive.asked for drive in drives) >= 2
+    assert sum(drive.asked for drive in drives) <= len(drives) + 300

@@ -14,6 +14,7 @@ until the mark is removed.
 import contextlib
 import sys
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TypeVar
 
 import attrs
@@ -35,7 +36,7 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import BucketId
 from cluster.base.runtime import Runtime
-from cluster.base.supervision import run_for_each
+from cluster.base.supervision import run_for_each, run_together
 from cluster.drives.drive import ANSWERING
 from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef, Table
@@ -357,7 +358,8 @@ class Buckets:
     async def _fence(self, name: str, record: BucketRecord) -> None:
         """Fences all placement sets of a bucket at the epoch of its record. Raises QuorumError."""
         table, fence = self._table, Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
-        for set_id in record.placement_sets:
+
+        async def fence_one(set_id: int) -> None:
             while True:
                 members = table.members_of(set_id)
                 try:
@@ -368,6 +370,8 @@ class Buckets:
                     await table.read(record_ref(table, name))
                     if table.members_of(set_id).epoch == members.epoch:
                         raise
+
+        await run_together(*(partial(fence_one, set_id) for set_id in record.placement_sets))
 
     async def delete(self, bucket: Bucket) -> None:
         """Deletes an empty bucket.

@@ -6,6 +6,8 @@ can determine the outcome.
 """
 
 import contextlib
+from collections.abc import Awaitable, Callable
+from functools import partial
 
 import attrs
 import msgspec
@@ -20,7 +22,9 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.base.ids import OpId, RowKey
+from cluster.base.supervision import run_together
 from cluster.feed.outboxes import flush_bucket
+from cluster.metadata.members import Members
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Table
 from cluster.objects.buckets.fence import fence_set
@@ -93,18 +97,21 @@ class Deletions:
     async def _is_empty(self, record: BucketRecord) -> bool:
         table = self._table
         fence = Fence(bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch))
-        fenced = {
-            set_id: await fence_set(table.members_of(set_id), fence, table.timer)
-            for set_id in record.placement_sets
-        }
+        fenced: dict[int, Members] = {}
+
+        async def fence_one(set_id: int) -> None:
+            fenced[set_id] = await fence_set(table.members_of(set_id), fence, table.timer)
+
+        await _in_all_sets(record, fence_one)
         # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
         return await _is_empty(table.with_members(fenced), record)
 
     async def _flush_changes(self, record: BucketRecord) -> None:
         """Queues the changes that the bucket's tombstones still hold, because they are about to be dropped (I23)."""
         if record.subscriptions is not None:
-            for set_id in record.placement_sets:
-                await flush_bucket(self._table, set_id, record.bucket_id)
+            await _in_all_sets(
+                record, lambda set_id: flush_bucket(self._table, set_id, record.bucket_id)
+            )
 
     async def _remove(self, name: str, record: BucketRecord, version_ballot: Ballot) -> None:
         table, ref = self._table, record_ref(self._table, name)
@@ -117,9 +124,12 @@ class Deletions:
         dead = Fence(
             bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch), dead=True
         )
-        for set_id in record.placement_sets:
+
+        async def mark_dead(set_id: int) -> None:
             with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
                 await fence_set(table.members_of(set_id), dead, table.timer)
+
+        await _in_all_sets(record, mark_dead)
 
     async def _read_result(self, name: str, version_ballot: Ballot) -> bool | None:
         """Reads the outcome of a deletion from the register's op ring.
@@ -130,6 +140,10 @@ class Deletions:
         if any(applied.op_id == _removal_of(version_ballot) for applied in ring):
             return True
         return False if any(applied.ballot == version_ballot for applied in ring) else None
+
+
+async def _in_all_sets(record: BucketRecord, work: Callable[[int], Awaitable[None]]) -> None:
+    await run_together(*(partial(work, set_id) for set_id in record.placement_sets))
 
 
 def _removal_of(version_ballot: Ballot) -> OpId:
