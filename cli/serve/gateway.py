@@ -136,6 +136,7 @@ class _Gateway:
                         "",
                         core.addresses,
                         config.transport,
+                        timeout_seconds=config.peer_timeout_seconds,
                         is_gateway=True,
                     )
                 )

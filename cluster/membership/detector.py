@@ -6,6 +6,7 @@ never safety.
 """
 
 from collections.abc import Collection, Mapping
+from typing import Self
 
 import attrs
 
@@ -19,6 +20,15 @@ class DetectorSettings:
     ping_seconds: float = 0.75  # between the answer to a ping and the next ping
     ping_timeout_seconds: float = 1.25
     suspect_seconds: float = 30.0  # how long a peer must be down before it is suspected
+
+    def with_timeout(self, seconds: float) -> Self:
+        """Returns the settings with both intervals of a ping scaled, so that their sum is `seconds`."""
+        factor = seconds / (self.ping_seconds + self.ping_timeout_seconds)
+        return attrs.evolve(
+            self,
+            ping_seconds=self.ping_seconds * factor,
+            ping_timeout_seconds=self.ping_timeout_seconds * factor,
+        )
 
 
 class FailureDetector:

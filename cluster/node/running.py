@@ -23,6 +23,7 @@ from cluster.drives.drive import Drive
 from cluster.drives.local.ballast import ballast_bytes
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.settings import DriveSettings
+from cluster.drives.remote.node import PeerSettings
 from cluster.drives.slots.slots import DriveSlots, open_slots
 from cluster.drives.slots.start_plan import Plan, mark_formed
 from cluster.drives.throttle import BackgroundSwitch
@@ -437,6 +438,7 @@ def core_settings(
         ),
         access=LeaseSettings(outage=config.outage_seconds),
         healing=HealingSettings(auto_replace=config.auto_replace),
+        peers=PeerSettings().with_timeout(config.peer_timeout_seconds),
     )
 
 

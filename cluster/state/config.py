@@ -83,6 +83,14 @@ class Config:
         "auto",
         "The protocol between nodes. `auto` uses QUIC for RPCs and TCP for shards.",
     )
+    peer_timeout_seconds: float = _setting(
+        "node.peer_timeout_seconds",
+        2.0,
+        "How long another node may be silent before it counts as down. Pings become rarer in proportion, which saves "
+        "CPU time in a large cluster.",
+        least=2,
+        most=10,
+    )
     state: str = _setting(
         "node.state",
         "",

@@ -12,7 +12,7 @@ from cluster.base.supervision import Background
 from cluster.transport.base import Medium, PeerDirectory, TransportError
 from cluster.transport.dedicated.pool import MAX_ACCEPTED
 from cluster.transport.dedicated.stream import DedicatedStream
-from cluster.transport.greeting import GreetingError, Hello, answer, read_hello
+from cluster.transport.greeting import GREETING_SECONDS, GreetingError, Hello, answer, read_hello
 from cluster.transport.join_channel import JOINING_SECONDS, MAX_JOINING, JoinHandler, serve_joining
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import Pipe, SocketPipe
@@ -23,7 +23,6 @@ from cluster.transport.tls.identity import IdentityError, PeerName, ValidityErro
 from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
 
-GREETING_SECONDS = 5.0  # from the first byte until the client is authenticated
 _REFUSAL_SECONDS = 1.0  # time for a refused client to read the reason
 
 _RunLink = Callable[[MuxLink, Hello, Medium, str], Awaitable[None]]

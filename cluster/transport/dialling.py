@@ -3,7 +3,7 @@
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import Literal
+from typing import Literal, TypeVar
 
 import trio
 from trio.abc import Stream
@@ -18,17 +18,18 @@ from cluster.transport.base import (
     Traffic,
 )
 from cluster.transport.dedicated.stream import DedicatedStream
-from cluster.transport.greeting import Hello, send_hello
+from cluster.transport.greeting import GREETING_SECONDS, Hello, send_hello
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import SocketPipe
-from cluster.transport.quic.dial import dial_quic
+from cluster.transport.quic.dial import dial_quic, find_path
 from cluster.transport.tls.identity import IdentityError, ValidityError
 from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
 
-DIAL_SECONDS = 2.0  # timeout for each protocol
+DIAL_SECONDS = 2.0  # until the first answer; the handshake may then take longer
 _INVALID_NODE = NodeId(0)  # never assigned to a node
 Preference = Literal["auto", "quic", "tcp"]
+_T = TypeVar("_T")
 _Dial = Callable[[Hello, str, OnStream], Awaitable[MuxLink]]
 
 
@@ -63,14 +64,14 @@ class Dialler:
         errors = []
         for medium, dial in protocols:
             try:
-                with trio.fail_after(DIAL_SECONDS):
+                with trio.fail_after(GREETING_SECONDS):
                     return await dial(hello, address, on_stream), medium
             except PeerRefusedError:
                 raise
             except PeerDownError as error:
                 errors.append(f"{medium.value}: {error}")
             except trio.TooSlowError:
-                errors.append(f"{medium.value}: no answer in {DIAL_SECONDS:.0f} s")
+                errors.append(f"{medium.value}: no handshake in {GREETING_SECONDS:.0f} s")
         raise PeerDownError("; ".join(errors))
 
     async def dial_dedicated(
@@ -89,7 +90,7 @@ class Dialler:
     async def _connect_tcp(self, hello: Hello, address: str) -> tuple[trio.SocketStream, TlsStream]:
         host, port = split_address(address)
         try:
-            tcp = await trio.open_tcp_stream(host, port)
+            tcp = await _reach(trio.open_tcp_stream, host, port)
         except OSError as error:
             raise PeerDownError(f"{address}: {error}") from error
         stream = TlsStream(tcp, self._keyring.client_context)
@@ -100,7 +101,8 @@ class Dialler:
 
     async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
         host, port = split_address(address)
-        link = await dial_quic(self._keyring.credentials, host, port, self._background)
+        path = await _reach(find_path, host, port)
+        link = await dial_quic(self._keyring.credentials, path, self._background)
         try:
             await self._check_and_greet(link, link.core.peer_certificate, hello, address)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
@@ -130,6 +132,13 @@ class Dialler:
         if answer.refusal:
             reason = f"node {hello.called} refuses this node: {answer.refusal}"
             raise PeerRefusedError(reason, answer.wall_ms)
+
+
+async def _reach(connect: Callable[[str, int], Awaitable[_T]], host: str, port: int) -> _T:
+    """Calls `connect`, and raises PeerDownError if the address does not answer in time."""
+    with trio.move_on_after(DIAL_SECONDS):
+        return await connect(host, port)
+    raise PeerDownError(f"no answer in {DIAL_SECONDS:.0f} s")
 
 
 @asynccontextmanager

@@ -24,6 +24,9 @@ _MAGIC = b"STCL"
 _TRAFFIC_CODES = {(Traffic.CALLS, False): 1, (Traffic.SHARDS, False): 2, (Traffic.SHARDS, True): 3}
 _TRAFFIC_BY_CODE = {number: traffic for traffic, number in _TRAFFIC_CODES.items()}
 _MAX_REASON = 255
+# For the TLS handshake and the greeting. A node that starts has a handshake with every process of the cluster at once,
+# which can take seconds of CPU time. If they timed out and were repeated, none might ever finish.
+GREETING_SECONDS = 10.0
 
 
 class GreetingError(Exception):

@@ -17,8 +17,9 @@ from cluster.transport.base import PREFERRED_MEDIUM, Medium, Traffic
 from cluster.transport.mux.link import MuxLink
 
 SWEEP_SECONDS: Final = 1.0
-_KEEPALIVE_SECONDS = 1.5  # of silence before a connection is pinged
-_IDLE_SECONDS = 5.0  # of silence before it is closed
+PEER_TIMEOUT_SECONDS: Final = 2.0  # the default of the setting node.peer_timeout_seconds
+_KEEPALIVE_TIMEOUTS = 0.75  # of silence before a connection is pinged
+_IDLE_TIMEOUTS = 2.5  # of silence before it is closed
 _REDUNDANT_SWEEPS = 2  # grace period for a duplicate connection, which the peer may still use
 Key = tuple[NodeId, Traffic]
 _ProcessKey = tuple[NodeId, Traffic, int]  # the last element is Hello.gateway
@@ -73,8 +74,15 @@ class Links:
     from a gateway carries only that gateway's RPCs.
     """
 
-    def __init__(self, me: NodeId, is_member: Callable[[NodeId], bool]) -> None:
+    def __init__(
+        self,
+        me: NodeId,
+        is_member: Callable[[NodeId], bool],
+        timeout_seconds: float = PEER_TIMEOUT_SECONDS,
+    ) -> None:
         self._me, self._is_member = me, is_member
+        self._keepalive_seconds = _KEEPALIVE_TIMEOUTS * timeout_seconds
+        self._idle_seconds = _IDLE_TIMEOUTS * timeout_seconds
         self._swept_at = self._awake_since = -math.inf
         self._entries: dict[_ProcessKey, list[LinkEntry]] = {}
 
@@ -137,9 +145,9 @@ class Links:
             entry.unused_sweeps = entry.unused_sweeps + 1 if is_redundant else 0
             if not self._is_member(entry.peer):
                 link.close(f"node {entry.peer} {NOT_A_MEMBER}")
-            elif now - max(link.heard_at, self._awake_since) >= _IDLE_SECONDS:
+            elif now - max(link.heard_at, self._awake_since) >= self._idle_seconds:
                 link.close("the connection has timed out")
             elif entry.unused_sweeps > _REDUNDANT_SWEEPS:
                 link.close("there is another connection")
-            elif now - link.heard_at >= _KEEPALIVE_SECONDS:
+            elif now - link.heard_at >= self._keepalive_seconds:
                 link.ping()

@@ -26,7 +26,14 @@ from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello
 from cluster.transport.join_channel import JoinHandler
-from cluster.transport.links import SWEEP_SECONDS, Key, LinkEntry, Links, LinkStatus
+from cluster.transport.links import (
+    PEER_TIMEOUT_SECONDS,
+    SWEEP_SECONDS,
+    Key,
+    LinkEntry,
+    Links,
+    LinkStatus,
+)
 from cluster.transport.mux.frames import STREAM_WINDOW
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.stream import PeerStream
@@ -72,12 +79,15 @@ class PeerTransport:
         emit: Emit,
         peers: PeerDirectory,
         prefer: Preference,
-        gateway: int = 0,
+        gateway: int,
+        timeout_seconds: float,
     ) -> None:
         """`gateway` is sent as Hello.gateway."""
         self._keyring, self._emit, self._peers = keyring, emit, peers
         self._background = Background(nursery, emit)
-        self._links = Links(keyring.name.node, lambda node: not peers.why_refused(node))
+        self._links = Links(
+            keyring.name.node, lambda node: not peers.why_refused(node), timeout_seconds
+        )
         self._pool = DedicatedPool()
         self._searching = set[NodeId]()
         self._dials: dict[Key, _Dial] = {}
@@ -198,17 +208,18 @@ class PeerTransport:
             await self._run_link(entry)
 
     async def _leave_fallbacks(self) -> None:
-        """Dials the preferred protocol again wherever it has failed, since the cause is often a brief stall."""
+        """Dials the preferred protocol again wherever it has failed, since the cause is often a brief stall.
 
-        async def dial(old: LinkEntry) -> None:
-            with suppress(PeerDownError):
-                entry = await self._connect(old.peer, old.traffic, old.address, may_fall_back=False)
-                await self._run_link(entry)
-
+        It dials one peer at a time, because many handshakes at once would cause the next stall.
+        """
         while True:
             await trio.sleep(_RETURN_SECONDS)
-            for fallback in self._links.find_fallbacks():
-                self._background.start_soon(dial, fallback)
+            for old in self._links.find_fallbacks():
+                with suppress(PeerDownError):
+                    entry = await self._connect(
+                        old.peer, old.traffic, old.address, may_fall_back=False
+                    )
+                    self._background.start_soon(self._run_link, entry)
 
     async def _connect(
         self, peer: NodeId, traffic: Traffic, address: str | None, *, may_fall_back: bool = True
@@ -367,6 +378,7 @@ async def open_peer_transport(
     prefer: Preference = "auto",
     *,
     is_gateway: bool = False,
+    timeout_seconds: float = PEER_TIMEOUT_SECONDS,
 ) -> AsyncIterator[PeerTransport]:
     """Opens a node's transport for the duration of the block.
 
@@ -378,6 +390,7 @@ async def open_peer_transport(
         peers: The members and their current addresses. A removed node is disconnected within a second.
         prefer: "auto" prefers QUIC for RPCs and TCP for shards. The other values allow only that protocol.
         is_gateway: Whether this process is a gateway. Other nodes never send RPCs to a gateway.
+        timeout_seconds: The timeout of the failure detector, from which the keepalive intervals are derived.
 
     Raises:
         ConfigError: The port cannot be opened.
@@ -386,7 +399,9 @@ async def open_peer_transport(
     with closing(await open_sockets(listen) if listen else NetworkSockets([], [])) as sockets:
         async with trio.open_nursery() as nursery:
             gateway = runtime.rng.getrandbits(64) | 1 if is_gateway else 0
-            transport = PeerTransport(keyring, nursery, runtime.emit, peers, prefer, gateway)
+            transport = PeerTransport(
+                keyring, nursery, runtime.emit, peers, prefer, gateway, timeout_seconds
+            )
             transport.start(sockets, runtime.rng)
             try:
                 yield transport

@@ -6,10 +6,12 @@ import pytest
 import trio
 
 from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.node import CALL_ERRORS
+from cluster.drives.remote.node import CALL_ERRORS, PeerSettings
 from cluster.drives.remote.server import ServingSettings
 from cluster.membership.detector import DetectorSettings, FailureDetector
 from cluster.membership.monitor import PeerChanged, PeerMonitor
+from cluster.node.running import core_settings
+from cluster.state.config import Config
 from cluster.transport.base import PeerDownError
 from tests.transport.pair import HERE, THERE, between_two_nodes
 
@@ -95,3 +97,11 @@ async def test_a_process_that_was_stalled_does_not_blame_its_peer(autojump_clock
         await trio.sleep(0.2)
         assert not monitor.detector.is_up
         nursery.cancel_scope.cancel()
+
+
+def test_the_peer_timeout_scales_both_intervals_of_a_ping():
+    default, longer = (
+        core_settings(one, None).peers for one in (Config(), Config(peer_timeout_seconds=10))
+    )
+    assert default == PeerSettings()
+    assert (longer.ping_seconds, longer.ping_timeout_seconds) == (3.75, 6.25)

@@ -115,11 +115,11 @@ class Cluster:
         return ()
 
     @asynccontextmanager
-    async def open(self, node, *, credentials=None, listen="127.0.0.1:0", prefer="auto"):
+    async def open(self, node, *, credentials=None, listen="127.0.0.1:0", prefer="auto", **options):
         """The transport of a node."""
         credentials = credentials or issue(self.authority, node)
         async with open_peer_transport(
-            credentials, self.runtime, listen, self, prefer
+            credentials, self.runtime, listen, self, prefer, **options
         ) as transport:
             self.addresses[node] = transport.address
             yield transport

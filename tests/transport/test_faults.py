@@ -15,7 +15,7 @@ from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import CallerIdentity, RemoteNode
 from cluster.drives.remote.server import DriveServer
 from cluster.register.messages import Value
-from cluster.transport import peer_transport
+from cluster.transport import acceptor, dialling, peer_transport
 from cluster.transport.base import Medium, Traffic
 from cluster.transport.quic import link, path
 from tests.drives.memory.drive import MemoryDrive
@@ -124,7 +124,8 @@ async def test_acknowledgements_travel_with_requests_and_replies(monkeypatch):
 
 
 @in_time
-async def test_where_tcp_does_not_get_through_quic_does():
+async def test_where_tcp_does_not_get_through_quic_does(monkeypatch):
+    monkeypatch.setattr(dialling, "GREETING_SECONDS", 2.0)  # the relay accepts the connection
     async with over_relay(tcp=False) as (nodes, _):
         await nodes.connect()
         await nodes.connect(Traffic.SHARDS)
@@ -221,3 +222,21 @@ async def test_a_reader_that_does_not_read_is_not_taken_for_dead(prefer):
         got = await theirs.receive_some()
         assert got
         await wait_until(lambda: len(nodes.two.statuses()) == 1)
+
+
+@pytest.mark.parametrize("prefer", ["quic", "tcp"])
+@in_time
+async def test_a_peer_that_is_busy_with_handshakes_gets_more_time_than_a_silent_one(
+    prefer, monkeypatch
+):
+    """Otherwise nodes that start together repeat their handshakes for ever."""
+    read_hello = acceptor.read_hello
+
+    async def read_late(stream):
+        await trio.sleep(dialling.DIAL_SECONDS + 0.1)
+        return await read_hello(stream)
+
+    monkeypatch.setattr(acceptor, "read_hello", read_late)
+    monkeypatch.setattr(dialling, "DIAL_SECONDS", 1.0)
+    async with over_relay(prefer=prefer) as (nodes, _):
+        await nodes.connect()

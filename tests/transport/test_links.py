@@ -102,3 +102,14 @@ def test_the_preferred_protocol_supersedes_a_fallback_whoever_has_dialled():
     assert table.find((PEER, Traffic.CALLS)) is quic
     assert [link.is_superseded for link in (*links.values(), quic)] == [True, False, False]
     assert not table.find_fallbacks()
+
+
+def test_a_longer_peer_timeout_delays_the_keepalive_and_the_end_of_a_connection():
+    table, link = Links(ME, bool, timeout_seconds=10), FakeLink()
+    table.add(LinkEntry(link, PEER, Traffic.SHARDS, Medium.TCP, "", ME))
+    sweep(table, *range(8))
+    assert link.pings == 0
+    sweep(table, *range(8, 25))
+    assert (link.is_up, link.pings) == (True, 17)
+    sweep(table, 25)
+    assert not link.is_up

@@ -158,7 +158,12 @@ async def open_peer_port(
     await copy_node_key(identity, drive_roots, runtime)
     listen = _listen_address(config, book.address_of(me))
     async with open_peer_transport(
-        identity.credentials, runtime, listen, book, config.transport
+        identity.credentials,
+        runtime,
+        listen,
+        book,
+        config.transport,
+        timeout_seconds=config.peer_timeout_seconds,
     ) as transport:
         book.own = peer_address(config, split_address(transport.address)[1])
         yield PeerPort(transport, identity)

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import serialization
 from cluster.transport.tls.contexts import PEER_ALPN
 from cluster.transport.tls.identity import PeerCredentials
 
-_IDLE_SECONDS: Final = 10.0  # longer than the keepalive of cluster.transport.links
+_IDLE_SECONDS: Final = 30.0  # cluster.transport.links closes a silent connection sooner
 _WINDOW_BYTES: Final = 256 << 10  # may grow sixteenfold, and must still fit the socket buffer
 
 

@@ -43,13 +43,12 @@ class _SingleRouter:
 
 
 async def dial_quic(
-    credentials: PeerCredentials, host: str, port: int, background: Background
+    credentials: PeerCredentials, path: ProbedPath, background: Background
 ) -> QuicLink:
-    """Connects to an address and completes the handshake. The caller must verify the peer's certificate.
+    """Completes a handshake over a result of `find_path`. The caller must verify the peer's certificate.
 
     The connection's Pump runs in `background`. Raises PeerDownError.
     """
-    path = await _find_path(host, port)
     pump = Pump(path.udp)
     link = QuicLink(MutualTlsConnection(credentials, path.size), path.peer, pump.flush)
     path.send_proof()
@@ -66,7 +65,7 @@ async def dial_quic(
         raise
 
 
-async def _find_path(host: str, port: int) -> ProbedPath:
+async def find_path(host: str, port: int) -> ProbedPath:
     """Probes all addresses of the host concurrently, and returns the first that answers. Raises PeerDownError."""
     try:
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
