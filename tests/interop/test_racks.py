@@ -1,0 +1,250 @@
+"""Twelve real nodes in four racks, each in a network namespace, with delay and loss between them.
+
+A rack fails and returns, another one is lost for good and replaced, and then a third one fails. No request is retried.
+"""
+
+import contextlib
+import hashlib
+import itertools
+import re
+import time
+from collections import Counter
+from functools import partial
+
+import attrs
+import pytest
+
+from cli import exits
+from cli.client import send_request
+from cluster.admin.api.nodes import ListNodes
+from cluster.admin.api.status import GetClusterStatus, InspectObject
+from tests.e2e.cluster import ClusterOfProcesses, running_cluster
+from tests.e2e.lan import Lan, NoNamespacesError, Wire, open_lan
+from tests.e2e.node import NO_RESERVE
+from tests.e2e.test_growing import refused, said, wait_for
+
+pytestmark = pytest.mark.interop
+NODES, PER_RACK, DRIVES = 12, 3, 3  # three sets of 8+4
+WITH_SPARE_RACK = NODES + PER_RACK
+WITHIN_A_RACK = Wire(delay=0.0002, loss=0.001)
+BETWEEN_RACKS = Wire(delay=0.002, loss=0.01)
+SIZES = (0, 100, 5000, 70_000, 600_000) * 3 + (9_000_000,)
+PART_BYTES = 5 << 20
+HEALING_SECONDS = 300
+
+
+def body_of(key, size):
+    """No two blocks are alike, so one that is decoded into the wrong place shows."""
+    return hashlib.shake_128(f"{key}:{size}".encode()).digest(size)
+
+
+def nodes_of(rack):
+    return range(rack * PER_RACK, (rack + 1) * PER_RACK)
+
+
+def place_of(lan, number):
+    settings = {
+        "STORECTL_NODE_PEER_TIMEOUT_SECONDS": "10",  # the nodes may share one core
+        "STORECTL_NODE_NAME": f"store{number}",
+        "STORECTL_NODE_MACHINE": f"rack{number // PER_RACK}",
+    }
+    place = lan.place(number)
+    # The network is a thread of this process. It must not wait for a core while twelve nodes are busy.
+    return attrs.evolve(
+        place, settings=NO_RESERVE | settings, wrapper=("nice", "-n15", *place.wrapper)
+    )
+
+
+def connect(lan):
+    for source, target in itertools.permutations(range(WITH_SPARE_RACK), 2):
+        is_near = source // PER_RACK == target // PER_RACK
+        lan.set(source, target, WITHIN_A_RACK if is_near else BETWEEN_RACKS)
+
+
+@attrs.define
+class Racks:
+    """The cluster, and the size of each object that it must have."""
+
+    lan: Lan
+    cluster: ClusterOfProcesses
+    sizes: dict[str, int] = attrs.field(factory=dict)
+
+    @property
+    def running(self):
+        return [n for n, node in enumerate(self.cluster.nodes) if node.process is not None]
+
+    @property
+    def operator(self):
+        """The node that gets the commands. Its rack never fails."""
+        return self.cluster.nodes[NODES - 1]
+
+    def status(self):
+        return send_request(self.operator.state, GetClusterStatus())
+
+    def ask(self, turn, method, path, body=b"", query=""):
+        """Sends a request that must succeed. Successive turns go to different nodes."""
+        number = self.running[turn % len(self.running)]
+        with contextlib.closing(self.cluster.client(number)) as client:
+            status, headers, answer = client.ask(method, path, body, query)
+        assert status in {200, 204}, f"store{number}: {method} {path}: {answer}"
+        return headers, answer
+
+    def cut_power(self, *numbers):
+        """The nodes fall silent together. No reset or ICMP message tells their peers."""
+        for number in numbers:
+            self.lan.cut_off(number)
+        for number in numbers:
+            self.cluster.nodes[number].kill()
+
+    def wait_until_missed(self, count):
+        """Waits until every running node sees this many nodes as down."""
+        for number in self.running:
+            ask = partial(send_request, self.cluster.nodes[number].state, ListNodes())
+            wait_for(lambda ask=ask: sum(not node.is_up for node in ask()) == count)
+
+    def wait_for_status(self, condition):
+        deadline = time.monotonic() + HEALING_SECONDS
+        while not condition(status := self.status()):
+            assert time.monotonic() < deadline, status
+            time.sleep(2)
+        return status
+
+    def write(self, prefix):
+        """Adds objects of all sizes, and overwrites and deletes one of the older ones."""
+        older = sorted(key for key, size in self.sizes.items() if size == 70_000)[:2]
+        new = {f"{prefix}/{number}": size for number, size in enumerate(SIZES)}
+        for turn, (key, size) in enumerate((new | dict.fromkeys(older[:1], 80_000)).items()):
+            self.ask(turn, "PUT", f"/racks/{key}", body_of(key, size))
+            self.sizes[key] = size
+        for key in older[1:]:
+            self.ask(0, "DELETE", f"/racks/{key}")
+            del self.sizes[key]
+        self.write_in_parts(f"{prefix}/parts", PART_BYTES + 1000)
+
+    def write_in_parts(self, key, size):
+        path, body, parts = f"/racks/{key}", body_of(key, size), ""
+        _, created = self.ask(0, "POST", path, query="uploads=")
+        upload = "uploadId=" + re.search("<UploadId>(.*?)<", created.decode())[1]
+        for number, data in enumerate((body[:PART_BYTES], body[PART_BYTES:]), 1):
+            headers, _ = self.ask(
+                number * PER_RACK, "PUT", path, data, f"partNumber={number}&{upload}"
+            )
+            parts += f"<Part><PartNumber>{number}</PartNumber><ETag>{headers['etag']}</ETag></Part>"
+        document = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"
+        self.ask(-1, "POST", path, document.encode(), upload)
+        self.sizes[key] = size
+
+    def read_everything(self):
+        for turn, (key, size) in enumerate(self.sizes.items(), 5):
+            is_intact = self.ask(turn, "GET", f"/racks/{key}")[1] == body_of(key, size)
+            assert is_intact, key
+        listed = re.findall("<Key>(.*?)<", self.ask(1, "GET", "/racks")[1].decode())
+        assert listed == sorted(self.sizes)
+
+    def wait_for_full_redundancy(self):
+        """Waits until the status says so, and then checks that every shard is there."""
+
+        def is_healthy(status):
+            tolerates = status.tolerates.drives, status.tolerates.nodes
+            return (status.missing_shards, status.catching_up, *tolerates) == (0, 0, 4, 1)
+
+        self.wait_for_status(is_healthy)
+        for key in self.sizes:
+            for part in send_request(self.operator.state, InspectObject("racks", key)).parts:
+                assert {shard.state for shard in part.shards} == {"present"}, key
+
+    def check_spread(self):
+        """Each node has one drive of each set."""
+        for one in said(self.operator, "layout", "show")["sets"]:
+            assert max(Counter(at["node_name"] for at in one["positions"]).values()) == 1, one
+
+
+@pytest.fixture
+def racks(tmp_path):
+    with contextlib.ExitStack() as stack:
+        try:
+            lan = stack.enter_context(open_lan(WITH_SPARE_RACK, mtu=9000))
+        except NoNamespacesError as error:
+            pytest.skip(f"network namespaces cannot be made here: {error}")
+        connect(lan)
+        cluster = running_cluster(
+            tmp_path, nodes=NODES, drives=DRIVES, erasure="8+4", place_of=lambda n: place_of(lan, n)
+        )
+        yield Racks(lan, stack.enter_context(cluster))
+
+
+def fail_and_return(racks, rack):
+    racks.cut_power(*nodes_of(rack))
+    racks.write("outage")  # it begins before any node has noticed
+    racks.read_everything()
+    racks.wait_until_missed(PER_RACK)
+    status = racks.wait_for_status(lambda status: status.tolerates.read_drives == 1)
+    assert {node.machine for node in status.nodes if not node.is_up} == {f"rack{rack}"}
+    assert [one.voting for one in status.sets] == [9, 9, 9]
+    told = racks.operator.storectl("cluster", "status")
+    text = " ".join(told.stdout.split() + told.stderr.split())
+    assert told.returncode == exits.OK, text
+    assert "reads: yes; can tolerate the loss of 1 more drive writes: yes" in text
+    assert f"all 3 nodes of machine rack{rack} are down" in text
+
+    connect(racks.lan)
+    for number in nodes_of(rack):
+        racks.cluster.nodes[number].start(wait=False)
+    racks.cluster.wait_ready()
+    racks.wait_for_full_redundancy()
+
+
+def lose_and_replace(racks, rack, root):
+    cluster, operator, name = racks.cluster, racks.operator, f"rack{rack}"
+    racks.cut_power(*nodes_of(rack))
+    racks.read_everything()  # the objects of the outage now need their repaired shards
+    token = cluster.token(NODES - 1, "--uses", str(PER_RACK))
+
+    def join(*numbers):
+        for number in numbers:
+            cluster.join(root / f"node{number}", DRIVES, token, NODES - 1)
+        cluster.wait_ready(*numbers)
+        wait_for(lambda: len(said(operator, "drive", "list")) == len(cluster.nodes) * DRIVES)
+
+    join(NODES)
+    status, why = refused(operator, "node", "retire", name, "--yes", "--no-wait")
+    assert (status, "add 6 empty drives" in " ".join(why.split())) == (exits.CONFIG, True), why
+    assert not any(node.is_retiring for node in racks.status().nodes)
+    join(NODES + 1, NODES + 2)
+
+    said(operator, "node", "retire", name, "--yes", "--no-wait")
+    for round_ in itertools.count():  # clients go on while the layout changes
+        racks.ask(round_, "PUT", "/racks/busy", body_of("busy", 20_000 + round_))
+        racks.sizes["busy"] = 20_000 + round_
+        status = racks.status()
+        if not any(one.machine == f"machine {name}" for one in status.drives):
+            break
+        assert 2 * round_ < HEALING_SECONDS
+        time.sleep(2)
+    racks.write("rebuild")
+    retired = operator.storectl("node", "retire", name, "--yes", timeout=HEALING_SECONDS)
+    assert retired.returncode == exits.OK, retired.stderr
+    said(operator, "node", "remove", name, "--yes")
+    racks.wait_for_full_redundancy()
+    status = racks.status()
+    assert (len(status.nodes), status.warnings) == (NODES, [])
+
+
+def test_racks_fail_return_and_are_replaced(racks, tmp_path):
+    racks.check_spread()
+    racks.ask(0, "PUT", "/racks")
+    racks.write("healthy")
+    racks.wait_for_full_redundancy()
+    assert "4 more drives or 1 machine" in racks.operator.storectl("cluster", "status").stdout
+
+    fail_and_return(racks, 0)  # it has the first node, which normally leads background work
+    lose_and_replace(racks, 1, tmp_path)
+    racks.check_spread()
+
+    # Exactly k drives of each set remain, so every rebuilt shard is needed.
+    racks.cut_power(*nodes_of(2), nodes_of(3)[0])
+    racks.read_everything()
+    racks.wait_until_missed(PER_RACK + 1)  # until then, a large PUT may need a retry
+    racks.write("last")
+    for log in tmp_path.glob("node*/log-*.txt"):
+        assert "Traceback" not in log.read_text(), log
