@@ -158,6 +158,6 @@ def test_every_drive_is_named_once():
         drive_ref(9, 1),
     }
     assert CHANGING.system_drives == LAYOUT.system
-    assert CHANGING.sets[0].positions[1].data == "partial"
+    assert not CHANGING.sets[0].positions[1].data_complete
     assert LAYOUT.system_set == SYSTEM
     assert DriveRef(DriveId(drive(1000)), NodeId(1)) in LAYOUT.system_drives
