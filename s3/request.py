@@ -1,5 +1,6 @@
 """The two arguments of every S3 operation: the authenticated request, and the server's shared context."""
 
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
@@ -121,7 +122,7 @@ class FindRegistered(Protocol):
 DEFAULT_S3_REGION = "us-east-1"  # S3's default region
 EXPECTED_OWNER = b"x-amz-expected-bucket-owner"
 EXPECTED_SOURCE_OWNER = b"x-amz-source-expected-bucket-owner"
-LARGE_COPIES, SMALL_COPIES = 4, 16
+LARGE_COPIES, SMALL_COPIES, COPIES_PER_TIER = 4, 16, 16
 
 
 async def _name_as_id(account: str, user: str) -> str | None:
@@ -141,7 +142,8 @@ class Context:
     """The object store and the settings that all operations share.
 
     A copy holds one of the store's buffers for reading while it waits for another to write into. The limits on
-    concurrent copies prevent the deadlock in which copies hold all buffers and each waits for one more.
+    concurrent copies prevent the deadlock in which copies hold all buffers and each waits for one more. Copies
+    from a tier read into no such buffer, and have their own limit, so that a tier that hangs delays no other copy.
     """
 
     objects: Objects
@@ -159,6 +161,9 @@ class Context:
     # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
     long_parses: trio.CapacityLimiter = attrs.field(factory=_slots(1))
     small_copies: trio.CapacityLimiter = attrs.field(factory=_slots(SMALL_COPIES))
+    tier_copies: defaultdict[str, trio.CapacityLimiter] = attrs.field(
+        factory=lambda: defaultdict(_slots(COPIES_PER_TIER))
+    )
 
 
 class Need(msgspec.Struct, frozen=True):

@@ -143,11 +143,14 @@ class _Bytes:
 @asynccontextmanager
 async def _reading(context: Context, found: Object, start: int, stop: int) -> AsyncIterator[Source]:
     """Opens the bytes start..stop-1 as a Source, once the limits on copies allow it."""
-    if stop - start <= _SMALL_BYTES:
-        async with context.small_copies:
+    is_small, version = stop - start <= _SMALL_BYTES, found.version
+    slots = context.small_copies if is_small else context.large_copies
+    if version.tiered is not None and version.is_cold:
+        slots = context.tier_copies[version.tiered.tier]
+    async with slots:
+        if is_small:
             yield _Bytes(await read_body(await found.open(start, stop), stop - start))
-        return
-    async with context.large_copies:
+            return
         source = await object_source(found, start, stop)
         try:
             yield source
