@@ -100,7 +100,9 @@ async def _mark(
             now_ms + table.op_ttl_ms,
             bucket.name,
         )
-        await table.add_tier_task(task, now_ms)
+        # A restored version has a task, which finds a later expiry by itself.
+        if version.is_cold or wanted.restored_until_ms < tiered.restored_until_ms:
+            await table.add_tier_task(task, now_ms)
         mutation = _change(version, wanted, task.until_ms)
         announce = context.announce(bucket, request.key, request.cause)
         if (await change_version(table, ref, version.version_id, mutation, (), announce)).wrote:
