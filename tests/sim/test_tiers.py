@@ -15,12 +15,13 @@ from cluster.objects.model import Resubscribe, Subscription, Versioning
 from cluster.register import tiering
 from cluster.register.keys import is_object, is_spill
 from cluster.register.messages import Accept, Failed
+from cluster.register.tiering import TaskQueue
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import content, value_of
 from tests.sim.mutants import edited, replaced
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all, sweep
-from tests.sim.tier_world import TIERS, id_of, scenario, tier_world
+from tests.sim.tier_world import TIERS, SimStorage, id_of, scenario, tier_world
 from tests.sim.world import persist
 
 pytestmark = pytest.mark.sim
@@ -68,7 +69,7 @@ async def crash_at_each_step(rng, trace, *, parts):
     """A step is a change on a tier, or an ACCEPT that reaches a drive. The node that does all the work crashes."""
     async with tier_world(rng, trace) as (world, bucket):
         node, left = world.nodes[1], 0
-        world.is_worker = lambda one, _: one == node
+        world.only_worker = node
 
         def step():
             nonlocal left
@@ -182,6 +183,23 @@ async def late_commit(rng, trace):
             await world.transition(world.store, bucket, b"key", version)
 
 
+async def late_upload(rng, trace):
+    """The node is suspended until the task of its upload has run, and its last request then arrives."""
+
+    async def write_late(usual, *arguments):
+        with trio.move_on_after(60, shield=True):  # a suspended node notices no timeout
+            await trio.sleep(9)
+            await usual(*arguments)
+
+    async with tier_world(rng, trace) as (world, bucket):
+        version = await world.write(world.store, bucket, b"key")
+        with (
+            replaced(SimStorage, "write", lambda usual: lambda *args: write_late(usual, *args)),
+            pytest.raises(UnavailableError),
+        ):
+            await world.transition(world.store, bucket, b"key", version)
+
+
 async def failed_deletion(rng, trace):
     """A deletion has written its task, and then fails."""
     async with tier_world(rng, trace) as (world, bucket):
@@ -214,16 +232,21 @@ def mutant(function, old, new):
 
 
 LOST, LEFT = "is lost", "left on a tier"
-RUN = transition._Transition.run
+TRANSITION = transition._Transition
 SAFEGUARDS = {
     "the copy is read back": (
         corrupted_upload,
-        mutant(RUN, "await _read_back(context, replace(version, tiered=tiered))", "pass"),
+        mutant(TRANSITION._upload, "await _read_back(", "("),
         LOST,
     ),
     "an upload has a task": (
         corrupted_upload,
-        mutant(RUN, "await table.add_tier_task(task, until_ms)", "ref"),
+        mutant(TRANSITION.run, "await table.add_tier_task(task, until_ms)", "ref"),
+        LEFT,
+    ),
+    "a late upload has a new task": (
+        late_upload,
+        mutant(TRANSITION._renew_if_late, "now_ms > task.until_ms", "False"),
         LEFT,
     ),
     "a dropped copy has a task": (
@@ -312,7 +335,7 @@ def test_a_download_continues_on_the_tier_when_the_shards_are_gone():
 def test_a_restored_version_is_read_without_its_tier_and_expires_only_if_its_copy_is_there():
     async def run(rng, trace):
         async with tier_world(rng, trace) as (world, bucket):
-            world.is_worker = lambda node, _: node == world.nodes[0]  # or others would leave shards
+            world.only_worker = world.nodes[0]  # or others would leave shards
             place = bucket, b"key", await world.write(world.store, bucket, b"key", parts=17)
             assert (await world.restore(world.store, *place))[0] is RestoreOutcome.NOT_TIERED
             assert await world.transition(world.store, *place)
@@ -326,7 +349,11 @@ def test_a_restored_version_is_read_without_its_tier_and_expires_only_if_its_cop
             await until_state(world, *place, is_cold=False)
             world.tiers.is_down = True
             await world.read(world.store, *place)
-            assert (await world.restore(world.store, *place))[0] is RestoreOutcome.EXTENDED
+            for _ in range(3):
+                assert (await world.restore(world.store, *place))[0] is RestoreOutcome.EXTENDED
+            table = world.store.context.table
+            waiting, _ = await tasks.read_tasks(table, TIERS[0], TaskQueue.RESTORE, limit=9)
+            assert len(waiting) < 3  # a task that is being postponed is there twice
             await trio.sleep(10)  # it has expired, but may be all that is left
             await world.read(world.store, *place)
             copies, world.tiers.copies, world.tiers.is_down = world.tiers.copies, {}, False

@@ -110,19 +110,33 @@ class _Transition:
         task = TierTask(
             TaskKind.UPLOAD, tier, tiered.copy_id, ref.row, ref.set_id, version.version_id, until_ms
         )
-        with trio.move_on_after(seconds) as limit:
-            task_ref = await table.add_tier_task(task, until_ms)
-            await context.tiers.storage.write(
-                tier, tiered.copy_id, _Content(context, found, tiered)
-            )
-            await _read_back(context, replace(version, tiered=tiered))
-        if limit.cancelled_caught:
-            raise TierUnavailableError(tier, f"a transfer took more than {seconds:.0f} seconds")
+        task_ref = await table.add_tier_task(task, until_ms)
+        try:
+            await self._upload(found, tiered, seconds)
+        except ClusterError:
+            await self._renew_if_late(task)
+            raise
+        await self._renew_if_late(task)
         if not await self._commit(tiered, parts, until_ms):
             return False
         with suppress(ClusterError):  # its worker finds that the copy is needed
             await remove_task(table, task_ref)
         return True
+
+    async def _upload(self, found: Object, tiered: Tiered, seconds: float) -> None:
+        context, tier = self._context, tiered.tier
+        with trio.move_on_after(seconds):
+            content = _Content(context, found, tiered)
+            await context.tiers.storage.write(tier, tiered.copy_id, content)
+            await _read_back(context, replace(self._listed, tiered=tiered))
+            return
+        raise TierUnavailableError(tier, f"a transfer took more than {seconds:.0f} seconds")
+
+    async def _renew_if_late(self, task: TierTask) -> None:
+        """Stores the task again if it may have run before the upload ended, as it does while a node is suspended."""
+        now_ms = self._context.clock.tick().hlc
+        if now_ms > task.until_ms:
+            await self._context.table.add_tier_task(task, now_ms)
 
     async def _find(self) -> Object:
         """Looks the version up. Raises NotFoundError, or SupersededError if its data is no longer where it was."""
