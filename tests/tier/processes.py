@@ -55,6 +55,23 @@ def add_tier(node: NodeProcess, tier: str, server, bucket: str, *options: str) -
     run(node, "tier", "add", tier, "--remote", bucket, "--bucket", bucket)
 
 
+def move(node, bucket, tier):
+    """Moves the versions of a bucket to a tier, and returns what `tier run` has printed."""
+    ask(node, "PUT", f"/{bucket}", transition_rule(tier), "lifecycle")
+    return run(node, "tier", "run", bucket)
+
+
+def upload(node, path, parts, headers, part_headers=None):
+    """Stores an object in parts."""
+    created = ask(node, "POST", path, query="uploads", headers=headers)[1].decode()
+    query, listed = "uploadId=" + re.search("<UploadId>(.*?)<", created)[1], ""
+    for number, part in enumerate(parts, 1):
+        etag = ask(node, "PUT", path, part, f"partNumber={number}&{query}", part_headers)[0]["etag"]
+        listed += f"<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"
+    body = f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>".encode()
+    ask(node, "POST", path, body, query)
+
+
 def move_to_a_tier(node: NodeProcess, metrics: Scraper) -> None:
     """Changes the metrics of tiers. The node is its own remote, and the object is too small to have shard files."""
     add_tier(node, "COLD", node, "cold", "--trust", node.settings["STORECTL_S3_TLS_CERTIFICATE"])

@@ -12,11 +12,10 @@ import pytest
 from cli import exits
 from cli.client import call_node
 from cluster.admin.api.buckets import ListBucketUsage, SetBucketDedup
-from tests.e2e.cluster import free_port
 from tests.e2e.forking import ROOT
-from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
+from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.e2e.test_clients import CLEAN_ENVIRONMENT, in_environment
-from tests.tier.processes import QUICK, add_tier, ask, list_keys, run, transition_rule
+from tests.tier.processes import QUICK, add_tier, ask, list_keys, move, run, transition_rule, upload
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -26,13 +25,6 @@ SMALL = DATA[:700_000]
 ENCRYPTED = {"x-amz-server-side-encryption": "AES256"}
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 RESTORE = b"<RestoreRequest><Days>2</Days></RestoreRequest>"
-
-
-@pytest.fixture(scope="module")
-def remote(tmp_path_factory):
-    arguments = ("--erasure=1+0", f"--listen=127.0.0.1:{free_port()}")
-    with running_node(tmp_path_factory.mktemp("remote"), drives=1, arguments=arguments) as started:
-        yield started
 
 
 @pytest.fixture(scope="module")
@@ -48,21 +40,6 @@ def node(tmp_path_factory):
     yield started
     if started.process is not None:
         started.kill()
-
-
-def move(node, bucket, tier):
-    ask(node, "PUT", f"/{bucket}", transition_rule(tier), "lifecycle")
-    return run(node, "tier", "run", bucket)
-
-
-def upload(node, path, parts, headers):
-    created = ask(node, "POST", path, query="uploads", headers=headers)[1].decode()
-    query, listed = "uploadId=" + re.search("<UploadId>(.*?)<", created)[1], ""
-    for number, part in enumerate(parts, 1):
-        etag = ask(node, "PUT", path, part, f"partNumber={number}&{query}")[0]["etag"]
-        listed += f"<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"
-    body = f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>".encode()
-    ask(node, "POST", path, body, query)
 
 
 def head(node, path, query=""):
