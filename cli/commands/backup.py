@@ -1,5 +1,6 @@
 """The commands of `storectl cluster` that back up the cluster's secrets, restore them, or replace lost ones."""
 
+import copy
 import os
 import sys
 from collections.abc import Iterator
@@ -155,7 +156,20 @@ def _print_replaced_keys(done: dict[str, Any]) -> None:
         print("These secrets are not shown again: give each to its user.")
 
 
-BACKUP_COMMANDS = (backup, restore, new_authority, replace_key)
+def _hidden_alias(command: click.Command) -> click.Command:
+    alias = copy.copy(command)
+    alias.name, alias.hidden = f"{command.name}-key", True
+    return alias
+
+
+BACKUP_COMMANDS = (
+    backup,
+    restore,
+    new_authority,
+    replace_key,
+    _hidden_alias(backup),
+    _hidden_alias(restore),
+)
 
 
 def read_backup(file: Path, passphrase_file: Path | None) -> "Backup":
