@@ -15,7 +15,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium-headless-shell promet
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test bytecode quick check fmt lint types long sim e2e postgres interop bench fuzz dist env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test bytecode quick check fmt lint types long sim e2e postgres interop bench soak fuzz dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -68,7 +68,7 @@ debian-packages:
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
 # would recompile all its modules.
-test quick long sim e2e postgres interop bench: export PYTHONDONTWRITEBYTECODE =
+test quick long sim e2e postgres interop bench soak: export PYTHONDONTWRITEBYTECODE =
 
 # Run more jobs than there are cores, because downloads and tests with real nodes are idle half of the time. A worker
 # takes whole files, so that it starts the node or the browser of a file only once. tests/conftest.py orders them.
@@ -166,6 +166,11 @@ interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS
 # BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.
 bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)
 	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(PEER:%=--peer=%) $(BENCH)
+
+# An hour of faults with all features in use. See docs/soak.md.
+soak: MINUTES = 60
+soak: $(STAMP)
+	@$(BIN)/python -m tests.soak --minutes $(MINUTES)
 
 .venv/.fuzzer: tests/fuzz/requirements.txt $(STAMP)
 	@echo "installing the fuzzer"

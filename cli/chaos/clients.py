@@ -15,6 +15,7 @@ import attrs
 
 from cli.chaos.messages import HttpReply, HttpRequest
 from cli.chaos.records import Content, Records
+from cli.demo.local_cluster import make_connection
 from cluster.state.secrets import KeyPair
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
@@ -32,7 +33,7 @@ class ClientConnection:
 
     def __init__(self, endpoint: str, keys: KeyPair) -> None:
         self.host, self._keys = urlsplit(endpoint).netloc, keys
-        self._connection = http.client.HTTPConnection(self.host, timeout=30)
+        self._connection = make_connection(endpoint, 30)
 
     def ask(self, method: str, path: str, body: bytes = b"", query: str = "") -> tuple[int, bytes]:
         """Sends a request, and returns the status and body of the response. Raises OSError or HTTPException."""
@@ -106,6 +107,7 @@ class ChaosClient(threading.Thread):
     bucket = BUCKET
     slots = 60  # keys that it uses at a time
     is_content_shared = False  # see Records
+    longest_pause = 0.05  # seconds between two operations
 
     def __init__(
         self,
@@ -128,16 +130,8 @@ class ChaosClient(threading.Thread):
 
     def run(self) -> None:
         """Sends random requests, with short pauses, until `end` is called."""
-        while not self._ending.wait(self._rng.random() * 0.05):
-            kind = self._rng.choice(_WORK)
-            if kind == "list":
-                self._list()
-            elif kind == "get":
-                self.read(self._choose())
-            elif kind == "put":
-                self._put(self._choose())
-            else:
-                self._write(kind, self._choose(), None)
+        while not self._ending.wait(self._rng.random() * self.longest_pause):
+            self._step()
 
     def end(self) -> None:
         """Stops the client, and waits for its current operation to finish."""
@@ -152,6 +146,17 @@ class ChaosClient(threading.Thread):
         self._list()
         for node in self._nodes:
             node.close()
+
+    def _step(self) -> None:
+        kind = self._rng.choice(_WORK)
+        if kind == "list":
+            self._list()
+        elif kind == "get":
+            self.read(self._choose())
+        elif kind == "put":
+            self._put(self._choose())
+        else:
+            self._write(kind, self._choose(), None)
 
     def _choose(self) -> str:
         slot = self._rng.randrange(self.slots)
@@ -169,27 +174,26 @@ class ChaosClient(threading.Thread):
 
     def _write(
         self, kind: str, key: str, content: Content, headers: Mapping[str, str] | None = None
-    ) -> None:
+    ) -> HttpReply:
         self._writes += 1
         body = self.records.body(key, content) if content is not None and kind == "put" else b""
         method = "PUT" if content is not None else "DELETE"
-        status, _, tries = self._request(
-            kind, method, f"/{self.bucket}/{key}", body, headers=headers
-        )
+        reply, tries = self._request(kind, method, f"/{self.bucket}/{key}", body, headers=headers)
         self.records.written(
-            key, content, is_acknowledged=status in {200, 204}, was_repeated=tries > 1
+            key, content, is_acknowledged=reply.status in {200, 204}, was_repeated=tries > 1
         )
+        return reply
 
     def read(self, key: str) -> bool:
         """Reads a key, and checks the response. Returns False if all attempts have failed."""
-        status, body, _ = self._request("get", "GET", f"/{self.bucket}/{key}")
+        (status, body, _), _ = self._request("get", "GET", f"/{self.bucket}/{key}")
         if status in {200, 404}:
             self.records.check_body(key, body if status == 200 else None)
         return status in {200, 404}
 
     def _list(self) -> None:
         query = f"list-type=2&max-keys=1000&prefix={self._number}%2F"
-        status, body, _ = self._request("list", "GET", f"/{self.bucket}", query=query)
+        (status, body, _), _ = self._request("list", "GET", f"/{self.bucket}", query=query)
         if status == 200 and b"<IsTruncated>false" in body:
             found = _LISTED.findall(body)
             self.records.check_listing({unescape(key.decode()): int(size) for key, size in found})
@@ -213,22 +217,23 @@ class ChaosClient(threading.Thread):
         query: str = "",
         *,
         headers: Mapping[str, str] | None = None,
-    ) -> tuple[int, bytes, int]:
-        """Sends a request with retries. Returns the status (0 if no node answered), body and number of attempts."""
+    ) -> tuple[HttpReply, int]:
+        """Sends a request with retries. Returns the last response, and the number of attempts."""
         begun, at, pause = time.monotonic(), self._rng.randrange(len(self._nodes)), _FIRST_PAUSE
-        status, data, error, tries = 0, b"", "", 0
+        reply, error, tries = HttpReply(), "", 0
         for tries in range(1, _TRIES + 1):
             try:
                 request = HttpRequest(method, path, query, body, headers or {})
-                status, data, _ = self._connect(at + tries).send(request)
+                reply = self._connect(at + tries).send(request)
+                status = reply.status
                 is_expected = status in {200, 204} or (status == 404 and method == "GET")
                 error = "" if is_expected else f"status {status}"
             except (OSError, http.client.HTTPException) as problem:
-                status, data, error = 0, b"", type(problem).__name__
-            if not error or 400 <= status < 500:
+                reply, error = HttpReply(), type(problem).__name__
+            if not error or 400 <= reply.status < 500:
                 break
             time.sleep(pause * (0.5 + self._rng.random()))
             pause = min(2 * pause, _LONGEST_PAUSE)
         for stats in self._all_stats:
             stats.add(kind, time.monotonic() - begun, error, tries)
-        return status, data, tries
+        return reply, tries

@@ -24,7 +24,7 @@ def fill_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     }
     faults.pretend(drive.node.state, drive.name, "full")
     cluster.wait(lambda status: any(row.state == "out_of_space" for row in status.drives))
-    with closing(ClientConnection(f"http://{survivor.s3}", cluster.keys())) as client:
+    with closing(ClientConnection(survivor.endpoint, cluster.keys())) as client:
         stored = {key: body for key, body in bodies.items() if _put(client, key, body)}
         if not stored:
             cluster.wrong.append(Wrong("full/", "no PUT succeeded while one drive was full"))

@@ -10,9 +10,9 @@ from pathlib import Path
 import attrs
 
 from cli.chaos.clients import BUCKET, ChaosClient, ClientConnection, ClientStats
-from cli.chaos.cluster import ChaosCluster
+from cli.chaos.cluster import ChaosCluster, ChaosDrive
 from cli.chaos.records import Wrong
-from cli.chaos.scenarios import SCENARIOS
+from cli.chaos.scenarios import SCENARIOS, Scenario
 from cli.chaos.sharing import SharingClient
 from cli.chaos.versions.driver import VersionClients
 from cli.chaos.versions.model import Outcome
@@ -83,7 +83,17 @@ class ChaosRun:
                 order: list[str] = []
                 while time.monotonic() < begun + seconds and verdict.is_good:
                     order = order or self._rng.sample(kinds, len(kinds))
-                    verdict.faults.append(self._run_fault(order.pop(), version_clients))
+                    kind = order.pop()
+                    fault = run_fault(
+                        self._cluster,
+                        kind,
+                        SCENARIOS[kind],
+                        self._cluster.choose_drive(),
+                        stats=self._fault_stats,
+                        version_clients=version_clients,
+                        say=self._say,
+                    )
+                    verdict.faults.append(fault)
                     time.sleep(_QUIET_SECONDS)
                 verdict.seconds = time.monotonic() - begun
             self._say("reading everything once more")
@@ -102,7 +112,7 @@ class ChaosRun:
     def _clients(self) -> Iterator[Sequence[ChaosClient]]:
         """Runs the clients for the duration of the block."""
         keys = self._cluster.keys()
-        endpoints = [f"http://{node.s3}" for node in self._cluster.nodes]
+        endpoints = [node.endpoint for node in self._cluster.nodes]
         with closing(ClientConnection(endpoints[0], keys)) as first:
             for bucket in (BUCKET, SharingClient.bucket):
                 first.ask("PUT", f"/{bucket}")
@@ -125,7 +135,7 @@ class ChaosRun:
     @contextmanager
     def _version_clients(self) -> Iterator[VersionClients]:
         """Runs the clients of the versioning workload for the duration of the block."""
-        endpoints = [f"http://{node.s3}" for node in self._cluster.nodes]
+        endpoints = [node.endpoint for node in self._cluster.nodes]
         clients = VersionClients(endpoints, self._cluster.keys(), self.verdict.seed)
         clients.start()
         try:
@@ -133,20 +143,27 @@ class ChaosRun:
         finally:
             clients.end()
 
-    def _run_fault(self, kind: str, version_clients: VersionClients) -> Fault:
-        """Injects one fault, clears it, and waits until the store has recovered."""
-        self._fault_stats.reset()
-        scenario, drive = SCENARIOS[kind], self._cluster.choose_drive()
-        target = scenario.target(drive)
-        self._say(f"{kind}: {target}")
-        begun = time.monotonic()
-        scenario.inject(self._cluster, drive)
-        ended = time.monotonic()
-        # Scrubbing and repair yield to clients. On a small machine, both kinds of clients together starve them.
-        with version_clients.pausing_after(_LOADED_SECONDS):
-            whole = self._cluster.wait_recovered()
-        self._say(f"  recovered after {whole - ended:.0f} s" if whole else "  did not recover")
-        return Fault(
-            kind, target, ended - begun, None if whole is None else whole - ended, self._fault_stats.copy(),
-            scenario.is_planned,
-        )  # fmt: skip
+
+def run_fault(
+    cluster: ChaosCluster,
+    kind: str,
+    scenario: Scenario,
+    drive: ChaosDrive,
+    *,
+    stats: ClientStats,
+    version_clients: VersionClients,
+    say: Callable[[str], None],
+) -> Fault:
+    """Injects one fault, clears it, and waits until the store has recovered. Resets `stats` first."""
+    stats.reset()
+    target = scenario.target(drive)
+    say(f"{kind}: {target}")
+    begun = time.monotonic()
+    scenario.inject(cluster, drive)
+    ended = time.monotonic()
+    # Scrubbing and repair yield to clients. On a small machine, both kinds of clients together starve them.
+    with version_clients.pausing_after(_LOADED_SECONDS):
+        whole = cluster.wait_recovered()
+    say(f"  recovered after {whole - ended:.0f} s" if whole else "  did not recover")
+    recovery = None if whole is None else whole - ended
+    return Fault(kind, target, ended - begun, recovery, stats.copy(), scenario.is_planned)

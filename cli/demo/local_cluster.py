@@ -8,6 +8,7 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import attrs
 
@@ -35,7 +36,13 @@ class LocalNode:
     peers: str
     settings: Mapping[str, str] = attrs.field(factory=dict)  # extra environment variables
     admin: str = ""  # the address of its admin listener, if it has one
+    scheme: str = "http"  # "https" if its settings name a certificate
     process: "subprocess.Popen[bytes] | None" = None
+
+    @property
+    def endpoint(self) -> str:
+        """The URL of the S3 port."""
+        return f"{self.scheme}://{self.s3}"
 
     @property
     def directory(self) -> Path:
@@ -84,11 +91,18 @@ class LocalNode:
         if not (self.state / ENDPOINT_FILE).exists():
             return False  # anything that listens on the port is another process
         try:
-            with closing(http.client.HTTPConnection(self.s3, timeout=5)) as connection:
+            with closing(make_connection(self.endpoint, 5)) as connection:
                 connection.request("GET", "/-/ready")
                 return connection.getresponse().status == 200
         except (OSError, http.client.HTTPException):
             return False
+
+
+def make_connection(url: str, seconds: float) -> http.client.HTTPConnection:
+    """Returns a connection that opens at its first request. Each read may take `seconds`."""
+    address = urlsplit(url)
+    kind = http.client.HTTPSConnection if address.scheme == "https" else http.client.HTTPConnection
+    return kind(address.netloc, timeout=seconds)
 
 
 def start_cluster(nodes: Sequence[LocalNode]) -> None:

@@ -23,14 +23,18 @@ from cluster.state.secrets import KeyPair
 VERSION_CLIENTS = 4
 _LONGEST_PAUSE = 0.1  # seconds between the steps of a client
 _ERROR_PAUSE = 0.5  # seconds after a server error, so that an outage leaves few unknown outcomes
+_CYCLE_SECONDS = 5.0
 _TRIES = 20  # of a request that may be repeated
 
 
 class VersionClients:
     """Concurrent clients that send each request to a random node. Call `start`, `end` and `verify`, in this order."""
 
-    def __init__(self, endpoints: Sequence[str], keys: KeyPair, seed: int) -> None:
-        self._endpoints, self._keys = endpoints, keys
+    def __init__(
+        self, endpoints: Sequence[str], keys: KeyPair, seed: int, duty_cycle: float = 1.0
+    ) -> None:
+        """The clients work for the fraction `duty_cycle` of the time, all at once, so that their requests overlap."""
+        self._endpoints, self._keys, self._duty_cycle = endpoints, keys, duty_cycle
         self._rng = random.Random(f"{seed}-versions")  # noqa: S311 - no secret
         self.workload = Workload(self._rng, depth=3 * MOST_VERSIONS)
         self._ending = threading.Event()
@@ -74,7 +78,8 @@ class VersionClients:
     def _run(self) -> None:
         async def client() -> None:
             while not self._ending.is_set():
-                if time.monotonic() < self._pause_at:
+                now = time.monotonic()
+                if now < self._pause_at and now / _CYCLE_SECONDS % 1 < self._duty_cycle:
                     await self.workload.step(self._send)
                 await trio.sleep(self._rng.random() * _LONGEST_PAUSE)
 
