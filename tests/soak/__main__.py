@@ -14,6 +14,7 @@ import traceback
 from pathlib import Path
 
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"  # the children of this process do not use its channels
+os.environ["GRPC_VERBOSITY"] = "ERROR"
 
 from cli.chaos.clients import ClientStats
 from cli.chaos.records import Wrong
@@ -76,26 +77,39 @@ class Soak:
                 say(f"node {self._spared.number} is no longer restarted")
                 self._spared_since = time.time()
             order = order or self._cluster.rng.sample(list(scenarios), len(scenarios))
-            kind = order.pop()
-            if drives := [one for one in self._cluster.drives() if self._may_hit(kind, one)]:
-                fault = run_fault(
-                    self._cluster,
-                    kind,
-                    scenarios[kind],
-                    self._cluster.rng.choice(drives),
-                    stats=self._fault_stats,
-                    version_clients=self._versions,
-                    say=say,
-                )
-                self._verdict.faults.append(fault)
-                if fault.whole_seconds is None and self._cluster.wait_recovered() is None:
-                    break
-                time.sleep(_QUIET_SECONDS)
-                self._report_progress()
+            with self._surviving(kind := order.pop()):
+                self._inject(kind)
+            if self._cluster.wait_recovered() is None:
+                self._verdict.wrong.append(Wrong(kind, "the store stays unhealthy"))
+                break
+            self._report_progress()
         self._verdict.seconds = time.monotonic() - begun
         if self._minutes >= _FULL_MINUTES:
             omitted = scenarios.keys() - {fault.what for fault in self._verdict.faults}
             self._verdict.wrong += [Wrong(kind, "was never injected") for kind in omitted]
+
+    def _inject(self, kind):
+        if drives := [one for one in self._cluster.drives() if self._may_hit(kind, one)]:
+            fault = run_fault(
+                self._cluster,
+                kind,
+                self._stores.scenarios[kind],
+                self._cluster.rng.choice(drives),
+                stats=self._fault_stats,
+                version_clients=self._versions,
+                say=say,
+            )
+            self._verdict.faults.append(fault)
+            time.sleep(_QUIET_SECONDS)
+
+    @contextlib.contextmanager
+    def _surviving(self, step):
+        """Lets an error fail the run without ending it, since the other checks may explain it."""
+        try:
+            yield
+        except Exception as error:
+            traceback.print_exc()
+            self._verdict.wrong.append(Wrong(step, repr(error)))
 
     def _may_hit(self, kind, drive):
         """Returns whether a fault at this drive would leave the processes of the spared node running."""
@@ -156,12 +170,9 @@ class Soak:
             if check == checks.check_garbage and not self._verdict.is_good:
                 say("  skipped, because it would delete the evidence")
                 continue
-            try:
+            with self._surviving(name):
                 if remark := check():
                     say(f"  {remark}")
-            except Exception as error:  # an hour of evidence is worth the remaining checks
-                traceback.print_exc()
-                self._verdict.wrong.append(Wrong(name, repr(error)))
         table(("covered", "count"), checks.counts.items())
         unused = [name for name, count in checks.counts.items() if not count]
         self._verdict.wrong += [Wrong(name, "there were none") for name in unused]

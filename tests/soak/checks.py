@@ -121,12 +121,15 @@ class FinalChecks:
     def check_usage(self):
         """Compares the counters on which quotas rely with the listings."""
 
+        def is_right(usage):
+            sizes = [one["Size"] for one in self._versions(usage.bucket) if "Size" in one]
+            overhead = usage.bytes - sum(sizes)  # of encryption
+            return usage.versions == len(sizes) and 0 <= overhead <= usage.bytes / 1000
+
         def miscounted():
-            return [
-                f"{usage.bucket} ({usage.bytes} bytes)"
-                for usage in send_request(self._stores.state, ListBucketUsage())
-                if usage.bytes != sum(one.get("Size", 0) for one in self._versions(usage.bucket))
-            ]
+            # After a crash, some versions of a key that has many may count twice (docs/design/quotas.md).
+            usages = send_request(self._stores.state, ListBucketUsage())
+            return [one for one in usages if one.bucket != VERSIONS_BUCKET and not is_right(one)]
 
         for bucket in BUCKET, WEBSITE:
             self._s3.put_bucket_logging(Bucket=bucket, BucketLoggingStatus={})
