@@ -71,7 +71,8 @@ class Soak:
 
     def _inject_faults(self):
         """Injects all kinds of faults in rounds. It goes on after a violation, but not if the store stays unhealthy."""
-        begun, scenarios, order = time.monotonic(), self._stores.scenarios, []
+        begun, scenarios = time.monotonic(), self._stores.scenarios
+        order = ["rolling restart"]  # it is ruled out once a node is spared
         while (part := (time.monotonic() - begun) / (60 * self._minutes)) < 1:
             if part > _SPARED_FROM and self._spared_since is None:
                 say(f"node {self._spared.number} is no longer restarted")
