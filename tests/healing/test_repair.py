@@ -12,11 +12,12 @@ from msgspec.structs import replace
 from cluster.base.ids import DataId, NodeId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
-from cluster.healing.repair.shards import RoundPacing, ShardRepair, rank_bodies
+from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair, rank_bodies
+from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.objects.settings import ObjectSettings
-from cluster.register.anti_entropy import MissingShard
+from cluster.register.anti_entropy import DropMissingShards, MissingShard
 from tests.contracts.benches import header
 from tests.drives.directories import list_shards
 from tests.objects.faulty_drive import FaultyDrive
@@ -197,6 +198,33 @@ async def test_what_cannot_be_read_is_named_and_repaired_when_a_drive_comes_back
         await w.repair_all()
         assert not w.repair.count.lost
         await w.require_readable({b"key": data}, 0, 1)
+
+
+async def test_an_object_that_is_deleted_while_it_waits_for_repair_raises_no_alarm(tmp_path):
+    async with world(tmp_path) as w:
+        w.set("broken-stages", 5)
+        await w.local.store.put(w.bucket, b"key", put_request(noise(300_000)))
+        w.set("broken-reads", 0, 1)  # as if garbage collection had been there
+        w.drives[0].before_next_read = lambda: w.local.store.delete(w.bucket, b"key")
+        await w.repair_all()
+        assert w.drives[0].before_next_read is None
+        assert not [event for event in w.local.runtime.events if isinstance(event, BeyondRepair)]
+
+
+async def test_unrepairable_objects_that_were_deleted_do_not_silence_later_alarms(tmp_path):
+    async with world(tmp_path) as w:
+        w.set("broken-stages", 5)
+        await w.local.store.put(w.bucket, b"key", put_request(noise(300_000)))
+        w.set("broken-reads", 0, 1)
+        await w.repair_all()
+        await w.repair_all()
+        assert sum(isinstance(event, BeyondRepair) for event in w.local.runtime.events) == 1
+        # Another node of the set may be the first to find that the entry is obsolete.
+        copier = Copier(w.local.store.context.table, 0, HealingSettings())
+        request = DropMissingShards(data=list(w.repair.count.lost), epoch=copier.epoch)
+        await copier.ask_each([(drive, request) for drive in w.drives])
+        await w.repair_all()
+        assert not w.repair.count.lost
 
 
 async def test_a_full_drive_keeps_its_debt(tmp_path):

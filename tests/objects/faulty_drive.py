@@ -1,6 +1,6 @@
 """A drive between the store and a real one that fails, fills up, hangs or delays on request."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Literal
 
 import attrs
@@ -45,6 +45,7 @@ class FaultyDrive:
     inner: Drive
     mode: Mode = "fine"
     unanswered: int = 0  # accepts; a writer does not wait for all drives
+    before_next_read: Callable[[], Awaitable[object]] | None = None
 
     @property
     def drive_id(self) -> DriveId:
@@ -92,6 +93,9 @@ class FaultyDrive:
         return _FaultyStage(self, self.inner.open_stage(header, size_hint, **options))
 
     async def reading(self) -> None:
+        if interlude := self.before_next_read:
+            self.before_next_read = None
+            await interlude()
         if self.mode in ("faulty", "gone", "broken-reads"):
             raise DriveError("faulty")
         if self.mode in ("hung", "hung-reads", "hung-read"):

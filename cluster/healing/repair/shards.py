@@ -10,7 +10,6 @@ A repair never changes a record. It only restores shards where the record says t
 
 import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from typing import TypeAlias
 
 import attrs
@@ -176,6 +175,9 @@ class ShardRepair:
         self._unnamed: set[DataId] = set()
         self._left: set[DataId] = set()  # a sample of the bodies seen in the previous round
         self._lacking: set[DataId] = set()  # the same for the current round
+        self._unseen: set[DataId] = (
+            set()
+        )  # unrepairable bodies that this round has not found queued
         self._rebuilder = Rebuilder(store.context, self._switch)
         self.count = RepairCount()
 
@@ -197,10 +199,15 @@ class ShardRepair:
 
     async def repair_all(self) -> None:
         """Processes the repair queues of this node's drives once, set by set."""
+        self._unseen = set(self.count.lost)
         for erasure_set in self._layout().sets:
             if any(position.node == self._me for position in erasure_set.positions):
-                with suppress(ClusterError):  # no quorum now: the next round tries again
+                try:
                     await self._repair_set(erasure_set)
+                except ClusterError:  # no quorum now: the next round tries again
+                    self._unseen.clear()
+        for data_id in self._unseen:
+            self.count.lost.pop(data_id, None)
 
     async def _repair_set(self, erasure_set: ErasureSet) -> None:
         """Scans a set's repair queues once for each number of intact shards that occurs, lowest first."""
@@ -222,6 +229,7 @@ class ShardRepair:
             bodies, after, _ = await read_repair_queues(copier, mine, drives, after)
             if not bodies:
                 continue
+            self._unseen.difference_update(body.repair.data_id for body in bodies)
             if is_first and after is None:
                 most = math.inf  # there is only one page, and it is already sorted
             await self._repair_bodies(copier, erasure_set, [b for b in bodies if b.good <= most])
@@ -309,7 +317,6 @@ class ShardRepair:
         for data_id, verdict in zip(unnamed, verdicts, strict=True):
             if verdict is BodyVerdict.COLLECT:
                 gone.append(data_id)
-                self.count.lost.pop(data_id, None)
             elif len(self._unnamed) < _UNNAMED_KEPT:
                 self._unnamed.add(data_id)
 
@@ -320,8 +327,12 @@ class ShardRepair:
             done = await self._rebuilder.rebuild(repair.owner, home, part, body.lacking)
         except ClusterError as error:
             if repair.data_id not in lost and len(lost) < _LOST_KEPT:
-                lost[repair.data_id] = repair.owner
-                self._runtime.emit(BeyondRepair(repair.owner, str(error)))
+                # A throttled page can take longer than the grace period of a body that is deleted meanwhile.
+                needed: dict[DataId, Part] = {}
+                await self._find_parts(repair.owner, home, [repair], needed, [])
+                if needed:
+                    lost[repair.data_id] = repair.owner
+                    self._runtime.emit(BeyondRepair(repair.owner, str(error)))
             return
         lost.pop(repair.data_id, None)
         self.count.shards += len(done)
