@@ -1,7 +1,8 @@
-"""Returns memory to the operating system when the process is idle. Later requests refill the caches."""
+"""Returns memory to the operating system: garbage every few minutes, and caches when the process is idle."""
 
 import ctypes
 import gc
+import itertools
 import mmap
 import time
 from collections.abc import Callable
@@ -14,13 +15,16 @@ _IDLE_SHARE = 0.02  # of a core; background work uses less, a few dozen requests
 _PEER_SHARE = 0.003  # added for each process that this one pings
 _MAX_SHARE = 0.1  # the upper limit of the sum
 _GROWTH_BYTES = 1 << 20  # since the last release; less is not worth cold caches
+# A closed connection or drive consists of reference cycles in the oldest generation. Python collects that generation
+# only after the number of objects has grown by a million, which a process under steady load takes hours to reach.
+_POLLS_PER_COLLECTION = 20
 
 
 async def free_memory_when_idle(drop_caches: Callable[[], None], peers: Callable[[], int]) -> None:
     """Calls `drop_caches` after each period in which the process was idle, if it has grown. Runs until cancelled."""
     _free_unused()  # garbage from startup
     baseline = _resident_bytes()
-    while True:
+    for poll in itertools.count(1):
         before = time.process_time()
         await trio.sleep(IDLE_POLL_SECONDS)
         share = min(_IDLE_SHARE + peers() * _PEER_SHARE, _MAX_SHARE)
@@ -29,6 +33,8 @@ async def free_memory_when_idle(drop_caches: Callable[[], None], peers: Callable
             drop_caches()
             _free_unused()
             baseline = _resident_bytes()
+        elif poll % _POLLS_PER_COLLECTION == 0:
+            _free_unused()
 
 
 def _free_unused() -> None:

@@ -1,7 +1,9 @@
 """A process drops its caches when it has grown and become idle, and at no other time."""
 
+import gc
 import mmap
 import time
+import weakref
 
 import pytest
 import trio
@@ -57,4 +59,24 @@ async def test_caches_stay_while_the_process_works(cache, share, autojump_clock)
 async def test_small_caches_stay(cache, autojump_clock):
     cache.append("a hot record")
     await trio.sleep(10 * IDLE_POLL_SECONDS)
+    assert cache
+
+
+class Link:
+    """Like the objects of a connection or a drive, it is part of a reference cycle."""
+
+    def __init__(self):
+        self.owner = self
+
+
+async def test_old_reference_cycles_are_freed_in_a_process_that_keeps_its_caches(
+    cache, autojump_clock
+):
+    link = Link()
+    gc.collect(1)  # moves it to the oldest generation
+    closed = weakref.ref(link)
+    del link
+    cache.append("a hot record")
+    await trio.sleep(20 * IDLE_POLL_SECONDS)
+    assert closed() is None
     assert cache

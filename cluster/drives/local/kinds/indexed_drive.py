@@ -405,6 +405,7 @@ class IndexedDrive(ABC):
             await self._commits.drain()
         self._writer.stop()
         self._reader.stop()
+        self.drop_caches()  # the cycle collector frees a drive late, and never one that was opened at the start
         with trio.move_on_after(3) as scope:
             scope.shield = True
             await self.wait_closed()
