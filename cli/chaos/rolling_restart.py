@@ -8,7 +8,6 @@ from cli.chaos.records import Wrong
 from cli.demo.local_cluster import LocalNode
 from storectl.__main__ import STORECTL_COMMAND
 
-_GATE_SECONDS = 180  # the run fails if the stop gate takes longer under load
 _BALANCER_SECONDS = 2.0  # time for the node's requests in flight to finish
 _REBOOT_SECONDS = 5.0
 
@@ -17,7 +16,7 @@ def restart_all_nodes(cluster: ChaosCluster, _: ChaosDrive) -> None:
     """Restarts the nodes one at a time, relying only on `node maintenance on` to decide when that is safe."""
     for node in cluster.nodes:
         gate = subprocess.run(  # noqa: S603
-            [*STORECTL_COMMAND, "node", "maintenance", "on", "--timeout", str(_GATE_SECONDS),
+            [*STORECTL_COMMAND, "node", "maintenance", "on", "--timeout", str(cluster.patience_seconds),
              "--state", str(node.state)],
             check=False, capture_output=True, text=True,
         )  # fmt: skip

@@ -11,6 +11,7 @@ from cluster.register.messages import CHOSEN, Accepted, Done, Value
 from tests.contracts.benches import (
     BUCKET,
     ROW,
+    LocalBench,
     MemoryBench,
     accept,
     at,
@@ -119,3 +120,13 @@ async def test_a_row_that_is_evicted_between_two_waiters_is_cached_again(autojum
         drive.submit(query(), lambda _: drive.submit(query(OTHER), lambda _: None))
         await expect(drive, learn(ballot), Done)
         assert (await expect(drive, query(), Value)).register.chosen
+
+
+async def test_a_drive_that_is_closed_keeps_no_rows_in_memory(tmp_path):
+    bench = LocalBench(tmp_path)
+    async with bench.open() as drive:
+        ballot = at(bench, 1)
+        await expect(drive, accept(ballot, live(ballot)), Accepted)
+        cache = drive._registers.rows.cache
+        assert cache.get(ROW) is not None
+    assert cache.get(ROW) is None
