@@ -28,6 +28,7 @@ _LOCK = b"x-amz-bucket-object-lock-enabled"
 _REGION = re.compile(r"[A-Za-z0-9._:-]{0,64}")
 _MAX_BUCKETS = 10_000
 _LEAST_READ = 100  # buckets at a time, because those of other accounts are skipped
+_MOST_READ = 1000  # other requests are served between two pages
 _BEYOND_NAMES = 64  # characters; no bucket's name is as long
 _END_OF_LIST = "<IsTruncated>false</IsTruncated>"
 
@@ -63,7 +64,7 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
         raise invalid_argument("max-buckets", limit_text)
     region = partial(_region_of, context, request)
     found: list[Bucket] = []
-    wanted = max(limit + 1, _LEAST_READ)
+    wanted = min(max(limit + 1, _LEAST_READ), _MOST_READ)
     while len(found) <= limit:
         page = await context.objects.list_buckets(
             prefix=(prefix or "")[:_BEYOND_NAMES], after=after[:_BEYOND_NAMES], limit=wanted

@@ -29,6 +29,7 @@ DRIVES = 3
 SMALL = 10_000  # objects
 _CLIENTS = 16
 _POLL_SECONDS = 2.0  # as often as the console asks for the status
+_SETTLE_SECONDS = 90.0  # a minute after its start, a node records the sizes of the buckets
 _LIMIT_SECONDS = 7200.0
 _PAGES = {
     "overview": "/",
@@ -73,16 +74,18 @@ def scale(bench):
 
 def measure_store(bench, objects, buckets=0):
     """Returns the costs, by name, in a store with a bucket of `objects`, and more buckets with one object each."""
-    room, listener = objects * FILLED_BYTES, "127.0.0.1:0"
-    with bench.fresh_node(room, drives=DRIVES, ADMIN_LISTEN=listener) as loaded:
+    # The daily pass over the buckets would begin at a random time, and be counted for whatever runs then.
+    settings = {"ADMIN_LISTEN": "127.0.0.1:0", "S3_LIFECYCLE_DAY_SECONDS": 10**9}
+    with bench.fresh_node(objects * FILLED_BYTES, drives=DRIVES, **settings) as loaded:
         store = LargeStore(loaded, objects, buckets)
         store.fill()
         store.measure_starts()
         store.measure_requests()
+        time.sleep(0 if bench.quick else _SETTLE_SECONDS)
         store.measure_administration()
         store.measure_console()
-        store.measure_idle(10 if bench.quick else 60)
         store.measure_replacement()
+        store.measure_idle(10 if bench.quick else 60)
         store.measure_scrub()
         return store.costs
 
@@ -112,6 +115,9 @@ class LargeStore:
         self._loaded.put_many("unclean-", 500, 4 * KIB)
         self._node.kill()
         self._start("crash", "start after SIGKILL")
+        with self._measuring("first-buckets", "the first ListBuckets after a start"):
+            listed = self._loaded.ask("GET", "/").count(b"<Bucket>")
+        assert listed == min(self._buckets + 1, 10_000)
 
     def _start(self, name, case):
         self._node.start()
@@ -139,8 +145,6 @@ class LargeStore:
     def measure_administration(self):
         """Lists the buckets, and asks for the status, the usage and the metrics."""
         ask, state = self._loaded.ask, self._node.state
-        with self._measuring("first-buckets", "the first ListBuckets after a start"):
-            assert ask("GET", "/").count(b"<Bucket>") == min(self._buckets + 1, 10_000)
         usage = send_request(state, ListBucketUsage())
         assert sum(one.objects for one in usage) == self._objects + self._buckets + 2500
         for name, case, count, work in (

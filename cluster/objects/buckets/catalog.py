@@ -254,7 +254,7 @@ class Buckets:
         """See Objects.list_buckets. Records that are not cached are read concurrently."""
         found: dict[str, Bucket] = {}
 
-        async def find(item: tuple[str, Ballot | None]) -> None:
+        async def find(item: tuple[str, Ballot]) -> None:
             name, version_ballot = item
             known = self._known.get(name)
             if known is not None and known.version_ballot == version_ballot:

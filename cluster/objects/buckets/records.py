@@ -15,6 +15,7 @@ from cluster.objects.model import Quota, Sharing, Versioning
 from cluster.register.changes import Subscription
 from cluster.register.keys import end_of, system_row
 from cluster.register.mutations import Absent, HeadIs
+from cluster.register.records import decode_outline
 
 _PREFIX = b"bucket/"
 _ERA = b"bucket-era"  # holds the era as a decimal number; see cluster.register.eras
@@ -92,24 +93,22 @@ async def recorded_buckets(table: Table) -> set[BucketId]:
 
 async def recorded_names(
     table: Table, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
-) -> list[tuple[str, Ballot | None]]:
-    """Lists the names of buckets, each with its record's version ballot, or None if the scan did not return that.
+) -> list[tuple[str, Ballot]]:
+    """Lists the names of buckets, each with its record's version ballot.
 
     See Objects.list_buckets for the arguments.
     """
     low = system_row(_PREFIX)
     first, last = (low + text.encode(errors="surrogatepass") for text in (prefix, after))
-    names: list[tuple[str, Ballot | None]] = []
+    names: list[tuple[str, Ballot]] = []
     cursor: RowKey | None = RowKey(max(first, last + b"\0"))
     while cursor is not None and len(names) < limit:
         span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
         found, cursor = await Scanner(table).scan([SYSTEM], span, min(limit - len(names), 1000))
-        for item in found:
-            state = item.state
-            live = state.live if state is not None else None
-            names.append(
-                (item.row[len(low) :].decode(), live.version_ballot if live is not None else None)
-            )
+        names += [
+            (item.row[len(low) :].decode(), decode_outline(item.encoded)[0].version_ballot)
+            for item in found
+        ]
     return names
 
 
