@@ -90,6 +90,8 @@ class Loader:
                     ceiling_ms = max(index.control().ceiling_ms, self._clock.tick().hlc + 1)
                     batch.ctl["ceiling_ms"] = b"%d" % ceiling_ms
                     index.apply(batch)
+            for index in indexes:
+                index.checkpoint(truncate=True)  # or the next start would read the long log
 
     def _add(self, batches, key, body):
         """Adds an object to the batch of each position."""

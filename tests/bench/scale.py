@@ -202,17 +202,17 @@ class LargeStore:
         print(f"the index of the new drive has {rows:,} rows in {size / MIB:.0f} MiB", flush=True)
 
     def measure_scrub(self):
-        """Verifies everything on the new drive."""
-        state, path = self._node.state, str(self._node.drive(1))
-        (new,) = (one for one in send_request(state, ListDrives()) if one.path == path)
+        """Verifies everything on all drives."""
+        state, begun_ms = self._node.state, time.time() * 1000
 
         def is_done(drives):
-            (scrub,) = (one.scrub for one in drives if one.drive == new.drive)
-            assert not scrub.corruptions, "the new drive has corrupt rows or lacks shards"
-            return scrub.begun_ms != new.scrub.begun_ms and scrub.progress == 1
+            scrubs = [one.scrub for one in drives]
+            assert not any(one.corruptions for one in scrubs), "rows or shards are corrupt"
+            return all((one.begun_ms or 0) >= begun_ms - 1 and one.progress == 1 for one in scrubs)
 
-        with self._measuring("scrub", "scrubbing a drive, for each row", self._count(1)[0]):
-            send_request(state, StartScrub(drive=new.drive))
+        rows = DRIVES * self._count(1)[0]
+        with self._measuring("scrub", "scrubbing a drive, for each row", rows):
+            send_request(state, StartScrub())
             self._wait_for(is_done)
 
     @contextlib.contextmanager
