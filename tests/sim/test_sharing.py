@@ -410,5 +410,5 @@ def test_a_missing_safeguard_is_noticed(name):
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds") // SHARE
+    seeds = max(1, request.config.getoption("--seeds") // SHARE)
     sweep(sharing_world.scenario, range(batch, seeds, BATCHES), "sharing")

@@ -53,7 +53,8 @@ RARE_BUGS = {
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds")
     sweep(scenario, range(batch, seeds // SHARE, BATCHES), "requests")
-    sweep(cluster_scenario, range(batch, seeds // CLUSTER_SHARE, BATCHES), "requests-cluster")
+    in_clusters = max(1, seeds // CLUSTER_SHARE)
+    sweep(cluster_scenario, range(batch, in_clusters, BATCHES), "requests-cluster")
 
 
 def test_one_seed_is_one_run():
