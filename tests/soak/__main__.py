@@ -155,6 +155,7 @@ class Soak:
 
     def _check_data(self):
         checks = FinalChecks(self._stores, self._clients, self._probes, self._versions.workload)
+        earlier = len(self._verdict.wrong)
         for check in (
             checks.check_logs,
             checks.check_tier,
@@ -168,7 +169,7 @@ class Soak:
         ):
             name = check.__name__.replace("_", " ").strip()
             say(f"{name} ({len(self._verdict.wrong)} wrong so far)")
-            if check == checks.check_garbage and not self._verdict.is_good:
+            if check == checks.check_garbage and len(self._verdict.wrong) > earlier:
                 say("  skipped, because it would delete the evidence")
                 continue
             with self._surviving(name):

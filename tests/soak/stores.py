@@ -37,12 +37,14 @@ QUOTA_BYTES = 10_000  # of LIMITED
 DAY_SECONDS = 30  # of lifecycle rules
 _OUTAGE_SECONDS = 20
 _EVENTS = ("s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*")
-# Whatever a store keeps for some time is kept so briefly that disk use levels off within minutes.
+# Whatever a store keeps for some time is kept so briefly that memory and disk use level off within minutes.
 _CONFIG = """
 [s3]
 tls_certificate = "{root}/cert.pem"
 tls_key = "{root}/key.pem"
 lifecycle_day_seconds = {day}
+[memory]
+row_cache_mib = 1
 [drive]
 read_grace_seconds = 30
 [grpc]
