@@ -66,7 +66,9 @@ def show_verdict(verdict: Verdict) -> None:
         f"{n} {outcome}" for outcome, n in sorted(verdict.version_outcomes.items())
     )
     paragraph(f"operations on versions, without retries, checked for linearizability: {outcomes}")
-    paragraph(f"acknowledged objects lost or wrong: {len(verdict.wrong)} of {verdict.objects}")
+    paragraph(
+        f"keys checked: {verdict.objects}; lost or wrong objects, and other violations: {len(verdict.wrong)}"
+    )
     for wrong in verdict.wrong[:20]:
         paragraph(f"{wrong.key}: {wrong.found}", label="  ", colour="red")
     paragraph(f"seed {verdict.seed}: " + ("passed" if verdict.is_good else "FAILED"))
