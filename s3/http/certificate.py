@@ -153,11 +153,11 @@ def trust_authorities(pem: str) -> ssl.SSLContext:
     Raises ConfigError for unusable text, and for a private key, because these settings are not stored encrypted.
     """
     if "PRIVATE KEY" in pem:
-        raise ConfigError("the certificate authorities contain a private key: leave it out")
+        raise ConfigError("the CA certificates include a private key: leave it out")
     try:
         return ssl.create_default_context(cadata=pem or None)
     except (ssl.SSLError, TypeError, ValueError) as error:
-        raise ConfigError(f"the certificate authorities are not in PEM: {error}") from error
+        raise ConfigError(f"the CA certificates are not in PEM format: {error}") from error
 
 
 def _refuse_password() -> bytes:
