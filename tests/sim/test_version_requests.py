@@ -39,10 +39,10 @@ RARE_BUGS = {
     ),
     "attributes change while their version moves": (spill.may_change, "v.version_id >= edge", "True", UNEXPLAINED),
     "attributes overwrite each other": (
-        attributes._change, "(unchanged, *is_current)", "is_current", UNEXPLAINED,
+        attributes.change_attributes, "(unchanged, *is_current)", "is_current", UNEXPLAINED,
     ),
     "tags go to a version that is no longer current": (
-        attributes._change, "(unchanged, *is_current)", "(unchanged,)", UNEXPLAINED,
+        attributes.change_attributes, "(unchanged, *is_current)", "(unchanged,)", UNEXPLAINED,
     ),
     "a deletion overtakes a lock": (object_lock.remove, "(*expect, unchanged)", "expect", UNEXPLAINED),
     "a listing mixes two moments": (spilled_listing.read_versions, "spills == before", "True", UNEXPLAINED),

@@ -7,6 +7,7 @@ no randomness but the Random that is passed in: a run under virtual time depends
 """
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 
 import attrs
@@ -147,7 +148,8 @@ class MemoryDrive:
     # -- the disk
 
     def _soon(self, call: Callable[[], None]) -> None:
-        self._nursery.start_soon(self._next_tick, call)
+        with suppress(RuntimeError):  # a deferred commit may be due after the nursery has closed
+            self._nursery.start_soon(self._next_tick, call)
 
     async def _next_tick(self, call: Callable[[], None]) -> None:
         call()
