@@ -139,7 +139,9 @@ def test_changes_wait_while_the_link_is_cut_and_a_lost_response_makes_no_duplica
     block_until(lambda: status(pair.east, pair.name)[0].problem)
     (waiting,) = status(pair.east, pair.name)
     assert before_ms <= waiting.high_water_ms <= after_ms
-    assert (waiting.backlog, pair.status_of("a")) == (2, "PENDING")
+    assert waiting.backlog >= 2  # a change counts twice while it moves from its record to the queue
+    block_until(lambda: status(pair.east, pair.name)[0].backlog == 2)
+    assert pair.status_of("a") == "PENDING"
     pair.link.loses, pair.link.is_cut = b"PUT", False
     pair.assert_equal()
     pair.link.loses = b"DELETE"
