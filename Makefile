@@ -72,9 +72,9 @@ test quick long sim e2e postgres interop bench soak: export PYTHONDONTWRITEBYTEC
 
 # Run more jobs than there are cores, because downloads and tests with real nodes are idle half of the time. A worker
 # takes whole files, so that it starts the node or the browser of a file only once. tests/conftest.py orders them.
-JOBS = $$(($(WORKERS) * 2 + 1))
+JOBS = $$(($(WORKERS) * 3 / 2))
 test:
-	@$(MAKE) --no-print-directory --jobs=$(JOBS) debian-packages types lint bytecode clients
+	@$(MAKE) --no-print-directory --jobs=$$(($(JOBS) + 2)) debian-packages types lint bytecode clients
 	@$(BIN)/pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --quiet -m "not long and not interop"
 
 # Compiles the tests and what they import once. Otherwise all workers would do that at the same time.
