@@ -20,6 +20,7 @@ from cluster.state.directory import CREDENTIALS_FILE
 from cluster.state.secrets import KeyPair
 
 NODES = 3
+RECOVERY_SECONDS = 180  # the run fails if the store takes longer to recover, or to let a node stop
 _SETTINGS = {
     "STORECTL_DRIVE_MIN_FREE_MIB": "16", "STORECTL_DRIVE_MIN_FREE_RATIO": "0", "STORECTL_MEMORY_BUFFER_MIB": "64",
     "STORECTL_DRIVE_TIMEOUT_SECONDS": "12", "STORECTL_NODE_WORKERS": "2",
@@ -37,10 +38,6 @@ class ChaosDrive:
 
 class ChaosCluster:
     """Three nodes under the new directory `root`. `rng` makes the random choices of the faults."""
-
-    patience_seconds = (
-        180  # the run fails if the store takes longer to recover, or to let a node stop
-    )
 
     def __init__(self, root: Path, rng: random.Random) -> None:
         (root / faults.MARK).touch()
@@ -109,7 +106,7 @@ class ChaosCluster:
 
     def wait(self, condition: Callable[[ClusterStatus], bool]) -> float | None:
         """Waits until the status meets the condition. Returns the monotonic time, or None on timeout."""
-        deadline = time.monotonic() + self.patience_seconds
+        deadline = time.monotonic() + RECOVERY_SECONDS
         while time.monotonic() < deadline:
             try:
                 if condition(self.status()):

@@ -3,7 +3,7 @@
 import subprocess
 import time
 
-from cli.chaos.cluster import ChaosCluster, ChaosDrive
+from cli.chaos.cluster import RECOVERY_SECONDS, ChaosCluster, ChaosDrive
 from cli.chaos.records import Wrong
 from cli.demo.local_cluster import LocalNode
 from storectl.__main__ import STORECTL_COMMAND
@@ -16,7 +16,7 @@ def restart_all_nodes(cluster: ChaosCluster, _: ChaosDrive) -> None:
     """Restarts the nodes one at a time, relying only on `node maintenance on` to decide when that is safe."""
     for node in cluster.nodes:
         gate = subprocess.run(  # noqa: S603
-            [*STORECTL_COMMAND, "node", "maintenance", "on", "--timeout", str(cluster.patience_seconds),
+            [*STORECTL_COMMAND, "node", "maintenance", "on", "--timeout", str(RECOVERY_SECONDS),
              "--state", str(node.state)],
             check=False, capture_output=True, text=True,
         )  # fmt: skip

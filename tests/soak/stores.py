@@ -92,7 +92,6 @@ class Stores:
         # The clients of this process trust the certificate, and so do the nodes when they call the remote.
         os.environ["SSL_CERT_FILE"] = str(self.certificate)
         self.cluster = ChaosCluster(root, random.Random(seed))
-        self.cluster.patience_seconds = 600  # on a busy machine, a scrub takes minutes
         self.cluster.nodes = [SoakNode(root, n.number, n.settings) for n in self.cluster.nodes]
         self.state = self.cluster.nodes[0].state
         self.webhook = Receiver()
