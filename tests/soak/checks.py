@@ -160,7 +160,10 @@ class FinalChecks:
             f"of shards are left of an empty store, but failed writes explain only {allowed:.0f} MiB",
             lambda: [f"{size:.0f} MiB"] if (size := left()) > allowed else [],
         )
-        return f"after deleting everything, {left():.1f} MiB of shards are left; failed writes had {failed / MIB:.0f} MiB"
+        return (
+            f"after deleting everything, {left():.1f} MiB of shards are left; "
+            f"failed writes had {failed / MIB:.0f} MiB"
+        )
 
     def _empty(self, bucket):
         s3 = self._s3

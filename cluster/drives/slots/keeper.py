@@ -106,9 +106,8 @@ class SlotKeeper:
     def __init__(self, slot: Slot, owner: SlotOwner) -> None:
         self._slot, self._owner, self._emit = slot, owner, owner.runtime.emit
         self.drive_id, self.known = slot.member.drive, trio.Event()
-        self.injector = (
-            DiskFaultInjector()
-        )  # injected faults persist across reopens, as real ones do
+        # Injected faults persist across reopens, as real ones do.
+        self.injector = DiskFaultInjector()
         self.mark = owner.marks.get(self.drive_id)
         if slot.state is DriveState.FAULTY:
             self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)

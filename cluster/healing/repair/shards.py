@@ -175,9 +175,8 @@ class ShardRepair:
         self._unnamed: set[DataId] = set()
         self._left: set[DataId] = set()  # a sample of the bodies seen in the previous round
         self._lacking: set[DataId] = set()  # the same for the current round
-        self._unseen: set[DataId] = (
-            set()
-        )  # unrepairable bodies that this round has not found queued
+        # The unrepairable bodies that this round has not found queued.
+        self._unseen: set[DataId] = set()
         self._rebuilder = Rebuilder(store.context, self._switch)
         self.count = RepairCount()
 

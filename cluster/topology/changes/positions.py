@@ -129,9 +129,8 @@ def _check_replacement(
     if layout.erasure_set(target.set_id).is_recovering:
         raise ChangeInFlightError(
             f"set {target.set_id} still has reduced quorums after a forced recovery: first replace the drives that "
-            "were "
-            "lost then, and wait until the new ones vote. If the set has lost its quorum again, the last resort is "
-            "`storectl cluster recover`"
+            "were lost then, and wait until the new ones vote. If the set has lost its quorum again, the last "
+            "resort is `storectl cluster recover`"
         )
     # The layout is stored in the system set, so activating the new drive needs that set's accept quorum.
     code = layout.code_of(target.set_id)
