@@ -84,9 +84,7 @@ class _Pieces:
 
     def __init__(self, fd: int, size: int, files: FileOps) -> None:
         self._fd, self.size, self._files = fd, size, files
-        # A block may begin in the middle of a page.
-        pages = min(size, _PIECE_BYTES) // _PAGE_BYTES + 2
-        self._buffer = memoryview(mmap.mmap(-1, pages * _PAGE_BYTES))
+        self._buffer = _make_buffer(min(size, _PIECE_BYTES))
         self._start = self._stop = 0
         self.bytes_read = 0
 
@@ -94,9 +92,17 @@ class _Pieces:
         """Returns the bytes in [start, stop), valid until the next call. Raises ShardFormatError at end of file."""
         if not self._start <= start <= stop <= self._stop:
             self._start = start - start % _PAGE_BYTES
+            # The footer of a shard of more than 4 GiB is longer than a piece.
+            if self._start + len(self._buffer) < stop <= self.size:
+                self._buffer = _make_buffer(stop - start)
             count = self._files.read(self._fd, [self._buffer], self._start)
             self._stop = self._start + count
             self.bytes_read += count
             if stop > self._stop:
                 raise ShardFormatError("it is shorter than its row says")
         return self._buffer[start - self._start : stop - self._start]
+
+
+def _make_buffer(size: int) -> memoryview:
+    """Returns a page-aligned buffer for `size` bytes that may begin in the middle of a page."""
+    return memoryview(mmap.mmap(-1, (size // _PAGE_BYTES + 2) * _PAGE_BYTES))
