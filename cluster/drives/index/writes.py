@@ -40,7 +40,10 @@ CHANGE_STATEMENTS = {
     _DROP_BODY: f"DELETE FROM body WHERE id {_EACH}",
     _OPEN_UPLOAD: "INSERT OR IGNORE INTO upload VALUES (new.a)",
     _CLOSE_UPLOAD: "DELETE FROM upload WHERE row=new.a",
-    _PUT_SHARD: "INSERT OR REPLACE INTO shard VALUES (new.a, new.b, new.c, new.d, new.e, new.f)",
+    _PUT_SHARD: (  # a repair may replace a small shard, to whose body row nothing else refers
+        "DELETE FROM body WHERE id=(SELECT body FROM shard WHERE data_id=new.a AND position=new.b); "
+        "INSERT OR REPLACE INTO shard VALUES (new.a, new.b, new.c, new.d, new.e, new.f)"
+    ),
     _DROP_SHARD: "DELETE FROM shard WHERE data_id=new.a AND position=new.b",
     _PUT_MISSING: (
         f"INSERT OR IGNORE INTO heal SELECT new.a, new.b, new.c, '{NOT_STAGED}' "

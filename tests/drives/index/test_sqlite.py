@@ -366,6 +366,13 @@ def test_shards_are_found_by_position_and_together(index):
     assert index.shards_of(DATA) == rows[1:]
 
 
+def test_a_small_shard_that_is_written_again_leaves_no_body_behind(index):
+    for rowid in (1, 2):
+        row = ShardRow(data_id=DATA, position=0, owner=OWNER, payload_bytes=4, body=rowid)
+        index.apply(Batch(bodies={rowid: b"data"}, shards=[row]))
+    assert (index.body(1), index.body(2)) == (None, b"data")
+
+
 def test_control_values_and_fences_come_back(index):
     index.apply(
         Batch(

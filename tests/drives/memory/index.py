@@ -97,6 +97,8 @@ class MemoryIndex:
 
     def _apply_shards(self, batch: Batch) -> None:
         for shard in batch.shards:
+            if (old := self.shards.get((shard.data_id, shard.position))) is not None:
+                self._bodies.pop(old.body, None)
             self.shards[shard.data_id, shard.position] = shard
         for key in batch.drop_shards:
             self.shards.pop(key, None)
@@ -124,6 +126,10 @@ class MemoryIndex:
                 del self.garbage[data_id]
 
     # -- reading
+
+    def value(self, name: str) -> bytes | None:
+        """See IndexReads."""
+        return self.ctl.get(name)
 
     def due_checks(self, kind: int, now_ms: int, limit: int) -> list[bytes]:
         """See IndexReads."""

@@ -100,7 +100,12 @@ class ShardReads:
 
         def work(index: IndexReads) -> tuple[ShardRow, bytes | None] | None:
             row = index.shard(header.data_id, header.position)
-            return None if row is None or row.body is None else (row, index.body(row.body))
+            if row is None or row.body is None:
+                return None
+            data = index.body(row.body)
+            # A commit between the two queries may have replaced or collected the shard.
+            is_outdated = data is None and index.shard(header.data_id, header.position) != row
+            return work(index) if is_outdated else (row, data)
 
         found = await self._rows.read(work)
         if found is None:
