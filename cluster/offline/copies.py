@@ -1,5 +1,6 @@
 """Reads the data of tiered versions from directories into which their tiers were downloaded. All I/O blocks."""
 
+import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -22,27 +23,23 @@ class OfflineCopies:
         """Returns the name of a version's copy, or None if it is not tiered."""
         return None if version.tiered is None else copy_name(self._cluster, version.tiered.copy_id)
 
-    def has(self, version: Version) -> bool:
-        """Returns whether a directory has the copy of a version."""
-        return self._find(version) is not None
+    def open_all(self, version: Version) -> list[Iterator[memoryview]]:
+        """Returns a reader for each directory that has the copy of a version.
 
-    def read(self, version: Version) -> Iterator[memoryview]:
-        """Yields the verified blocks of a tiered version. Raises CorruptError, also if its copy is not found."""
-        assert version.tiered is not None
-        path, frames = self._find(version), Frames(version.tiered, version.size)
-        if path is None:
-            raise CorruptError(
-                f"its data is in the tier {version.tiered.tier} as {self.name_of(version)}: download the tier's "
-                "prefix into a directory, and pass that to --tier-copies"
-            )
-        try:
-            with path.open("rb") as file:
-                for number in range(frames.count):
-                    yield frames.verify(number, file.read(frames.length(number)))
-        except OSError as error:
-            raise CorruptError(f"its copy cannot be read: {error}") from error
+        A reader yields only verified blocks, and raises CorruptError at the first one that it cannot.
+        """
+        name, tiered = self.name_of(version), version.tiered
+        if name is None or tiered is None:
+            return []
+        paths, frames = (one / name for one in self._directories), Frames(tiered, version.size)
+        # Unlike Path.is_file, this raises no error for a directory that cannot be searched.
+        return [_read_frames(path, frames) for path in filter(os.path.isfile, paths)]
 
-    def _find(self, version: Version) -> Path | None:
-        name = self.name_of(version)
-        paths = (directory / name for directory in self._directories) if name else ()
-        return next((path for path in paths if path.is_file()), None)
+
+def _read_frames(path: Path, frames: Frames) -> Iterator[memoryview]:
+    try:
+        with path.open("rb") as file:
+            for number in range(frames.count):
+                yield frames.verify(number, file.read(frames.length(number)))
+    except OSError as error:
+        raise CorruptError(f"its copy cannot be read: {error}") from error

@@ -63,10 +63,21 @@ class OfflineObject:
         return decode_parts(self._body()) if body is not None and body.count else self.version.parts
 
     def read(self) -> Iterator[bytes | memoryview]:
-        """Yields the bytes as they are stored. Raises CorruptError, possibly after the last byte."""
-        if self.version.is_cold or self._copies.has(self.version):
-            yield from self._copies.read(self.version)
-            return
+        """Yields the bytes as they are stored. Raises CorruptError, possibly after the last byte.
+
+        Where a copy from a tier is damaged, it continues with another copy, or with the shards of a restored version.
+        """
+        sources: list[Iterator[bytes | memoryview]] = [*self._copies.open_all(self.version)]
+        if self.version.tiered is None or not self.version.is_cold:
+            sources.append(self._read_local())  # last, because it is verified only at its end
+        elif not sources:
+            raise CorruptError(
+                f"its data is in the tier {self.version.tiered.tier} as {self.copy_name}: download the tier's "
+                "prefix into a directory, and pass that to --tier-copies"
+            )
+        yield from _read_with_fallback(sources)
+
+    def _read_local(self) -> Iterator[bytes | memoryview]:
         if self.version.body is not None and not self.version.body.count:
             yield self._body()
         for part in self._local_parts():
@@ -178,6 +189,26 @@ class OfflineStore:
             return ""
         # No real name begins with an underscore.
         return self._names.get(bucket, "" if self._knows_all_buckets else f"_{bucket.hex()}")
+
+
+def _read_with_fallback(
+    sources: Sequence[Iterator[bytes | memoryview]],
+) -> Iterator[bytes | memoryview]:
+    """Yields the bytes of the first source. After a CorruptError, it continues at the same offset of the next one."""
+    done = 0
+    for source in sources:
+        offset = 0
+        try:
+            for chunk in source:
+                offset += len(chunk)
+                if offset > done:
+                    yield chunk[done - offset :]
+                    done = offset
+        except CorruptError:
+            if source is sources[-1]:
+                raise
+        else:
+            return
 
 
 def _find_layout(found: OfflineDrives) -> Layout:

@@ -9,18 +9,28 @@ from msgspec.structs import replace
 
 from cli.salvage.plaintext import describe_object, read_plaintext
 from cluster.base.clock import Ballot
-from cluster.base.errors import SealedError
+from cluster.base.errors import CorruptError, SealedError
 from cluster.drives.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.drives.index.sqlite import Index
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import digest_root, stripe_digest
 from cluster.layout.document import DriveRef, ErasureSet, Layout, Position, encode_layout
 from cluster.objects.buckets.records import BucketRecord
+from cluster.objects.tier_format import Frames, copy_name
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.index import ReadOnlyIndex
 from cluster.offline.store import OfflineStore
 from cluster.register.keys import object_row, spill_row, system_row
-from cluster.register.records import BodyRef, KeyState, Move, Part, Spilled, Version, encode_state
+from cluster.register.records import (
+    BodyRef,
+    KeyState,
+    Move,
+    Part,
+    Spilled,
+    Tiered,
+    Version,
+    encode_state,
+)
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.objects.metadata import ObjectMeta, encode
 
@@ -60,7 +70,7 @@ class Drives:
             batch.bodies[rowid] = data or b""
             batch.heads[row] = HeadRow(row, at(ms), 1, state, pack_bodies([(digest, rowid)]))
 
-    def open(self, *numbers):
+    def open(self, *numbers, copies=()):
         drives = []
         for number in numbers or range(REPLACED + 1):
             path, batch = self._root / str(number), self.batches[number]
@@ -70,7 +80,7 @@ class Drives:
                 index.apply(batch)
             index = self._stack.enter_context(closing(ReadOnlyIndex(path)))
             drives.append(OfflineDrive(path=path, drive=drive_id(number), index=index))
-        return OfflineStore(OfflineDrives(cluster=bytes(16), drives=drives, problems=()))
+        return OfflineStore(OfflineDrives(cluster=bytes(16), drives=drives, problems=()), copies)
 
     def read(self, *numbers):
         objects = self.open(*numbers).objects()
@@ -173,6 +183,42 @@ def test_shards_are_found_in_another_set_and_on_a_replaced_drive(drives):
             )
         )
     assert drives.read() == {"data/remote": data}
+
+
+@pytest.mark.parametrize(
+    ("is_restored", "lengths", "is_readable"),
+    [
+        (True, [], True),
+        (True, [40], True),
+        (False, [40, 0, None], True),
+        (False, [40], False),
+        (False, [], False),
+    ],
+)
+def test_a_copy_from_a_tier_that_is_missing_or_cut_short_is_completed_from_elsewhere(
+    drives, tmp_path, is_restored, lengths, is_readable
+):
+    data, data_id = b"left" + b"more", b"d" * 16
+    tiered = Tiered("COLD", b"c" * 16, b"k" * 16, 3, at(10))
+    root = digest_root(stripe_digest(data))
+    part = Part(1, len(data), "", b"", data_id, at(10), CODEC, 0, 2, 1, 1 << 16, 0b11, root)
+    drives.write(HOME, key("k"), 10, parts=(part,) * is_restored, size=len(data), tiered=tiered)
+    for number, block in enumerate((b"left", b"more")):
+        row = ShardRow(data_id=data_id, position=number, owner=key("k"), payload_bytes=4, body=99)
+        drives.batches[number].bodies[99] = block
+        drives.batches[number].shards.append(row)
+    copy = b"".join(Frames(tiered, len(data)).encode(n, data[3 * n : 3 * n + 3]) for n in range(3))
+    downloads = [tmp_path / f"download{number}" for number in range(len(lengths) + 1)]
+    for download, length in zip(downloads[1:], lengths, strict=True):
+        path = download / copy_name(bytes(16), tiered.copy_id)
+        path.parent.mkdir(parents=True)
+        path.write_bytes(copy[:length])
+    (found,) = drives.open(*HOME, copies=downloads).objects()
+    if is_readable:
+        assert b"".join(found.read()) == data
+    else:
+        with pytest.raises(CorruptError, match="the tier COLD"):
+            b"".join(found.read())
 
 
 def test_an_object_with_a_key_of_the_client_is_listed_as_such(drives):
