@@ -46,7 +46,7 @@ def recover(*, dry_run: bool, is_confirmed: bool, state: Path | None, as_json: b
     First start every node that can still be started, then run this on one of them. All nodes and drives that do not
     answer are given up permanently, and the others continue with reduced quorums until `drive replace` or `node retire`
     has replaced them. Drives that were rolled back are taken back into service. Garbage collection pauses until
-    `cluster resume-gc`.
+    `cluster resume-gc`. This also ends a rebuild that waits for the drives of a lost node.
 
     Before it changes anything, the command lists the objects that cannot be decoded, and says whether acknowledged
     writes or deletions may be undone. It can be repeated after an interruption.

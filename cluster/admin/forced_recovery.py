@@ -37,7 +37,12 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
     reachable = [ref.drive for ref in layout.all_drives() if ref.node in nodes]
     rolled_back = frozenset(drive for drive in reachable if statuses[drive].is_quarantined)
     answering = {drive for drive in reachable if statuses[drive].state in ANSWERING}
-    survivors = Survivors(nodes=nodes, drives=rolled_back | answering, rolled_back=rolled_back)
+    survivors = Survivors(
+        nodes=nodes,
+        drives=rolled_back | answering,
+        rolled_back=rolled_back,
+        dropped=frozenset(core.layout_drives.find_dropped()),
+    )
     # The hybrid clock has merged those of all survivors, which are past all ballots on their drives.
     now_ms = core.clock.tick().hlc
     return plan_recovery(layout, survivors, now_ms, core.runtime.wall_ms()), statuses

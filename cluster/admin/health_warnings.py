@@ -10,7 +10,7 @@ from cluster.drives.drive import DriveState, DriveStatus
 from cluster.layout.document import EXCLUDED, REMOVED
 from cluster.layout.names import node_names
 from cluster.node.core import Core
-from cluster.node.recovery_advice import list_recovery_warnings
+from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
 from cluster.node.running import Node
 from cluster.node.space_warnings import list_space_warnings
 
@@ -40,6 +40,8 @@ def list_warnings(
     if node.waits is not None:
         warnings.append(node.waits.reason)
     warnings += list_recovery_warnings(layout, core.describe_lost_quorum())
+    down, gone = core.layout_drives.find_down(), core.layout_drives.find_dropped()
+    warnings += list_stall_warnings(layout, down, gone)
     if any(layout.code_of(one.set_id).m == 0 for one in layout.sets):
         warnings.append("this layout has no parity: the loss of any drive loses data")
     elif len({layout.machines[entry.node] for entry in layout.nodes}) == 1:

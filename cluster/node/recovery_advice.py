@@ -1,9 +1,14 @@
 """The advice that operators get before and after a forced recovery, in errors, the log and the status. Pure."""
 
+from collections.abc import Collection
+
 import msgspec
 
-from cluster.layout.document import Layout
+from cluster.base.ids import DriveId
+from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.names import node_names
+from cluster.topology.changes.refusals import STALL_REMEDY
+from cluster.topology.changes.stalls import find_stalled_sets
 from cluster.topology.tolerance import tolerates
 
 LAST_RESORT = (
@@ -22,6 +27,21 @@ def list_recovery_warnings(layout: Layout, lost_quorum: str) -> list[str]:
     """Returns the warnings for the status. `lost_quorum` describes a set without a quorum, if there is one."""
     first = f"{lost_quorum}. {LAST_RESORT}" if lost_quorum else warn_of_two_machines(layout)
     return [text for text in (first, *list_remaining_steps(layout)) if text]
+
+
+def list_stall_warnings(
+    layout: Layout, down: Collection[DriveId], gone: Collection[DriveId]
+) -> list[str]:
+    """Returns a warning for each set whose change cannot end while the drives in `down` do not respond."""
+    answering = {ref.drive for ref in layout.all_drives()}.difference(down)
+    changes = (
+        "the change of the system set" if set_id == SYSTEM else f"the rebuild in set {set_id}"
+        for set_id in find_stalled_sets(layout, answering, gone)
+    )
+    return [
+        f"{change} cannot end, because too few of the drives that it began with respond: {STALL_REMEDY}"
+        for change in changes
+    ]
 
 
 def warn_of_two_machines(layout: Layout) -> str:

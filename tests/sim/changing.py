@@ -40,7 +40,6 @@ class ChangingWorld(ClusterWorld):
 
     def __init__(self, rng, nursery, trace, mutate=None):
         self._homes = {}
-        self.gone = set()  # the operator vouches for it
         self._ids = count(100)
         self._proposed = []  # layouts with a new system set: one without an answer may still be chosen
         super().__init__(rng, nursery, trace, mutate)
@@ -213,7 +212,6 @@ class ChangingWorld(ClusterWorld):
         self.trace.say("lost", place, "dead" if is_dead else "alive")
         if is_dead:
             self.discard(old)
-            self.gone.add(old.drive_id)
         elif self.rng.random() < 0.5:  # and lives on where nobody hears what becomes of its place
             node = self.node_of(old)
             self.trace.say("cut off", node)
@@ -270,8 +268,6 @@ class ChangingWorld(ClusterWorld):
         while True:
             await trio.sleep(self.rng.uniform(0.2, 1))
             layout = self.follow()
-            for process in self.processes.values():
-                process.core.healing.layout_changer.gone |= self.gone
             for place in places_of(layout):
                 position = position_at(layout, place)
                 if position.learner is not None:

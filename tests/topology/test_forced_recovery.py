@@ -4,10 +4,12 @@ from itertools import combinations
 
 import pytest
 from hypothesis import given, strategies as st
+from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, NodeEntry, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
+from cluster.node.recovery_advice import list_stall_warnings
 from cluster.topology.changes.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
 from cluster.topology.changes.members import add_node
 from cluster.topology.changes.positions import (
@@ -16,12 +18,13 @@ from cluster.topology.changes.positions import (
     activate,
     begin_move,
     begin_replacement,
+    complete_data,
     refuse_in_flight,
     switch_move,
 )
 from cluster.topology.changes.refilling import refill_sources
 from cluster.topology.changes.refusals import LayoutRefusedError, NotSyncedError
-from cluster.topology.changes.system_set import begin_system_change
+from cluster.topology.changes.system_set import begin_system_change, switch_system_set
 from cluster.topology.growth import find_system_size
 from tests.topology.layouts import drive_ref, make_layout
 
@@ -126,6 +129,64 @@ def test_a_drive_that_votes_is_not_replaced_under_reduced_quorums():
 def test_a_change_that_lost_positions_prevent_names_the_way_out():
     with pytest.raises(LayoutRefusedError, match="storectl drive replace"):
         refuse_in_flight(force(ONE, drives=half(0)).layout)
+
+
+def best_evidence(layout, survivors):
+    drives = survivors.drives
+    return Evidence(
+        epochs=dict.fromkeys(drives, layout.epoch), synced=dict.fromkeys(drives, drives)
+    )
+
+
+def warnings_of(layout, survivors):
+    down = {ref.drive for ref in layout.all_drives()} - survivors.drives
+    return list_stall_warnings(layout, down, survivors.dropped)
+
+
+def overtaken_rebuild(others):
+    """Position 0 of a 3+3 set is still rebuilding on node 6, after these positions got new drives that vote."""
+    layout = make_layout(6, 1, 3, 3)
+    layout = begin_replacement(layout, PositionRef(0, 0), drive_ref(6, 7))
+    for number in others:
+        place = PositionRef(0, number)
+        layout = begin_replacement(layout, place, drive_ref(number + 1, 7))
+        layout = activate(layout, place, best_evidence(layout, without(layout)))
+        layout = complete_data(layout, place)
+    return layout
+
+
+@pytest.mark.parametrize(("others", "nodes"), [((1, 2), [1]), ((1, 2, 3), [])])
+def test_a_rebuild_that_cannot_end_is_reported_and_a_recovery_ends_it(others, nodes):
+    layout, place = overtaken_rebuild(others), PositionRef(0, 0)
+    survivors = without(layout, nodes=nodes)
+    with pytest.raises(LayoutRefusedError, match="cluster recover"):
+        activate(layout, place, best_evidence(layout, survivors))
+    (warning,) = warnings_of(layout, survivors)
+    assert "the rebuild in set 0 cannot end" in warning
+    planned = force(layout, nodes=nodes)
+    assert set(planned.risks.values()) == {Risk.NONE}
+    assert not warnings_of(planned.layout, survivors)
+    ended = activate(planned.layout, place, best_evidence(planned.layout, survivors))
+    assert all(position.voting for position in ended.sets[0].positions)
+
+
+def test_a_rebuild_that_can_end_is_no_reason_for_a_recovery():
+    layout = overtaken_rebuild((1, 2))
+    survivors, old = without(layout), frozenset({drive_ref(1, 0).drive})
+    for left in (survivors, replace(survivors, drives=survivors.drives - old, dropped=old)):
+        assert not warnings_of(layout, left)
+        with pytest.raises(LayoutRefusedError, match="every set has its write quorum"):
+            plan_recovery(layout, left, NOW_MS, NOW_MS)
+
+
+def test_a_recovery_ends_a_change_of_the_system_set_that_has_lost_a_new_drive_with_its_node():
+    layout = begin_system_change(make_layout(6, 1, 4, 2, system=3), 5)
+    layout = switch_system_set(layout, best_evidence(layout, without(layout)))
+    (warning,) = warnings_of(layout, without(layout, nodes=[5]))
+    assert "the change of the system set cannot end" in warning
+    assert not force(layout, nodes=[5]).layout.system_previous
+    with pytest.raises(LayoutRefusedError, match="every set has its write quorum"):
+        force(layout, drives=[(0, 4)])  # its node can replace it
 
 
 def quorums(voters, group):

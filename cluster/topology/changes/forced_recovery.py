@@ -6,7 +6,7 @@ ones.
 """
 
 import enum
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 from msgspec.structs import replace
@@ -25,13 +25,14 @@ from cluster.layout.votes import voters_of
 from cluster.topology.changes.history import add_to_history
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import LayoutRefusedError, TooFewRemainError, WrongStepError
+from cluster.topology.changes.stalls import find_stalled_sets
 
 # Exceeds the number of layout changes that the lost nodes can have made without the survivors.
 _EPOCH_GAP = 1_000_000
 
 
 class QuorumExistsError(LayoutRefusedError):
-    """Every set has its write quorum, so nothing needs to be forced."""
+    """Every set has its write quorum, and no layout change is stalled, so nothing needs to be forced."""
 
 
 class Survivors(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,6 +41,7 @@ class Survivors(msgspec.Struct, frozen=True, kw_only=True):
     nodes: frozenset[NodeId]
     drives: frozenset[DriveId]  # including those that were rolled back
     rolled_back: frozenset[DriveId] = frozenset()
+    dropped: frozenset[DriveId] = frozenset()  # dead drives that their nodes have removed
 
     @property
     def intact(self) -> frozenset[DriveId]:
@@ -76,10 +78,12 @@ def plan_recovery(
     layout's history.
 
     Raises:
-        QuorumExistsError: Every set still has its write quorum.
+        QuorumExistsError: Every set still has its write quorum, and no layout change is stalled.
         LayoutRefusedError: The recovery is unnecessary for another reason, or impossible.
     """
-    _refuse_needless(layout, survivors)
+    stalled = _find_stalled(layout, survivors)
+    if not stalled:
+        _refuse_needless(layout, survivors)
     # Of two recoveries from the same layout, the later one has the higher epoch.
     epoch = max(layout.epoch + _EPOCH_GAP, now_ms)
     lost = [node for node in layout.members if node not in survivors.nodes]
@@ -88,7 +92,8 @@ def plan_recovery(
         epoch=epoch,
         # The lost nodes may have started to use a set without the survivors' knowledge.
         sets=tuple(
-            replace(_force_set(layout, one, survivors, epoch), is_used=True) for one in layout.sets
+            replace(_force_set(layout, one, survivors, epoch, stalled), is_used=True)
+            for one in layout.sets
         ),
         recovery=Recovery(
             epoch,
@@ -134,6 +139,15 @@ def _find_risk(layout: Layout, set_id: int, survivors: Survivors) -> Risk:
     return Risk.DELETIONS if voters_of(layout, set_id).bitmap(survivors.rolled_back) else Risk.NONE
 
 
+def _find_stalled(layout: Layout, survivors: Survivors) -> list[int]:
+    """Returns the sets whose changes would stay stalled even if the surviving nodes replaced their dead drives."""
+    replaceable = {
+        p.drive for one in layout.sets for p in one.positions if p.node in survivors.nodes
+    }
+    gone = survivors.dropped | (replaceable - survivors.intact)
+    return find_stalled_sets(layout, survivors.intact, gone)
+
+
 def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
     # A set that has lost all its drives in an earlier recovery only needs new ones.
     empty = {one.set_id for one in layout.sets if one.lost == len(one.positions)}
@@ -167,10 +181,17 @@ def _is_replaceable(layout: Layout, set_id: int, survivors: Survivors) -> bool:
 
 
 def _force_set(
-    layout: Layout, erasure_set: ErasureSet, survivors: Survivors, epoch: int
+    layout: Layout,
+    erasure_set: ErasureSet,
+    survivors: Survivors,
+    epoch: int,
+    stalled: Collection[int],
 ) -> ErasureSet:
-    """Abandons the dead drives of a set. A set that has lost nothing keeps its quorums."""
-    is_whole = _can_write(layout, erasure_set.set_id, survivors) and all(
+    """Abandons the dead drives of a set. A set that has lost nothing and is not `stalled` keeps its quorums."""
+    is_working = erasure_set.set_id not in stalled and _can_write(
+        layout, erasure_set.set_id, survivors
+    )
+    is_whole = is_working and all(
         p.drive in survivors.intact and (p.voting or p.previous == survivors.keep(p.previous))
         for p in erasure_set.positions
     )

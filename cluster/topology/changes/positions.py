@@ -37,6 +37,7 @@ from cluster.layout.names import name_of
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.refilling import require_refilled
 from cluster.topology.changes.refusals import (
+    STALL_REMEDY,
     ChangeInFlightError,
     DataLossError,
     DriveInUseError,
@@ -68,7 +69,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     epochs: Mapping[DriveId, int] = msgspec.field(default_factory=dict)
     # For each new drive, the drives whose rows it has fully copied after they adopted the epoch in which it joined.
     synced: Mapping[DriveId, Collection[DriveId]] = msgspec.field(default_factory=dict)
-    # Drives that the operator has declared permanently gone.
+    # Drives that will never respond again, because their nodes have removed them.
     gone: Collection[DriveId] = ()
 
     def holds(self, drive: DriveId, epoch: int) -> bool:
@@ -247,14 +248,13 @@ def activate(layout: Layout, target: PositionRef, evidence: Evidence) -> Layout:
     if len(fenced) < quorum.accept and not (voted | others) - set(synced) <= set(evidence.gone):
         raise NotSyncedError(
             f"{target} has the ceilings of {len(fenced)} of the drives that voted with the previous one, and needs "
-            f"those of {quorum.accept}, or of all that are not gone: bring their nodes back, or vouch that they are "
-            f"gone"
+            f"those of {quorum.accept}, or of all that are not gone: {STALL_REMEDY}"
         )
     hold = sum(evidence.holds(drive, old.vote_since) for drive in voted)
     if hold < quorum.accept:
         raise NotAdoptedError(
             f"{hold} of the drives that voted in set {target.set_id} before epoch {old.vote_since} hold it, and "
-            f"{quorum.accept} must: bring their nodes back, or vouch that the old drive is gone"
+            f"{quorum.accept} must: {STALL_REMEDY}"
         )
     return _with_position(layout, target, replace(old, voting=True, vote_since=layout.epoch + 1))
 

@@ -2,6 +2,11 @@
 
 from cluster.base.errors import ConfigError
 
+STALL_REMEDY = (
+    "bring the missing drives or their nodes back, or replace each such drive on its own node with `storectl drive "
+    "replace`. If neither is possible, the last resort is `storectl cluster recover`"
+)
+
 
 class LayoutRefusedError(ConfigError):
     """A change was refused; the layout stays as it is."""

@@ -29,6 +29,7 @@ from cluster.layout.document import SYSTEM, SYSTEM_SIZES, DriveRef, Layout
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.positions import Evidence
 from cluster.topology.changes.refusals import (
+    STALL_REMEDY,
     ChangeInFlightError,
     NotAdoptedError,
     NotInLayoutError,
@@ -180,7 +181,7 @@ def _require_ceilings(layout: Layout, evidence: Evidence) -> None:
         if len(fenced) < needed and not old - fenced <= set(evidence.gone):
             raise NotSyncedError(
                 f"drive {ref.drive.hex()} has the ceilings of {len(fenced)} of the old system drives, and needs those "
-                f"of {needed}, or all that are not gone: bring their nodes back, or vouch that they are gone"
+                f"of {needed}, or all that are not gone: {STALL_REMEDY}"
             )
 
 
@@ -189,6 +190,5 @@ def _require_epoch(old: Collection[DriveRef], epoch: int, evidence: Evidence) ->
     needed = Quorum(len(old)).accept
     if hold < needed:
         raise NotAdoptedError(
-            f"{hold} of the old system drives hold epoch {epoch}, and {needed} must: bring their nodes back, or vouch "
-            f"that the missing ones are gone"
+            f"{hold} of the old system drives hold epoch {epoch}, and {needed} must: {STALL_REMEDY}"
         )

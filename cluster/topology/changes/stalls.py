@@ -1,0 +1,46 @@
+"""Finds the layout changes that cannot end with the drives that respond, however long they copy rows.
+
+The last step of a change needs answers from a quorum of the drives that voted when it began. If too many of those are
+lost, the change can stall although every set has its write quorum. Only a forced recovery ends it then, because only
+that makes sure that the lost nodes never vote again.
+"""
+
+from collections.abc import Callable, Collection
+from functools import partial
+
+from cluster.base.ids import DriveId
+from cluster.layout.document import SYSTEM, Layout
+from cluster.topology.changes.positions import Evidence, PositionRef, activate
+from cluster.topology.changes.refusals import LayoutRefusedError
+from cluster.topology.changes.system_set import finish_system_change
+
+
+def find_stalled_sets(
+    layout: Layout, answering: Collection[DriveId], gone: Collection[DriveId]
+) -> list[int]:
+    """Returns the sets in which a drive that responds cannot get its vote, and SYSTEM if its change cannot end.
+
+    `gone` is as in Evidence.
+    """
+    best = Evidence(
+        epochs=dict.fromkeys(answering, layout.epoch),
+        synced=dict.fromkeys(answering, answering),
+        gone=gone,
+    )
+    steps: list[tuple[int, Callable[[], Layout]]] = [
+        (one.set_id, partial(activate, layout, PositionRef(one.set_id, number), best))
+        for one in layout.sets
+        for number, position in enumerate(one.positions)
+        if not (position.voting or position.recovery) and position.drive in answering
+    ]
+    if layout.system_previous:
+        steps.append((SYSTEM, partial(finish_system_change, layout, best)))
+    return sorted({set_id for set_id, step in steps if _is_refused(step)})
+
+
+def _is_refused(step: Callable[[], Layout]) -> bool:
+    try:
+        step()
+    except LayoutRefusedError:
+        return True
+    return False
