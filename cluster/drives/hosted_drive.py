@@ -8,6 +8,7 @@ from cluster.drives.drive import CommitWatermark, Drive
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
+from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
 
 
 class HostedDrive(Drive, Protocol):
@@ -26,6 +27,11 @@ class HostedDrive(Drive, Protocol):
     @property
     def outbox(self) -> Outbox | None:
         """The drive's rows that hold changes for subscribers."""
+        ...
+
+    @property
+    def sync_checkpoints(self) -> SyncCheckpoints | None:
+        """The saved progress of the drive's rebuild."""
         ...
 
     @property

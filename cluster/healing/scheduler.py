@@ -79,7 +79,7 @@ class Healing:
         self._own, self._emit, self._settings = own, emit, settings
         self._throttle, self._count_outages = throttle, count_outages
         self.layout_changer = LayoutChanger(
-            me, agreement, table, layout_drives, is_routable, settings
+            me, agreement, table, layout_drives, is_routable, own, settings
         )
         self.growth = ClusterGrowth(me, agreement, table, layout_drives, is_routable, settings)
         self.spares = SpareAssigner(agreement, table, layout_drives, self.growth, settings)

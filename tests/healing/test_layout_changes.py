@@ -9,11 +9,13 @@ from cluster.base.clock import HybridClock
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.healing.rebalance.layout_changes import LayoutChanger
+from cluster.drives.rows.sync_checkpoints import SyncCheckpoint
+from cluster.healing.rebalance.layout_changes import PAGES, LayoutChanger
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
 from cluster.metadata.commit import TableSettings
-from cluster.metadata.table import Table
+from cluster.metadata.table import RegisterRef, Table
+from cluster.register.keys import object_row
 from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement
 from cluster.topology.changes.positions import (
     PositionRef,
@@ -24,6 +26,7 @@ from cluster.topology.changes.positions import (
 )
 from cluster.topology.changes.system_set import begin_system_change
 from tests.drives.memory.drive import MemoryDrive
+from tests.healing.world import BUCKET
 from tests.sim.run import SimRuntime
 from tests.topology.layouts import drive_ref, make_layout
 
@@ -51,9 +54,18 @@ class World:
             settings=TableSettings(round_seconds=0.5),
         )  # fmt: skip
         nursery.start_soon(self.table.run)
-        self.layout_changer = LayoutChanger(
-            ME, self.agreement, self.table, self.layout_drives, ME.__eq__, HealingSettings(round_seconds=0.5)
-        )  # fmt: skip
+        self.layout_changer = self.make_changer()
+
+    def make_changer(self, **settings):
+        return LayoutChanger(
+            ME,
+            self.agreement,
+            self.table,
+            self.layout_drives,
+            ME.__eq__,
+            lambda: self.drives,
+            HealingSettings(round_seconds=0.5, **settings),
+        )
 
     @property
     def layout(self):
@@ -95,6 +107,36 @@ async def test_a_drive_takes_anothers_place_and_votes_when_it_knows_what_was_pro
         assert new.state is DriveState.ACTIVE
         others = [w.control(p.ref).ceiling_ms for p in w.layout.sets[0].positions[:3]]
         assert w.control(drive_ref(1, 9)).gc_floor.hlc >= min(others)
+
+
+async def begin_rebuild(w, count):
+    """Writes rows, and gives the last position to the spare. Returns the rows and that drive."""
+    rows = [object_row(BUCKET, b"%02d" % number) for number in range(count)]
+    for row in rows:
+        await w.table.write_value(RegisterRef(row, 0, 1), b"value", size=5)
+    await w.change(lambda layout: replace_drive(layout, PositionRef(0, 3), drive_ref(1, 9)))
+    return rows, w.drives[drive_ref(1, 9).drive]
+
+
+async def test_a_rebuild_ends_although_its_node_restarts_after_every_step(autojump_clock):
+    async with world() as w:
+        rows, new = await begin_rebuild(w, PAGES + 1)
+        for _ in range(6):  # four sources have ten pages each
+            await w.make_changer(rows=1).step()
+            await trio.sleep(1)
+            new.crash()
+        assert w.layout.sets[0].positions[3].voting
+        assert new.disk.index.rows.keys() >= set(rows)
+
+
+async def test_a_rebuild_ignores_the_checkpoint_of_an_earlier_one(autojump_clock):
+    async with world() as w:
+        rows, new = await begin_rebuild(w, 1)
+        earlier = w.layout.sets[0].positions[3].since - 1
+        new.sync_checkpoints.save(0, SyncCheckpoint(earlier, synced=tuple(w.drives)))
+        await trio.sleep(1)
+        await w.layout_changer.step()
+        assert new.disk.index.rows.keys() >= set(rows)
 
 
 async def test_a_system_set_grows_to_its_end_and_forgets_no_promise(autojump_clock):

@@ -324,7 +324,7 @@ class SqlIndex(ABC, Generic[_Db]):
         return unpack_control(values, self._db.execute("SELECT bucket, epoch, dead FROM fence"))
 
     def value(self, name: str) -> bytes | None:
-        """Returns one control value, or None if it is not set."""
+        """See IndexReads."""
         row = self._one("SELECT value FROM ctl WHERE name=?", (name,))
         return row[0] if row is not None else None
 

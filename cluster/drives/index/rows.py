@@ -262,6 +262,10 @@ class IndexReads(Protocol):
         """Returns the age of the hints and of the repair queue, ignoring system rows and the bodies in `without`."""
         ...
 
+    def value(self, name: str) -> bytes | None:
+        """Returns one control value, or None if it is not set."""
+        ...
+
     def spare_bytes(self) -> int:
         """Returns the bytes on the database's free list, which SQLite reuses but does not return to the file system."""
         ...

@@ -20,6 +20,7 @@ from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.listing_pages import ListingPages
 from cluster.drives.rows.queues.repair_queue import RepairQueue
 from cluster.drives.rows.register_rows import LOST, RegisterRows
+from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
 from cluster.register.acceptor import CORRUPT, Acceptor, GivePromise, MarkChosen, WriteRow
 from cluster.register.anti_entropy import (
     DropMissingShards,
@@ -94,6 +95,7 @@ class Registers:
         }
         self.reference_checks = self.rows.reference_checks
         self.layout = LayoutCopy(acceptor.control, commits, on_layout)
+        self.sync_checkpoints = SyncCheckpoints(commits, reads)
         self._listings = ListingPages(acceptor, reads, self.rows)
         self._deleted_buckets = DeletedBuckets(acceptor, commits, reads, self.rows)
         self._repair_queue = RepairQueue(acceptor, commits, reads, self.rows.reply_when_durable)

@@ -20,6 +20,7 @@ class AbsentDrive:
     layout: LayoutCopy | None = None
     reference_checks = None
     outbox = None
+    sync_checkpoints = None
     watermark = None
     is_in_sync = False
     fenced = BALLOT_ZERO

@@ -34,7 +34,7 @@ _RECENT_KEPT = 8192  # rows; more than one page from each source
 
 @attrs.define
 class SyncProgress:
-    """The progress of a full sync. It is kept only in memory, so the sync starts over after a restart."""
+    """The progress of a full sync. The first three fields survive a restart in a SyncCheckpoint."""
 
     since: int  # the epoch in which the drive got its position
     cursors: dict[DriveId, RowKey] = attrs.field(factory=dict)  # by source: start of the next page

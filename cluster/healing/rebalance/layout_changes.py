@@ -9,11 +9,14 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 import msgspec
+import trio
 
-from cluster.base.errors import ClusterError
+from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
-from cluster.drives.drive import ANSWERING, Drive
+from cluster.drives.drive import ANSWERING, Drive, DriveError
+from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
+from cluster.drives.rows.sync_checkpoints import SyncCheckpoint, SyncCheckpoints
 from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
@@ -87,13 +90,13 @@ class LayoutChanger:
         table: Table,
         layout_drives: LayoutDrives,
         is_routable: Callable[[NodeId], bool],
+        own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
     ) -> None:
         self._me, self._agreement, self._table = me, agreement, table
         self._layout_drives, self._is_routable = layout_drives, is_routable
-        self._settings = settings
+        self._own, self._settings = own, settings
         self._progress: dict[tuple[DriveId, int, int], SyncProgress] = {}  # drive, set, since
-        self.gone: set[DriveId] = set()  # known to be gone for good; only the simulator adds any
 
     @property
     def copied_pages(self) -> int:
@@ -133,15 +136,39 @@ class LayoutChanger:
             sets.append(SYSTEM)
         synced = {ref.drive for ref in rebuild.sources}
         for set_id in sets:
-            synced &= await self._sync(set_id, drive, rebuild.sources, position.since)
+            synced &= await self._resume_sync(set_id, drive, rebuild.sources, position.since)
         if len(synced) < rebuild.needed:
             return
         evidence = Evidence(
             epochs=await self._ask_epochs(layout),
             synced={position.drive: synced},
-            gone=self._find_gone(),
+            gone=self._layout_drives.find_dropped(),
         )
         await self._agreement.propose(self._table, lambda now: activate(now, target, evidence))
+
+    async def _resume_sync(
+        self, set_id: int, drive: Drive, sources: tuple[DriveRef, ...], since: int
+    ) -> set[DriveId]:
+        """Like `_sync` for a drive of this node, which stores the progress, so that a restart does not undo it."""
+        key, hosted = (drive.drive_id, set_id, since), self._own().get(drive.drive_id)
+        checkpoints = None if hosted is None else hosted.sync_checkpoints
+        if checkpoints is None:
+            raise UnavailableError("the drive is out of service")
+        if key not in self._progress:
+            self._progress[key] = await self._load_progress(checkpoints, set_id, since)
+        progress = self._progress[key]
+        pages, synced = progress.pages, await self._sync(set_id, drive, sources, since)
+        if progress.pages > pages:
+            checkpoints.save(set_id, SyncCheckpoint(since, progress.cursors, tuple(sorted(synced))))
+        return synced
+
+    async def _load_progress(
+        self, checkpoints: SyncCheckpoints, set_id: int, since: int
+    ) -> SyncProgress:
+        with suppress(DriveError), trio.move_on_after(self._settings.round_seconds):
+            saved = await checkpoints.load(set_id, since)
+            return SyncProgress(since, dict(saved.cursors), set(saved.synced))
+        raise UnavailableError("the drive's index cannot be read")
 
     async def _sync(
         self, set_id: int, drive: Drive, sources: tuple[DriveRef, ...], since: int
@@ -166,15 +193,13 @@ class LayoutChanger:
             drive = self._layout_drives.drive(ref)
             synced[ref.drive] = await self._sync(SYSTEM, drive, old, layout.system_since)
         evidence = Evidence(
-            epochs=await self._ask_epochs(layout), synced=synced, gone=self._find_gone()
+            epochs=await self._ask_epochs(layout),
+            synced=synced,
+            gone=self._layout_drives.find_dropped(),
         )
         await self._agreement.propose(self._table, lambda now: step(now, evidence))
 
     # -- evidence
-
-    def _find_gone(self) -> set[DriveId]:
-        """Returns the drives that will never respond again, because their nodes no longer have them."""
-        return self.gone | self._layout_drives.find_dropped()
 
     async def _ask_epochs(self, layout: Layout) -> Mapping[DriveId, int]:
         """Returns the layout epoch that each responding drive has stored durably."""

@@ -50,6 +50,7 @@ from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
+from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
 from cluster.drives.running import InjectedDiskFault, inject_disk_fault
 from cluster.drives.throttle import DriveLoad
 from cluster.erasure.shard_format import ShardHeader
@@ -273,6 +274,11 @@ class IndexedDrive(ABC):
     def outbox(self) -> Outbox:
         """See HostedDrive."""
         return self._registers.rows.outbox
+
+    @property
+    def sync_checkpoints(self) -> SyncCheckpoints:
+        """See HostedDrive."""
+        return self._registers.sync_checkpoints
 
     @property
     def is_in_sync(self) -> bool:
