@@ -103,6 +103,15 @@ class Directory:
         found = await read_record(self._table, account_name(account), Account)
         return None if found is None else principal_id(account, found[0].account_id)
 
+    async def account_ids(self, names: Sequence[str]) -> tuple[str, ...]:
+        """Returns the ids of accounts, to which a permission is bound. Raises NotFoundError."""
+        ids = []
+        for name in names:
+            if (found := await self.find_id(name, "")) is None:
+                raise NotFoundError("account", name)
+            ids.append(found)
+        return tuple(ids)
+
     async def remove_account(self, name: str) -> None:
         """Removes an account. The caller must have checked that it has no buckets.
 

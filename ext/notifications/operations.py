@@ -84,8 +84,7 @@ async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget
     core, name, settings = context.node.core, request.target, request.settings
     secrets = TargetSecrets(request.token, request.signing_secret)
     await core.runtime.offload(partial(check_target, settings, secrets))
-    ids = [await _find_account_id(core, account) for account in settings.accounts]
-    settings = replace(settings, accounts=tuple(ids))
+    settings = replace(settings, accounts=await core.directory.account_ids(settings.accounts))
     old = (await core.registries.of(TARGETS).read()).get(name) if request.replace else None
     if old is not None:
         await _check_replacement(core, old, settings)
@@ -104,13 +103,6 @@ async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget
         may_replace=request.replace,
     )
     return api.AddedTarget(api.target_arn(name, settings.kind), generated)
-
-
-async def _find_account_id(core: Core, account: str) -> str:
-    account_id = await core.directory.find_id(account, "")
-    if account_id is None:
-        raise NotFoundError("account", account)
-    return account_id
 
 
 async def _check_replacement(

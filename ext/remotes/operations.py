@@ -5,11 +5,13 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING
 
 import trio
+from msgspec.structs import replace
 
 from cluster.access.records import is_key_id
 from cluster.admin.api import remotes as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotEmptyError
+from cluster.base.ids import principal_name
 from ext.api import Extension
 from ext.remotes.registry import REMOTES, make_client
 from s3.buckets.replication import REPLICATION
@@ -37,9 +39,15 @@ async def _list(context: AdminContext, _: api.ListRemotes) -> list[api.RemoteInf
     entries = await context.node.core.registries.of(REMOTES).read()
     buckets = await _replicating_buckets(context) if entries else {}
     return [
-        api.RemoteInfo(name, one.settings, [*one.holders, *buckets.get(name, ())])
+        api.RemoteInfo(
+            name, _with_account_names(one.settings), [*one.holders, *buckets.get(name, ())]
+        )
         for name, one in entries.items()
     ]
+
+
+def _with_account_names(stored: api.RemoteSettings) -> api.RemoteSettings:
+    return replace(stored, accounts=tuple(map(principal_name, stored.accounts)))
 
 
 async def _replicating_buckets(context: AdminContext) -> dict[str, list[str]]:
@@ -56,6 +64,7 @@ async def _add(context: AdminContext, request: api.AddRemote) -> api.RemoteCheck
     _check_settings(settings)
     if not request.secret_key.isprintable():
         raise ConfigError("the secret key must be one line of text")
+    settings = replace(settings, accounts=await core.directory.account_ids(settings.accounts))
     async with aclosing(await make_client(settings, request.secret_key, core.runtime)) as client:
         await core.registries.of(REMOTES).put(
             request.remote, settings, request.secret_key, may_replace=request.replace

@@ -9,6 +9,8 @@ from cluster.admin.api.remotes import RemoteSettings
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.base.runtime import Runtime
 from cluster.node.coordinator import Coordinator
+from cluster.objects.model import Bucket
+from s3.buckets.ownership import bucket_owner_id
 from s3.http.certificate import trust_authorities
 
 if TYPE_CHECKING:
@@ -17,10 +19,13 @@ if TYPE_CHECKING:
 REMOTES = EntryKind("remote", RemoteSettings)
 
 
-def may_replicate(settings: RemoteSettings, account: str, destination: str) -> bool:
-    """Returns whether a remote lets the buckets of an account replicate to one of its buckets."""
+def may_replicate(settings: RemoteSettings, source: Bucket, destination: str) -> bool:
+    """Returns whether a remote lets a bucket replicate to one of its buckets.
+
+    Stored settings have the ids of their accounts, so a later account with the same name does not inherit the remote.
+    """
     is_allowed = any(fnmatchcase(destination, pattern) for pattern in settings.buckets or ("*",))
-    return is_allowed and account in {DEFAULT_ACCOUNT, *settings.accounts}
+    return is_allowed and bucket_owner_id(source) in {DEFAULT_ACCOUNT, *settings.accounts}
 
 
 class RemoteClients:

@@ -90,7 +90,7 @@ async def _check_remote(context: Context, bucket: Bucket, new: Replication) -> N
     """Raises the same S3Error for a remote that does not exist as for one that the bucket may not use."""
     remote = (await context.find_registered(REMOTES.name, REMOTES.settings)).get(new.remote)
     for destination in sorted({rule.bucket for rule in new.rules}):
-        if remote is None or not may_replicate(remote, bucket.owner, destination):
+        if remote is None or not may_replicate(remote, bucket, destination):
             raise invalid_argument(
                 "Role",
                 REMOTE_ARN + new.remote,

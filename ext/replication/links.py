@@ -81,7 +81,7 @@ class DestinationLinks:
     async def _find_target(self, route: ReplicationRoute) -> RemoteBucket:
         name = route.replication.remote
         settings = (await self._remotes.find(name)).settings
-        if not may_replicate(settings, route.bucket.owner, route.destination):
+        if not may_replicate(settings, route.bucket, route.destination):
             raise ConfigError(f"remote {name} no longer allows this destination")
         # A node that leads no set may still be finishing a transfer, and then keeps its limit.
         if (share := self._share()) or not settings.bandwidth:

@@ -6,6 +6,7 @@ import hashlib
 import json
 import random
 import time
+from functools import partial
 from itertools import count
 from types import SimpleNamespace
 
@@ -15,9 +16,10 @@ import yaml
 from botocore.exceptions import ClientError
 
 from cli import exits
-from cli.client import call_node
+from cli.client import call_node, send_request
 from cli.s3_client import S3Refusal, send_s3
-from cluster.admin.api.buckets import ListBucketUsage, SetBucketDedup
+from cluster.admin.api.buckets import CreateAccount, ListBucketUsage, RemoveAccount, SetBucketDedup
+from cluster.admin.api.remotes import ListRemotes
 from cluster.admin.api.replication import ResyncReplication
 from tests.e2e.node import running_node
 from tests.migrate.stores import LATER, ODD_KEYS, connect, put_parts
@@ -353,10 +355,7 @@ def test_who_may_use_a_remote_and_what_rules_prevent(pair):
         east.storectl("bucket", "create", "sales", "--account=sales", "--versioning").returncode
         == 0
     )
-    body = (
-        f"<ReplicationConfiguration><Role>arn:storectl:remote:::{name}</Role><Rule><Status>Enabled</Status>"
-        "<Destination><Bucket>arn:aws:s3:::sales</Bucket></Destination></Rule></ReplicationConfiguration>"
-    ).encode()
+    body = rules_document(name, "sales")
     for settings in {}, {"accounts": ("sales",), "buckets": ("other-*",)}:
         add_remote(east, name, pair.link.endpoint, pair.west, **settings)
         with pytest.raises(S3Refusal, match="No remote of this name lets"):
@@ -373,6 +372,32 @@ def test_who_may_use_a_remote_and_what_rules_prevent(pair):
     assert (refused.returncode != 0, "bucket sales" in refused.stderr) == (True, True)
     send_s3(east.state, "DELETE", "sales", query={"replication": ""})
     assert east.storectl("remote", "remove", name).returncode == 0
+
+
+def test_a_later_account_with_the_same_name_does_not_inherit_a_remote(pair):
+    east, name = pair.east, pair.name
+    allow = partial(add_remote, east, name, pair.link.endpoint, pair.west, accounts=("twice",))
+    with pytest.raises(SystemExit):
+        allow()
+    send_request(east.state, CreateAccount("twice"))
+    allow()
+    remotes = {one.remote: one.settings for one in send_request(east.state, ListRemotes())}
+    assert remotes[name].accounts == ("twice",)
+    send_request(east.state, RemoveAccount("twice"))
+    send_request(east.state, CreateAccount("twice"))
+    assert not east.storectl(
+        "bucket", "create", "twice", "--account=twice", "--versioning"
+    ).returncode
+    body = rules_document(name, "twice")
+    with pytest.raises(S3Refusal, match="No remote of this name lets"):
+        send_s3(east.state, "PUT", "twice", query={"replication": ""}, body=body)
+
+
+def rules_document(remote, destination):
+    return (
+        f"<ReplicationConfiguration><Role>arn:storectl:remote:::{remote}</Role><Rule><Status>Enabled</Status>"
+        f"<Destination><Bucket>arn:aws:s3:::{destination}</Bucket></Destination></Rule></ReplicationConfiguration>"
+    ).encode()
 
 
 def test_all_s3_permissions_are_not_enough_to_write_with_the_key_of_a_remote(pair, tmp_path):
