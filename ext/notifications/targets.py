@@ -78,7 +78,7 @@ def may_use(stored: TargetSettings, bucket: Bucket) -> bool:
 
 
 def check_target(settings: TargetSettings, secrets: TargetSecrets) -> None:
-    """Raises ConfigError for a setting that is invalid, or that the kind of target would ignore."""
+    """Raises ConfigError for a setting that is invalid, or that the kind of target would ignore. Blocking."""
     kind = settings.kind
     if not re.fullmatch(_KINDS[kind].url, settings.url, re.ASCII) or not _has_valid_ports(settings):
         raise ConfigError(f"the URL must be like {_KINDS[kind].example}, without credentials")

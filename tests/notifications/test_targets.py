@@ -308,6 +308,38 @@ def test_nats_gets_the_events_of_its_outage_and_a_refusal_is_not_a_delivery(scen
     assert first.headers["Nats-Msg-Id"] != second.headers["Nats-Msg-Id"]
 
 
+def test_nats_is_reached_over_tls_only_with_a_trusted_certificate(scene, tmp_path):
+    make_files(tmp_path, address="127.0.0.2")
+    port, trusted = free_port(), {"ca_certificates": (tmp_path / "cert.pem").read_text()}
+    command = require("nats-server"), "-a", "127.0.0.1", "-p", port, "--auth", "t0ken", "-V"
+
+    def probe(host, scheme="tls", **settings):
+        target = api.TargetSettings(
+            kind="nats", url=f"{scheme}://{host}:{port}", topic="t", **settings
+        )
+        scene.admin(api.AddTarget(scene.name, target, "t0ken", replace=True))
+        scene.admin(api.ProbeTarget(scene.name))
+
+    with (
+        running_server(port, tmp_path, *command),
+        pytest.raises(AdminError, match="secure connection"),
+    ):
+        probe("localhost", **trusted)
+    with running_server(
+        port, tmp_path, *command, "--tls", "--tlscert=cert.pem", "--tlskey=key.pem"
+    ):
+        for scheme in "tls", "nats":
+            with pytest.raises(AdminError, match=r"certificate verify failed: self.signed"):
+                probe("localhost", scheme)
+        with pytest.raises(AdminError, match=r"certificate is not valid for '127.0.0.1'"):
+            probe("127.0.0.1", **trusted)
+        assert "CONNECT" not in (tmp_path / "server.log").read_text()  # which carries the token
+        scene.add_target("nats", f"tls://localhost:{port}", "t0ken", topic="t", **trusted)
+        scene.s3("PUT", "over-tls")
+        block_until(lambda: "over-tls" in (tmp_path / "server.log").read_text())
+        block_until(lambda: scene.info().pending == 0)
+
+
 def test_kafka_gets_the_events_of_an_object_in_one_partition(scene):
     """The broker is the one that librdkafka has for tests. It speaks the protocol, but neither TLS nor SASL."""
     owner = confluent_kafka.Producer({"test.mock.num.brokers": 2})

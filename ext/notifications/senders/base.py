@@ -8,6 +8,7 @@ import msgspec
 import trio
 
 from ext.notifications.api import TargetSettings
+from s3.http.certificate import trust_authorities
 
 _T = TypeVar("_T")
 
@@ -63,7 +64,7 @@ class TargetAccess:
 
     def tls_context(self) -> ssl.SSLContext:
         """Returns a context that verifies the target's certificate. Blocking, because it may read the system's."""
-        return ssl.create_default_context(cadata=self.settings.ca_certificates or None)
+        return trust_authorities(self.settings.ca_certificates)
 
 
 class Sender(Protocol):
