@@ -23,7 +23,7 @@ INSTRUMENTED = [
     "s3", "h11", "multipart", "cluster.base.wire", "cluster.drives.remote.register_codec", "cluster.node.join.messages",
     "cluster.node.join.tokens", "cluster.transport.greeting", "cluster.transport.mux.frames",
     "cluster.transport.quic.listener", "cluster.transport.quic.path", "cluster.transport.rpc.framing",
-    "aioquic.quic.packet",
+    "aioquic.quic.packet", "cli.migrate.minio.identities", "ext.minio.translation", "zipfile",
 ]  # fmt: skip
 with atheris.instrument_imports(include=INSTRUMENTED):
     from tests.fuzz.targets import TARGETS

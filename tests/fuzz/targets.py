@@ -1,6 +1,6 @@
 """The table of all fuzz targets."""
 
-from tests.fuzz import bodies, heads, identities, peers
+from tests.fuzz import bodies, heads, identities, minio, peers
 from tests.fuzz.harness import FuzzTarget
 
 TARGETS = {
@@ -14,6 +14,9 @@ TARGETS = {
     "policy": FuzzTarget(bodies.send_policy, bodies.policy_seeds, 20 << 10),
     "sts": FuzzTarget(identities.send_sts_form, identities.sts_form_seeds, 32 << 10),
     "id-token": FuzzTarget(identities.verify_token, identities.token_seeds, 20 << 10),
+    "minio-export": FuzzTarget(minio.import_export, minio.export_seeds),
+    "minio-policy": FuzzTarget(minio.translate, minio.policy_seeds, 20 << 10),
+    "minio-message": FuzzTarget(minio.decrypt, minio.message_seeds, 40 << 10),
     "peer-framing": FuzzTarget(peers.receive_call_frames, peers.call_frame_seeds),
     "peer-mux": FuzzTarget(peers.receive_mux_frames, peers.mux_frame_seeds),
     "peer-greeting": FuzzTarget(peers.receive_hello, peers.hello_seeds, 256),
