@@ -252,6 +252,101 @@ def test_long_listings_have_pages_and_a_bucket_can_be_deleted_with_them(console,
         read(node, "many")
 
 
+def test_the_null_version_is_never_lost_without_asking(console, page, node):
+    fill_bucket(node, "paused", {})
+    for versioning in VERSIONING, VERSIONING.replace(b"Enabled", b"Suspended"):
+        send_s3(node.state, "PUT", "paused", query={"versioning": ""}, body=versioning)
+        send_s3(node.state, "PUT", "paused", "key", body=versioning)
+    send_s3(node.state, "DELETE", "paused", "key")
+    console.visit("/objects/paused?key=key")
+    page.get_by_role("radio", name="Versions").check()
+    expect(page.locator(".versions li")).to_have_count(2)
+    send_s3(node.state, "PUT", "paused", "key", body=b"newer")  # which replaces the marker
+    console.press("Undo")
+    expect(page.get_by_text("This version has been replaced")).to_be_visible()
+    console.press("Restore")
+    expect(page.get_by_role("dialog", name="Restore this version?")).to_be_visible()
+    assert read(node, "paused", "key").body == b"newer"
+    submit(console, "Restore")
+    assert read(node, "paused", "key").body == VERSIONING
+    page.keyboard.press("Escape")
+
+
+def test_rules_are_saved_with_all_that_the_form_does_not_show(console, page, node):
+    def put(prefix, days):
+        body = f"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>{prefix}</Prefix></Filter><Expiration><Days>{days}</Days></Expiration></Rule></LifecycleConfiguration>"
+        send_s3(
+            node.state,
+            "PUT",
+            "ruled",
+            query={"lifecycle": ""},
+            body=body.encode(),
+            headers=any_size,
+        )
+
+    any_size = {"x-amz-transition-default-minimum-object-size": "varies_by_storage_class"}
+    fill_bucket(node, "ruled", {})
+    put("", 1)
+    console.visit("/buckets/ruled/lifecycle")
+    put("&#10;", 9)
+    choose(page, "rule 1", "Edit")
+    console.press("Save")
+    expect(page.get_by_role("alert")).to_contain_text("The rules have changed")
+    expect(page.get_by_text("Objects after 9 days")).to_be_visible()
+    submit(console, "Cancel")
+    choose(page, "rule 1", "Edit")
+    submit(console, "Save")
+    stored = read(node, "ruled", lifecycle="")
+    assert stored.xml().findtext("Rule/Filter/Prefix") == "\n"
+    assert any_size.items() <= dict(stored.headers).items()
+
+
+def test_a_dialog_that_is_closed_early_still_reports_its_outcome(console, page, node):
+    def submit_and_close(path, label):
+        held = []
+        page.route(f"**/api/v1{path}", lambda route: held.append(route), times=1)  # noqa: PLW0108
+        with page.expect_request(f"**{path}"):
+            console.press(label)
+        submit(console, "Cancel")
+        held[0].continue_()
+
+    console.visit("/access/accounts")
+    console.press("Create account")
+    page.get_by_label("Name").fill("not a name")
+    submit_and_close("/account/create", "Create account")
+    expect(page.locator(".toast.danger", has_text="not a name")).to_be_visible()
+    console.visit("/access/tokens")
+    console.press("Create token")
+    page.get_by_label("Label").fill("early")
+    submit_and_close("/token/create", "Create")
+    expect(page.get_by_role("textbox", name="Token")).to_be_visible()
+    submit(console, "Done")
+    choose(page, "early", "Revoke")
+    submit(console, "Revoke")
+
+
+def test_uploads_go_where_the_page_says_and_are_not_dropped_in_silence(console, page, node):
+    fill_bucket(node, "partial", {"logs/a": b"", "logs2": b""})
+    console.visit("/objects/partial?prefix=logs")
+    expect(page.locator("a.entry")).to_have_text(["logs (directory)", "logs2"])
+    file = {"name": "new", "mimeType": "text/plain", "buffer": b"text"}
+    pick(console, "Upload files", file)
+    expect(page.get_by_role("heading", name="1 file uploaded")).to_be_visible()
+    assert read(node, "partial", "new").body == b"text"
+
+    with page.expect_file_chooser() as chooser:
+        console.press("Upload files")
+    cookies = page.context.cookies()
+    page.context.clear_cookies()
+    chooser.value.set_files(file | {"name": "late"})
+    expect(page.locator(".uploads")).to_have_text(
+        "1 file not uploaded, because the session has ended"
+    )
+    console.press("Close the uploads")
+    page.context.add_cookies(cookies)
+    page.reload()
+
+
 def test_tiers_are_shown_and_their_rules_survive_an_edit(console, page, node):
     add_tier(node, "COLD", node, "cold")
     fill_bucket(node, "warm", {"old": bytes(200_000)})

@@ -1,7 +1,7 @@
 // Formats numbers and times for display. An unknown value is shown as a dash.
 
 const UNKNOWN = "–";
-const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+export const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 const TIME_UNITS = [
   ["day", 86400],
   ["hour", 3600],

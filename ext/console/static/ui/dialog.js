@@ -4,20 +4,17 @@ import { fill, h, uniqueId } from "../lib/dom.js";
 import { button, whileBusy } from "./button.js";
 import { formValues } from "./form.js";
 import { errorBanner } from "./states.js";
+import { toastError } from "./toast.js";
 
 /**
  * Opens a dialog. `kind` is "wide", or "drawer" for a panel at the side.
  *
- * Returns its `element`, a function `close(result)`, a promise `closed` of that result, and a
- * `signal` that aborts when it closes. Leaving the page closes it, too.
+ * Returns its `element`, a function `close`, a promise `closed`, and a `signal` that aborts when it
+ * closes. Leaving the page closes it, too.
  */
 export function openDialog({ title, body, footer, kind, onsubmit }) {
   const [titleId, lifetime] = [uniqueId(), new AbortController()];
-  let result;
-  const close = (value) => {
-    result = value;
-    element.close();
-  };
+  const close = () => element.close();
   const submit = (event) => {
     event.preventDefault();
     onsubmit(event.currentTarget);
@@ -35,7 +32,7 @@ export function openDialog({ title, body, footer, kind, onsubmit }) {
         icon: "close",
         iconOnly: true,
         kind: "quiet dialog-close",
-        onclick: () => close(),
+        onclick: close,
       }),
     ),
   );
@@ -43,7 +40,7 @@ export function openDialog({ title, body, footer, kind, onsubmit }) {
     element.onclose = () => {
       lifetime.abort();
       element.remove();
-      resolve(result);
+      resolve();
     };
   });
   document.body.append(element);
@@ -52,28 +49,34 @@ export function openDialog({ title, body, footer, kind, onsubmit }) {
 }
 
 /**
- * Opens a form, and calls `action(values)` when it is submitted. An error is shown in the dialog,
- * which then stays open. `submit` labels the button, and `danger` colours it.
+ * Opens a form, and calls `action(values, signal)` when it is submitted. An error is shown in the
+ * dialog, which then stays open. `submit` labels the button, and `danger` colours it.
  *
  * Resolves to the result of the action, or true if it has none, or undefined if the user cancels.
+ * Closing the dialog aborts `signal`. An action that goes on is awaited, and its outcome still counts.
  */
 export function formDialog({ title, body, submit, danger, kind, action }) {
   const problem = h("div", { role: "alert" });
   const confirm = button(submit, { type: "submit", kind: danger ? "primary danger" : "primary" });
+  const attempts = [];
+  let result;
   const run = async (form) => {
     fill(problem);
-    dialog.close((await action?.(formValues(form))) ?? true);
+    result = (await action?.(formValues(form), dialog.signal)) ?? true;
+    dialog.close();
   };
-  const showError = (error) =>
+  const showError = (error) => {
+    if (!dialog.element.open) return toastError(error);
     fill(problem, errorBanner(error)).scrollIntoView({ block: "nearest" });
+  };
   const dialog = openDialog({
     title,
     kind,
     body: [body, problem],
     footer: [button("Cancel", { onclick: () => dialog.close() }), confirm],
-    onsubmit: (form) => whileBusy(confirm, () => run(form), showError),
+    onsubmit: (form) => attempts.push(whileBusy(confirm, () => run(form), showError)),
   });
-  return dialog.closed;
+  return dialog.closed.then(() => Promise.all(attempts)).then(() => result);
 }
 
 /** Asks before an action that destroys something. The options are those of `formDialog`. */

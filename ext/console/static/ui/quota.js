@@ -2,12 +2,12 @@
 
 import { api } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { formatBytes, formatCount } from "../lib/format.js";
+import { BYTE_UNITS, formatBytes, formatCount } from "../lib/format.js";
 import { editDialog } from "./edit.js";
 import { field, select } from "./form.js";
 import { meter } from "./layout.js";
 
-const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const UNITS = BYTE_UNITS.slice(0, -1);
 const DEFAULT_UNIT = 3;
 
 /** Returns the size, with a bar for the fuller of the two limits if there is one. */
@@ -48,7 +48,10 @@ export function editQuota(kind, usage) {
   return editDialog({
     title: `Quota of ${usage[kind]}`,
     body: [
-      h("p", "Writes that would exceed a limit are refused. Old versions count, too."),
+      h(
+        "p",
+        "Writes that would exceed a limit are refused. Old versions count, too. A limit of 0 means none.",
+      ),
       h(
         "div.field-pair",
         field("Size", {

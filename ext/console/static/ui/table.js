@@ -35,11 +35,10 @@ export function table({ label, columns, rows, empty, key }) {
   );
 }
 
-/** Returns one row, for a page that adds rows to the `tbody` of a table by itself. */
-export function tableRow(columns, row, key) {
+function tableRow(columns, row, key) {
   const cell = (column) =>
     h("td", { class: classOf(column), "data-title": column.title }, column.cell(row));
-  return h("tr", { "data-key": key }, columns.filter(Boolean).map(cell));
+  return h("tr", { "data-key": key }, columns.map(cell));
 }
 
 function classOf(column) {

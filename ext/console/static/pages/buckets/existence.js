@@ -47,7 +47,9 @@ export async function createBucket() {
 
 async function create({ bucket, account = "", hasVersions, isEncrypted, hasLock }) {
   // S3 reports success to the owner of an existing bucket, whose settings would then be changed.
-  if (await s3("HEAD", { bucket }).catch(() => null)) {
+  const unlessUnanswered = (error) =>
+    error.status >= 400 && error.status < 500 ? null : Promise.reject(error);
+  if (await s3("HEAD", { bucket }).catch(unlessUnanswered)) {
     throw new ApiError(409, "A bucket with this name exists already.");
   }
   await s3("PUT", {
@@ -74,12 +76,13 @@ async function create({ bucket, account = "", hasVersions, isEncrypted, hasLock 
 /** Asks, deletes a bucket, if need be with its content, and returns to the list. */
 export async function deleteBucket(bucket) {
   const removal = new Removal(bucket);
-  async function action({ name, withContent }) {
+  async function action({ name, withContent }, signal) {
     if (name !== bucket) throw new ApiError(400, "The name does not match.");
     if (withContent) {
-      await removal.run([{ key: "", isDirectory: true }], { withVersions: true });
-      await abortUploads(bucket);
+      await removal.run([{ key: "", isDirectory: true }], { withVersions: true, signal });
+      await abortUploads(bucket, signal);
     }
+    signal.throwIfAborted();
     await s3("DELETE", { bucket });
   }
   const isDone = await confirmDialog({
@@ -96,20 +99,19 @@ export async function deleteBucket(bucket) {
     submit: "Delete bucket",
     action,
   });
-  removal.cancel();
   if (!isDone) return;
   toast(`The bucket ${bucket} is deleted.`);
   navigate("/buckets");
 }
 
-async function abortUploads(bucket) {
+async function abortUploads(bucket, signal) {
   for (;;) {
     const query = { uploads: "", "encoding-type": "url" };
-    const uploads = children((await s3("GET", { bucket, query })).xml, "Upload");
+    const uploads = children((await s3("GET", { bucket, query, signal })).xml, "Upload");
     if (!uploads.length) return;
     for (const upload of uploads) {
       const key = decodeURIComponent(textOf(upload, "Key"));
-      await s3("DELETE", { bucket, key, query: { uploadId: textOf(upload, "UploadId") } });
+      await s3("DELETE", { bucket, key, query: { uploadId: textOf(upload, "UploadId") }, signal });
     }
   }
 }

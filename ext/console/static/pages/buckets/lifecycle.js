@@ -123,7 +123,7 @@ function form(rule) {
   ];
 }
 
-function build(values, { others, transitions, date }) {
+function build(values, { prefix, others, transitions, date }) {
   const given = (element, key) => xml(element, values[key] || null);
   // A rule for the age of objects removes such delete markers anyway, and S3 refuses both together.
   const expiration =
@@ -146,7 +146,12 @@ function build(values, { others, transitions, date }) {
     throw new ApiError(400, "Say after how many days old versions are deleted.");
   if (values.dropsMarkers && date && !values.days)
     throw new ApiError(400, "A rule with a date cannot remove delete markers. Add another rule.");
-  const conditions = [given("Prefix", "prefix"), ...others].filter(Boolean);
+  // An input drops line breaks, which would make the rule apply to other objects.
+  const isPrefixKept = values.prefix === prefix?.replace(/[\r\n]/g, "");
+  const conditions = [
+    xml("Prefix", (isPrefixKept ? prefix : values.prefix) || null),
+    ...others,
+  ].filter(Boolean);
   return xml(
     "Rule",
     xml("ID", values.id),

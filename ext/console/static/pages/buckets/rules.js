@@ -1,11 +1,16 @@
 // The card of a setting that is a list of rules, which S3 can only replace as a whole.
 
+import { ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import { refresh } from "../../lib/router.js";
 import { children, xml } from "../../lib/s3.js";
 import { button, menu } from "../../ui/button.js";
 import { editDialog, removeDialog } from "../../ui/edit.js";
 import { table } from "../../ui/table.js";
 import { readSetting, settingCard, writeSetting } from "./configuration.js";
+
+// A setting of the lifecycle, which a write without this header would reset.
+const MINIMUM_SIZE = "x-amz-transition-default-minimum-object-size";
 
 /**
  * Returns the card. `setting` is the sub-resource, and `root` and `element` name its XML elements.
@@ -18,9 +23,24 @@ import { readSetting, settingCard, writeSetting } from "./configuration.js";
 export function rulesCard(bucket, signal, kind) {
   const { title, description, setting, root, element, columns, empty, form, build } = kind;
   return settingCard(title, description, async () => {
-    const rules = children((await readSetting(bucket, setting, signal))?.xml, element);
-    const save = (changed) =>
-      writeSetting(bucket, setting, changed.length ? xml(root, changed) : kind.none);
+    const shown = await readSetting(bucket, setting, signal);
+    const rules = children(shown?.xml, element);
+    async function save(changed) {
+      // The page may be hours old, and must not bring back a rule that was deleted since.
+      const current = await readSetting(bucket, setting);
+      if (current?.text !== shown?.text) {
+        refresh();
+        throw new ApiError(409, "The rules have changed meanwhile. Cancel, and review them.");
+      }
+      if (!changed.length) return writeSetting(bucket, setting, kind.none);
+      const minimum = current?.headers[MINIMUM_SIZE];
+      return writeSetting(
+        bucket,
+        setting,
+        xml(root, changed),
+        minimum && { [MINIMUM_SIZE]: minimum },
+      );
+    }
     const edit = (rule) =>
       editDialog({
         title: rule ? "Edit the rule" : "Add a rule",

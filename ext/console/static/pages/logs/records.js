@@ -11,6 +11,7 @@ import {
 import { copyButton } from "../../ui/button.js";
 import { openDialog } from "../../ui/dialog.js";
 import { badge, facts } from "../../ui/layout.js";
+import { keyLabel } from "../objects/names.js";
 
 const LEVEL_TONES = { debug: "neutral", info: "neutral", warning: "warning", error: "danger" };
 
@@ -35,7 +36,7 @@ export function recordItem(record) {
         { datetime: record.time, title: formatTime(time) },
         isToday ? formatClock(time) : formatDay(time),
       ),
-      h("span.record-mark", badge(tone, mark)),
+      h("span", badge(tone, mark)),
       h("span.record-node.muted", record.node_name),
       h("span.record-text", h("strong", title), " ", h("span.muted", detail)),
     ),
@@ -59,7 +60,7 @@ function summarize(record) {
   }
   const bytes = record.received_bytes + record.sent_bytes;
   const detail = [
-    [record.bucket, record.key].filter(Boolean).join("/"),
+    [record.bucket, record.key && keyLabel(record.key)].filter(Boolean).join("/"),
     record.code,
     record.user ?? record.account ?? "anonymous",
     bytes && formatBytes(bytes),

@@ -12,6 +12,7 @@ import { badge, banner, card, facts, meter } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { timeAgo } from "../../ui/text.js";
+import { keyText } from "../objects/names.js";
 import { change } from "./plan-dialog.js";
 import { fullName, isUnderRepair } from "./snapshot.js";
 
@@ -154,7 +155,7 @@ function unreadableBanner({
 async function showUnreadable() {
   const { lost, are_all_lost_shown: isComplete } = await api.get("/heal");
   const columns = [
-    { title: "Key", wide: true, cell: (object) => object.key },
+    { title: "Key", wide: true, cell: (object) => keyText(object.key) },
     { title: "Bucket", cell: (object) => object.bucket },
     { title: "Shards", numeric: true, cell: (object) => `${object.shards} of ${object.needed}` },
   ];

@@ -44,11 +44,14 @@ class Directory {
   #selection = h("div.selection", { hidden: true });
 
   constructor(bucket, { prefix = "", find = "", deleted }, signal) {
+    // In an address that was written by hand, what follows the last slash is the beginning of a name.
+    const end = prefix.lastIndexOf("/") + 1;
+    [prefix, find] = [prefix.slice(0, end), prefix.slice(end) + find];
     Object.assign(this, { bucket, prefix, find, signal, showsDeleted: Boolean(deleted) });
     this.element = h(
       "div.stack.directory",
       h("div.row.spread", this.#path(), this.#actions()),
-      h("div.directory-tools", this.#filters(), this.#selection),
+      h("div", this.#filters(), this.#selection),
       this.#content,
     );
     acceptDrops(signal, keyText(`${bucket}/${prefix}`), (files) => this.#upload(files));

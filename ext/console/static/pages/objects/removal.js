@@ -43,9 +43,8 @@ export async function confirmRemoval(bucket, entries) {
       removal.element,
     ],
     submit: "Delete",
-    action: ({ withVersions }) => removal.run(entries, { withVersions }),
+    action: ({ withVersions }, signal) => removal.run(entries, { withVersions, signal }),
   });
-  removal.cancel();
   if (removal.count) toast(`Deleted ${removal.summary}.`);
   return isDone;
 }
@@ -56,7 +55,6 @@ export class Removal {
   count = 0;
   #noun = "object";
   #refused = [0, null]; // how many keys were refused, and why the first one was
-  #canceller = new AbortController();
 
   constructor(bucket) {
     this.bucket = bucket;
@@ -67,15 +65,19 @@ export class Removal {
     return plural(this.count, this.#noun);
   }
 
-  /** Deletes the entries. It goes on if single keys are refused, and then fails at the end. */
-  async run(entries, { withVersions }) {
+  /**
+   * Deletes the entries, until `signal` aborts. It goes on if single keys are refused, and then fails
+   * at the end.
+   */
+  async run(entries, { withVersions, signal }) {
     [this.#noun, this.#refused] = [withVersions ? "version" : "object", [0, null]];
     const needsListing = (entry) => entry.isDirectory || withVersions;
     this.element.hidden = false;
     try {
-      await this.#delete(entries.filter((entry) => !needsListing(entry) && !entry.isDeleted));
+      const plain = entries.filter((entry) => !needsListing(entry) && !entry.isDeleted);
+      await this.#delete(plain, signal);
       for (const entry of entries.filter(needsListing)) {
-        await this.#deleteListed(entry, withVersions ? listVersions : listObjects);
+        await this.#deleteListed(entry, withVersions ? listVersions : listObjects, signal);
       }
     } finally {
       this.element.hidden = true;
@@ -85,24 +87,18 @@ export class Removal {
       throw new ApiError(409, `${plural(count, this.#noun)} could not be deleted. ${reason}`);
   }
 
-  /** Stops the deletion. What has been deleted stays deleted. */
-  cancel() {
-    this.#canceller.abort();
-  }
-
-  async #deleteListed({ key, isDirectory }, list) {
-    const { signal } = this.#canceller;
+  async #deleteListed({ key, isDirectory }, list, signal) {
     let cursor = null;
     do {
       const { entries, next } = await list({ bucket: this.bucket, prefix: key, cursor, signal });
-      await this.#delete(entries.filter((entry) => isDirectory || entry.key === key));
+      const own = entries.filter((entry) => isDirectory || entry.key === key);
+      await this.#delete(own, signal);
       cursor = isDirectory || next?.key === key ? next : null;
     } while (cursor);
   }
 
-  async #delete(entries) {
+  async #delete(entries, signal) {
     const { bucket } = this;
-    const { signal } = this.#canceller;
     fill(
       this.element,
       meter(null, { label: "Deleting" }),

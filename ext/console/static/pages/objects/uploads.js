@@ -29,17 +29,21 @@ const cancellers = new WeakMap();
 const errors = new WeakMap();
 const panel = h("section.uploads", { "aria-label": "Uploads" });
 let [timer, samples, isCollapsed] = [null, [], false];
+let lost = 0; // how many uploads have ended with the session
 
 addEventListener("beforeunload", (event) => isActive() && event.preventDefault());
 // The next user to sign in must neither see nor continue these uploads.
-apiEvents.addEventListener("unauthenticated", () => cancel(everything()));
+apiEvents.addEventListener("unauthenticated", () => {
+  lost += everything().length - queues.done.size;
+  cancel(everything());
+});
 
 /** Uploads files, each given as `{ bucket, key, file }`. None replaces an object without asking. */
 export function enqueueUploads(files) {
   if (!files.length) return;
   if (!isActive()) queues.done.clear();
   for (const file of files) queues.waiting.add(new Transfer(file));
-  isCollapsed = false;
+  [isCollapsed, lost] = [false, 0];
   document.body.append(panel);
   advance();
 }
@@ -102,6 +106,7 @@ function draw() {
   clearTimeout(timer);
   timer = isActive() ? setTimeout(draw, DRAW_MS) : null;
   const transfers = everything();
+  if (lost) return patch(panel, lossNotice());
   if (!transfers.length) return patch(panel).remove();
   const hidden = transfers.length - MOST_ROWS;
   patch(
@@ -114,6 +119,25 @@ function draw() {
         transfers.slice(0, MOST_ROWS).map(row),
         hidden > 0 && h("li.muted", `and ${formatCount(hidden)} more`),
       ),
+  );
+}
+
+function lossNotice() {
+  const onclick = () => {
+    lost = 0;
+    draw();
+  };
+  return h(
+    "div.uploads-heading",
+    h(
+      "div.row",
+      h(
+        "h2",
+        { "aria-live": "polite" },
+        `${plural(lost, "file")} not uploaded, because the session has ended`,
+      ),
+      button("Close the uploads", { icon: "close", iconOnly: true, kind: "quiet small", onclick }),
+    ),
   );
 }
 

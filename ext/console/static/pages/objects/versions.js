@@ -1,5 +1,6 @@
 // The versions of an object, which can be downloaded, restored and deleted.
 
+import { ApiError } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, formatTime } from "../../lib/format.js";
 import { s3, textOf } from "../../lib/s3.js";
@@ -8,6 +9,7 @@ import { confirmDialog } from "../../ui/dialog.js";
 import { badge } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { toast } from "../../ui/toast.js";
+import { readVersioning } from "../buckets/configuration.js";
 import { downloadObject } from "./download.js";
 import { listVersions } from "./listing.js";
 import { readTags } from "./tags.js";
@@ -19,7 +21,8 @@ const COPY_PART_BYTES = 1024 ** 3;
 // CopyObject keeps the metadata and the tags of its source, but not these properties.
 const NOT_COPIED = /^x-amz-(server-side-encryption(-aws-kms-key-id)?|storage-class)$/;
 // Any other storage class is a tier, to which only lifecycle rules can move data.
-const WRITABLE_CLASS = /^(REDUCED_REDUNDANCY|(STANDARD|ONEZONE)_IA|INTELLIGENT_TIERING|GLACIER_IR)$/;
+const WRITABLE_CLASS =
+  /^(REDUCED_REDUNDANCY|(STANDARD|ONEZONE)_IA|INTELLIGENT_TIERING|GLACIER_IR)$/;
 
 /** Renders the section. `changed` must be called after a change. */
 export async function versions({ bucket, key, signal, changed }) {
@@ -48,8 +51,15 @@ export async function versions({ bucket, key, signal, changed }) {
 function row(bucket, version, changed) {
   const { key, versionId, isLatest, isDeleted } = version;
   const time = formatTime(version.modified);
-  const erase = () => s3("DELETE", { bucket, key, query: { versionId } });
+  async function erase() {
+    if (versionId === "null" && !(await isStillStored(bucket, version))) {
+      await changed();
+      throw new ApiError(409, "This version has been replaced meanwhile, so nothing was deleted.");
+    }
+    await s3("DELETE", { bucket, key, query: { versionId } });
+  }
   async function restore() {
+    if (!isDeleted && !(await confirmUnlessVersioned(bucket))) return;
     await (isDeleted ? erase() : copyToTop(bucket, version));
     toast(isDeleted ? "The deletion is undone." : `Restored the version of ${time}.`);
     await changed();
@@ -89,6 +99,27 @@ function row(bucket, version, changed) {
       { label: "Delete for good", icon: "trash", kind: "danger", onclick: remove },
     ]),
   );
+}
+
+// Every write without versioning has the id "null", so that id alone does not identify a version.
+async function isStillStored(bucket, { key, versionId, modified, size }) {
+  let cursor = null;
+  do {
+    const { entries, next } = await listVersions({ bucket, prefix: key, limit: PAGE_SIZE, cursor });
+    const found = entries.find((entry) => entry.key === key && entry.versionId === versionId);
+    if (found) return found.modified === modified && found.size === size;
+    cursor = next;
+  } while (cursor?.key === key);
+  return false;
+}
+
+async function confirmUnlessVersioned(bucket) {
+  if ((await readVersioning(bucket).catch(() => "")) === "Enabled") return true;
+  return confirmDialog({
+    title: "Restore this version?",
+    body: 'While versioning is suspended, this replaces the version "null" for good. That is what was last written without versioning.',
+    submit: "Restore",
+  });
 }
 
 // Restores a version by copying it within the cluster, so that the newer ones are kept.

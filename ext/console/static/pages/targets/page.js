@@ -13,6 +13,7 @@ import { table } from "../../ui/table.js";
 import { message, timeAgo } from "../../ui/text.js";
 import { toast } from "../../ui/toast.js";
 import { nameList } from "../access/lists.js";
+import { keyText } from "../objects/names.js";
 
 const SHOWN = 100; // dead letters
 
@@ -125,7 +126,11 @@ async function deadLettersPage(target, signal) {
         rows: letters,
         empty: emptyState({ icon: "ok", title: "There are no dead letters", tone: "ok" }),
         columns: [
-          { title: "Object", wide: true, cell: ({ event }) => `${event.bucket}/${event.key}` },
+          {
+            title: "Object",
+            wide: true,
+            cell: ({ event }) => keyText(`${event.bucket}/${event.key}`),
+          },
           { title: "Event", cell: ({ event }) => event.name },
           { title: "Reason", cell: ({ reason }) => reason },
           { title: "Refused", numeric: true, cell: ({ failed_ms: time }) => timeAgo(time) },
