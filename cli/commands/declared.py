@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 
 _COLOURS = {"+": "green", "-": "red"}
 _EXPORT_HEADER = """\
+# This is not a full backup of the configuration. It omits remotes, notification targets, tiers, access logs, ACLs,
+# admin tokens, the material of encryption keys, and the settings of nodes. In another store, add the remotes, targets
+# and tiers first, because the rules of buckets name them.
 # Secrets are not exported. To create a key in another store, give it `secret: {env: NAME}` or `secret: {file: PATH}`.
 # The same holds for the `password` of a user and the `client_secret` of a provider.
 """
@@ -84,7 +87,11 @@ def apply_command(
 @click.command("export")
 @STATE
 def export_command(state: Path | None) -> None:
-    """Print the buckets, users, groups, keys, policies and quotas as a file for `storectl apply`, without secrets."""
+    """Print the buckets, users, groups, keys, policies and quotas as a file for `storectl apply`, without secrets.
+
+    This is not a full backup of the configuration. It omits remotes, notification targets, tiers, access logs, ACLs,
+    admin tokens, the material of encryption keys, and the settings of nodes.
+    """
     from cli.declared.files import format_yaml
     from cli.declared.planning import export_declaration
 

@@ -94,6 +94,7 @@ async def remove_tier(core: Coordinator, name: str, *, force: bool) -> None:
         await _require_no_tasks(core, name, force=force)
         await _require_no_versions(core, name)
         await _require_no_tasks(core, name, force=force)
+        await _require_no_rules(core, name)  # reading all keys may have taken hours
     except ClusterError:
         with suppress(ClusterError):  # `tier list` shows it, and `tier add` repairs it
             await tiers.update(name, reopen)

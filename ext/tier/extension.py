@@ -10,7 +10,7 @@ import trio
 
 from cluster.admin.api import tiers as api
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.supervision import Background, Emit, keep_all_running
 from cluster.healing.tiering.restore import Restorer, request_restore
 from cluster.healing.tiering.worker import TaskSettings, TierWorker
@@ -63,6 +63,10 @@ class _Job(Generic[_T]):
     @property
     def is_running(self) -> bool:
         return not self._ended.is_set()
+
+    @property
+    def has_failed(self) -> bool:
+        return self._error is not None
 
     async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -140,13 +144,17 @@ class _Process:
     async def remove_tier(
         self, context: AdminContext, request: api.RemoveTier
     ) -> api.RemovalProgress:
-        """Handles RemoveTier."""
+        """Handles RemoveTier. Success is never taken from an earlier job, which may have been about an earlier tier."""
         node, job = context.node, self._removals.get(request.tier)
-        if job is None or not (request.join or job.is_running):
+        if job is None or not (job.is_running or (request.join and job.has_failed)):
             job = self._removals[request.tier] = _Job(None)
             work = partial(remove_tier, node.core, request.tier, force=request.force)
             job.start(node.store.context.nursery, work)
-        await job.wait()
+        try:
+            await job.wait()
+        except NotFoundError:
+            if not request.join:  # otherwise the removal has ended between two requests
+                raise
         return api.RemovalProgress(not job.is_running)
 
     async def run_transitions(

@@ -104,7 +104,9 @@ def apply(node, declaration, *options, status=0):
 
 
 def export(node):
-    return yaml.safe_load(node.storectl("export").stdout)
+    text = node.storectl("export").stdout
+    assert text.startswith("# This is not a full backup")
+    return yaml.safe_load(text)
 
 
 def status_of(node, access_key, secret, method, path):

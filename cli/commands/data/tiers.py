@@ -9,7 +9,7 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, STATE
 from cli.exits import fail
-from cli.output.console import paragraph, show, table
+from cli.output.console import paragraph, show, table, warn
 from cli.output.text import format_size, plural
 from cluster.admin.api import tiers as api
 
@@ -67,8 +67,16 @@ def tier_run(*, bucket: str, state: Path | None) -> None:
 )
 @STATE
 def tier_remove(*, name: str, force: bool, state: Path | None) -> None:
-    """Remove a tier that no version and no lifecycle rule uses. This lists the versions of all buckets."""
+    """Remove a tier that no version and no lifecycle rule uses.
+
+    This lists the versions of all buckets, which can take hours. The node continues if the command is interrupted. If
+    the node stops, the tier stays readable but takes no new data, until the command is run again.
+    """
     done = call_node(state, api.RemoveTier(name, force))
+    if not done.is_finished:
+        paragraph(
+            "still looking for versions on the tier; if this is interrupted, run the command again"
+        )
     while not done.is_finished:
         done = call_node(state, api.RemoveTier(name, force, join=True))
     paragraph(f"tier {name} removed")
@@ -92,3 +100,8 @@ def _print_tiers(tiers: Sequence[api.TierInfo]) -> None:
             for one in tiers
         ),
     )
+    for name in (one.tier for one in tiers if one.is_being_removed):
+        warn(
+            f"tier {name} takes no new data: finish its removal with `storectl tier remove {name}`, or keep it by "
+            "repeating its `storectl tier add`"
+        )

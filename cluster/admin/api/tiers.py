@@ -58,7 +58,7 @@ class RemoveTier(AdminRequest[RemovalProgress], frozen=True):
     """Removes a tier that no version and no lifecycle rule uses. It answers within 30 seconds.
 
     With `force`, copies that have yet to be deleted are left on the remote. With `join`, it waits for the removal that
-    an earlier request has begun on this node.
+    an earlier request has begun on this node, or else begins it again, and succeeds if the tier is gone.
     """
 
     route = "POST /tier/remove"
