@@ -144,7 +144,7 @@ class Config:
     upload_days: int = _setting(
         "s3.upload_days",
         7,
-        "Incomplete multipart uploads are aborted after this many days. 0 keeps them indefinitely.",
+        "Incomplete multipart uploads that no lifecycle rule covers are aborted after this many days. 0 keeps them.",
     )
     requests_per_address: float = _setting(
         "s3.requests_per_address",

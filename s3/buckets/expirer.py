@@ -37,7 +37,7 @@ from s3.buckets.lifecycle import (
     expired_versions,
     facts_of,
 )
-from s3.buckets.replication import PENDING, replication_status
+from s3.buckets.replication import awaits_replication
 from s3.buckets.settings import settings_of
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.lock import may_remove
@@ -70,7 +70,7 @@ class _ClockDoubtError(Exception):
 
 @attrs.frozen(kw_only=True)
 class ExpirySettings:
-    """The settings of the expirer. An upload is aborted after `upload_days` even without a rule; 0 disables that."""
+    """The settings of the expirer. An upload that no rule covers is aborted after `upload_days`; 0 disables that."""
 
     day_seconds: float = DAY_SECONDS  # shorter for tests
     upload_days: int = 7
@@ -250,7 +250,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
 
         The version stays if it has changed since it was listed, or if it has yet to be replicated.
         """
-        if replication_status(bucket, key, version) == PENDING:
+        if awaits_replication(bucket, key, version):
             return False
         version_id: bytes | None = version.version_id or NULL_VERSION
         expect = (

@@ -170,13 +170,16 @@ def expired_upload(
     day_seconds: float,
     default_days: int,
 ) -> bool:
-    """Returns whether an incomplete upload is due to be aborted, by a rule or after `default_days` (0 for never)."""
+    """Returns whether an incomplete upload is due to be aborted.
+
+    `default_days` (0 for never) applies only to the uploads that no rule covers.
+    """
     days = [
         r.upload_days
         for r in rules
         if r.enabled and r.upload_days is not None and key.startswith(r.prefix)
     ]
-    if default_days:
+    if default_days and not days:
         days.append(default_days)
     return bool(days) and due_at(begun, min(days), day_seconds) <= now
 

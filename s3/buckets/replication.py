@@ -122,5 +122,15 @@ def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
     return next((status for status in (PENDING, COMPLETED) if status in found), "")
 
 
+def awaits_replication(bucket: Bucket, key: bytes, version: Version) -> bool:
+    """Returns whether a destination lacks a version that it should have, so that this may be the only copy.
+
+    A version that was refused counts, because it is tried again. One with SSE-C does not, because it is never sent.
+    """
+    if replication_status(bucket, key, version) not in {PENDING, FAILED}:
+        return False
+    return decode(version.attributes).encryption.algorithm != CUSTOMER
+
+
 def _has_tags(meta: ObjectMeta, tags: Mapping[str, str]) -> bool:
     return all(meta.tags.get(name) == value for name, value in tags.items())

@@ -5,6 +5,7 @@ import random
 import msgspec
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import UnavailableError
 from cluster.objects.model import Quota
@@ -20,7 +21,10 @@ from s3.buckets.lifecycle import (
 )
 from s3.buckets.replication import REPLICATION, Replication, ReplicationRule
 from s3.buckets.settings import change_settings
+from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
+from s3.objects.imports import ChangeTimes
+from s3.objects.metadata import ObjectMeta, ReplicaState, encode
 from tests.s3.client import Client
 from tests.s3.fake_objects import START_MS, FakeObjects
 from tests.s3.ops.test_versioning import configuration
@@ -129,6 +133,7 @@ def test_uploads_are_given_up():
     rules = parsed(rule(action, "<Filter><Prefix>a</Prefix></Filter>"))
     for key, days_old, default, gone in (
         ("a", 4, 7, True), ("a", 1, 7, False), ("b", 4, 7, False), ("b", 9, 7, True), ("b", 99, 0, False), ("a", 4, 0, True),
+        ("a", 1.9, 1, False), ("b", 1.9, 1, True),
     ):  # fmt: skip
         begun = NOON - days_old * DAY_SECONDS
         assert expired_upload(rules, key, begun, NOON, DAY_SECONDS, default) is gone, (
@@ -401,19 +406,34 @@ async def test_a_round_that_cannot_list_the_buckets_is_repeated_soon(autojump_cl
     assert len(began) == 2
 
 
-async def test_a_version_that_waits_for_replication_does_not_expire(autojump_clock):
+SENDS = ReplicationRule(rule_id="", enabled=True, bucket="there", prefix="w", existing=True)
+TO_WEST = Replication(remote="west", rules=(SENDS,))
+UNSENT = ReplicaState(TO_WEST.destination_id("there"))
+
+
+@pytest.mark.parametrize(
+    ("meta", "count"),
+    [
+        (ObjectMeta(), 2),
+        (ObjectMeta(replicas=(replace(UNSENT, has_failed=True),)), 2),
+        (ObjectMeta(replicas=(replace(UNSENT, is_stored=True, sent=ChangeTimes()),)), 1),
+        (ObjectMeta(encryption=Encryption(CUSTOMER)), 1),
+    ],
+    ids=["pending", "refused", "completed", "SSE-C"],
+)
+async def test_a_version_that_waits_for_replication_does_not_expire(autojump_clock, meta, count):
     client, events = Client(), []
     await client("PUT", "/bkt")
     await client("PUT", "/bkt", "versioning", body=configuration("Enabled"))
     await client("PUT", "/bkt", "lifecycle", body=document(rule(OLD.format(""))))
+    bucket = await client.objects.get_bucket("bkt")
     for key in "waits", "waits", "other", "other":
         await client("PUT", f"/bkt/{key}")
-    sends = ReplicationRule(rule_id="", enabled=True, bucket="there", prefix="w", existing=True)
-    change = change_settings(REPLICATION.set_to(Replication(remote="west", rules=(sends,))))
-    await client.objects.change_bucket(await client.objects.get_bucket("bkt"), change)
+        await client.objects.change_attributes(bucket, key.encode(), None, lambda _: encode(meta))
+    await client.objects.change_bucket(bucket, change_settings(REPLICATION.set_to(TO_WEST)))
     await expirer(client.objects, START_MS / 1000 + 99 * DAY_SECONDS, events).run_once()
     kept = (await client("GET", "/bkt", "versions")).texts("Version/Key")
-    assert kept == ["other", "waits", "waits"]
+    assert kept == ["other", *["waits"] * count]
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])
