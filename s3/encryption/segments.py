@@ -7,6 +7,7 @@ object's key is stored in its metadata, wrapped with a key-encryption key of the
 import hashlib
 import hmac
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
@@ -93,19 +94,25 @@ def decrypt(segment: Segment, ciphertext: bytes) -> memoryview:
     return memoryview(plaintext)[segment.start : segment.stop]
 
 
-def find_segments(regions: Sequence[Region], start: int, stop: int) -> tuple[int, list[Segment]]:
-    """Returns the offset in the ciphertext and the segments that cover bytes start..stop-1 of the plaintext."""
-    plain = stored = 0
-    first, found = 0, list[Segment]()
+def find_segments(
+    regions: Sequence[Region], start: int, stop: int
+) -> tuple[range, Iterator[Segment]]:
+    """Returns the offsets in the ciphertext and the segments that cover bytes start..stop-1 of the plaintext.
+
+    The segments are made on demand, because a terabyte has 15 million of them.
+    """
+    plain = stored = first = last = 0
+    found: list[Iterator[Segment]] = []
     for region in regions:
         low, high = max(start - plain, 0), min(stop - plain, region.size)
         if low < high:
             if not found:
                 first = stored + low // SEGMENT * _STORED
-            found += list_segments(region, low, high)
+            last = stored + min(-(-high // SEGMENT) * _STORED, stored_size(region.size))
+            found.append(list_segments(region, low, high))
         plain += region.size
         stored += stored_size(region.size)
-    return first, found
+    return range(first, last), chain.from_iterable(found)
 
 
 def list_segments(region: Region, low: int, high: int) -> Iterator[Segment]:

@@ -333,9 +333,8 @@ class _DecryptedObject:
         key = await self._find_key()
         parts = await self._found.parts() if self.version.upload_id is not None else None
         regions = find_regions(key, self.version.size, parts)
-        first, segments = find_segments(regions, start, stop)
-        last = first + sum(segment.stored for segment in segments)
-        return _DecryptingReader(await self._found.open(first, last), segments)
+        span, segments = find_segments(regions, start, stop)
+        return _DecryptingReader(await self._found.open(span.start, span.stop), segments)
 
 
 def find_regions(key: bytes, size: int, parts: Sequence[PartOutline] | None) -> list[Region]:
@@ -354,8 +353,8 @@ def part_size(part: PartOutline) -> int:
 class _DecryptingReader:
     """A Reader that decrypts one segment at a time, so that a slow client holds little memory."""
 
-    def __init__(self, stored: Reader, segments: Sequence[Segment]) -> None:
-        self._stored, self._segments = stored, iter(segments)
+    def __init__(self, stored: Reader, segments: Iterator[Segment]) -> None:
+        self._stored, self._segments = stored, segments
         self._returned: list[memoryview] = []
         self._next: Segment | None = next(self._segments, None)
         self._pieces: list[bytes] = []  # of the next segment

@@ -1,5 +1,7 @@
 """Encrypted objects look like others to clients, and like noise to whoever has the drives."""
 
+import tracemalloc
+
 import pytest
 from hypothesis import given, strategies as st
 
@@ -206,12 +208,24 @@ def test_any_range_of_any_parts_is_found(sizes, data):
     assert len(kept) == sum(map(stored_size, sizes))
     start = data.draw(st.integers(0, len(whole)))
     stop = data.draw(st.integers(start, len(whole)))
-    at, segments = find_segments(regions, start, stop)
-    found = b""
+    span, segments = find_segments(regions, start, stop)
+    at, found = span.start, b""
     for segment in segments:
         found += decrypt(segment, kept[at : at + segment.stored])
         at += segment.stored
-    assert found == whole[start:stop]
+    assert (found, at) == (whole[start:stop], span.stop)
+
+
+def test_reading_a_large_object_begins_without_listing_its_segments():
+    regions = [Region(KEY, 5 << 30)] * 4
+    tracemalloc.start()
+    try:
+        span, segments = find_segments(regions, 0, 20 << 30)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 100_000
+    assert (span, next(segments).number) == (range(stored_size(20 << 30)), 0)
 
 
 def test_a_key_is_wrapped_and_fits_only_its_data_key():
