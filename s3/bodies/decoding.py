@@ -64,8 +64,11 @@ class SignedBody:
         self._form = verified.payload
         self._decoder: ChunkDecoder | None = None
         self.size_hint: int | None = raw.length
+        self._decoded_length = _decoded_length(head)
         if self._form in aws_chunked.FORMS:
-            self.size_hint = _decoded_length(head)
+            if self._decoded_length is None:
+                raise S3Error("MissingContentLength")
+            self.size_hint = self._decoded_length
             trailer = (head.headers.get(b"x-amz-trailer") or "").strip().lower().encode() or None
             self._decoder = ChunkDecoder(self._form, verified, self.size_hint, trailer)
         elif self._form.startswith("STREAMING-"):
@@ -162,6 +165,12 @@ class SignedBody:
         """Verifies the body after its last byte. If this raises S3Error, the body must not be committed."""
         if self._decoder is None and self.size_hint is not None and size != self.size_hint:
             raise S3Error("IncompleteBody")
+        if self._decoded_length not in {None, size}:  # the framing would be stored as data
+            raise S3Error(
+                "InvalidRequest",
+                "The length of the body is not x-amz-decoded-content-length. "
+                "An aws-chunked body needs a STREAMING form in x-amz-content-sha256.",
+            )
         if self._decoder is not None and self._decoder.signatures is not None:
             self._decoder.signatures.digest()
         md5 = self._md5.digest()
@@ -218,10 +227,10 @@ class SignedBody:
         )
 
 
-def _decoded_length(head: RequestHead) -> int:
+def _decoded_length(head: RequestHead) -> int | None:
     text = head.headers.get(b"x-amz-decoded-content-length")
     if text is None:
-        raise S3Error("MissingContentLength")
+        return None
     if not re.fullmatch(r"[0-9]{1,19}", text):
         raise S3Error("InvalidArgument", "x-amz-decoded-content-length is not a number.")
     return int(text)

@@ -35,6 +35,7 @@ from s3.signatures.sigv4 import (
 
 _HEADERS = frozenset({
     "content-type", "content-disposition", "content-encoding", "content-language", "cache-control", "expires",
+    "content-md5",
 })  # fmt: skip
 _SIGNATURE_FIELDS = frozenset({
     "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature", "x-amz-security-token",

@@ -204,6 +204,8 @@ MD5 = base64.b64encode(hashlib.md5(b"hello").digest()).decode()
         (SHA, {"x_amz_checksum_crc32": "AAAA"}, "InvalidRequest"),
         (SHA, {"x_amz_checksum_crc32": CRC, "x_amz_checksum_sha1": CRC}, "InvalidRequest"),
         (SHA, {"x_amz_trailer": "x-amz-checksum-crc32"}, "MalformedTrailerError"),
+        ("UNSIGNED-PAYLOAD", {"x_amz_decoded_content_length": "5"}, None),
+        ("UNSIGNED-PAYLOAD", {"x_amz_decoded_content_length": "0"}, "InvalidRequest"),
         ("nonsense", {}, "InvalidArgument"),
         ("STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD", {}, "NotImplemented"),
         ("STREAMING-UNSIGNED-PAYLOAD-TRAILER", {}, "MissingContentLength"),

@@ -110,6 +110,7 @@ def allowing(*conditions, **changes):
 
 
 IMAGES = allowing(["starts-with", "$Content-Type", "image/"])
+CONTENT_MD5 = {"Content-MD5": "mgNkuembtIDdJeHwKEyFVQ=="}  # of b"content"
 
 
 @pytest.mark.parametrize(
@@ -145,6 +146,8 @@ IMAGES = allowing(["starts-with", "$Content-Type", "image/"])
         (POLICY | {"expiration": "2013-06-01T00:00:00.000Z"}, {"key": "in/k"}, b"content", "204"),
         (IMAGES, {"key": "in/k", "Content-Type": "image/png, image/gif"}, b"content", "204"),
         (IMAGES, {"key": "in/k", "Content-Type": "image/png,text/html"}, b"content", "403 AccessDenied"),
+        (allowing(CONTENT_MD5), {"key": "in/k", **CONTENT_MD5}, b"content", "204"),
+        (allowing(CONTENT_MD5), {"key": "in/k", **CONTENT_MD5}, b"contend", "400 BadDigest"),
         ([], {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
     ],
 )  # fmt: skip
