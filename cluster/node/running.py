@@ -141,7 +141,7 @@ class Node:
         if all(entry.node != self.plan.node for entry in self.layout.nodes):
             return True
         peers = self.core.peers.known()
-        refusals = sum(NOT_A_MEMBER in peer.reason for peer in peers)
+        refusals = sum(NOT_A_MEMBER in peer.refusal for peer in peers)
         return 2 * refusals > len(peers) and not any(peer.is_up for peer in peers)
 
     def is_assigned(self, number: int) -> bool:

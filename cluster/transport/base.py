@@ -40,7 +40,10 @@ class PeerDownError(TransportError):
 
 
 class PeerRefusedError(PeerDownError):
-    """The peer refuses this node, or is not the node that was dialled. Trying another protocol would not help."""
+    """The peer refuses this node, or is not the node that was dialled. Trying another protocol would not help.
+
+    The message may quote the peer only if it has been authenticated, because callers act on what it says.
+    """
 
     def __init__(self, reason: str, wall_ms: int | None = None) -> None:
         super().__init__(reason)

@@ -1,22 +1,31 @@
-"""Strangers can neither use up the slots of the peer port, nor make two nodes answer each other."""
+"""Strangers cannot use up a node's slots, memory or time, stop its service, or make two nodes answer each other."""
 
 import socket
+import ssl
 from collections import Counter
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, closing, suppress
+from itertools import count
 from random import Random
 
 import pytest
 import trio
 from hypothesis import example, given, strategies as st
 
+from cluster.base.clock import HybridClock
+from cluster.drives.remote.node import CallerIdentity, RemoteNode
+from cluster.layout.document import EXCLUDED
 from cluster.transport import acceptor
-from cluster.transport.quic import listener
+from cluster.transport.base import PeerDownError, StreamBrokenError, Traffic
+from cluster.transport.greeting import Hello, send_hello
+from cluster.transport.quic import listener, pump
 from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.path import ProbeResponder, probe_path
 from cluster.transport.quic.udp import UdpSocket
 from cluster.transport.slots import FairSlots
-from cluster.transport.tls.contexts import make_joining_context
-from tests.transport.networks import ONE, TWO, Cluster, issue
+from cluster.transport.tls.contexts import make_client_context, make_joining_context
+from cluster.transport.tls.identity import make_authority
+from cluster.transport.tls.stream import TlsStream
+from tests.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue
 from tests.transport.test_hostile import place
 from tests.transport.test_peer_transport import ask, in_time, serving, wait_until
 
@@ -161,3 +170,80 @@ async def test_no_datagram_that_a_node_sends_in_reply_is_answered_by_another_nod
                 pytest.fail(f"a reply was answered: {await forged.recv(20)}")
         first.close()
         last.close()
+
+
+@pytest.mark.parametrize("stage", ["joining", "greeting", "multiplexing"])
+@in_time
+async def test_close_notify_ends_a_connection(few_slots, stage):
+    """OpenSSL reads nothing after it, so whatever followed would pile up in memory."""
+    cluster = Cluster()
+    member = issue(cluster.authority, ONE)
+    context = make_joining_context() if stage == "joining" else make_client_context(member)
+    async with cluster.open(TWO, timeout_seconds=600) as two, trio.open_nursery() as nursery:
+
+        async def listen(channel):
+            with suppress(StreamBrokenError):
+                await channel.receive()
+
+        nursery.start_soon(two.serve_joining, listen)
+        async with await trio.open_tcp_stream(*place(cluster, TWO)) as tcp:
+            tls = TlsStream(tcp, context)
+            await tls.do_handshake()
+            if stage == "joining":
+                await tls.receive_some()
+            elif stage == "multiplexing":
+                await send_hello(tls, Hello(member.name, TWO, Traffic.CALLS))
+            with suppress(ssl.SSLWantReadError):
+                tls.session.unwrap()
+            await tcp.send_all(tls.outgoing.read())
+            with pytest.raises(trio.BrokenResourceError):
+                await flood(tcp)
+        nursery.cancel_scope.cancel()
+
+
+async def flood(stream):
+    for _ in range(64):
+        await stream.send_all(bytes(1 << 20))
+
+
+async def test_empty_datagrams_count_towards_the_reads_of_one_turn():
+    with (
+        closing(UdpSocket(socket.AF_INET, bind=("127.0.0.1", 0))) as udp,
+        closing(UdpSocket(socket.AF_INET, peer=udp.address)) as stranger,
+    ):
+        for data in (*[b""] * pump._MAX_READS, b"\x01next turn"):
+            stranger.send(data, udp.address)
+        await udp.wait_readable()
+        pump.Pump(udp)._read(router=None)  # nothing may reach it
+        await udp.wait_readable()
+        assert udp.receive()[0] == b"\x01next turn"
+
+
+@pytest.mark.parametrize("is_member", [False, True])
+@in_time
+async def test_only_a_member_can_tell_a_node_that_it_is_excluded(monkeypatch, is_member):
+    cluster, excluded = Cluster(), trio.Event()
+    theirs = Cluster(cluster.authority if is_member else make_authority(CLUSTER, NOW_MS))
+    theirs.addresses = cluster.addresses
+    monkeypatch.setattr(Cluster, "why_refused", lambda _, node: EXCLUDED if node == ONE else "")
+    take_events = listener.QuicLink.take_events
+
+    def close_during_handshake(link):
+        if not link.core.configuration.is_client:
+            link.core.close(
+                frame_type=0, reason_phrase=EXCLUDED
+            )  # a transport error keeps its text
+        take_events(link)
+
+    if not is_member:
+        monkeypatch.setattr(listener.QuicLink, "take_events", close_during_handshake)
+    async with cluster.open(ONE, prefer="quic") as one, theirs.open(TWO):
+        me = CallerIdentity(
+            cluster=CLUSTER, node=ONE, epoch=lambda: 1, start=1, on_excluded=excluded.set
+        )
+        clock = HybridClock(cluster.runtime.wall_ms, 1)
+        peer = RemoteNode(one, TWO, me=me, clock=clock, runtime=cluster.runtime, numbers=count())
+        with pytest.raises(PeerDownError, match="excluded by a forced recovery"):
+            await peer.open(Traffic.CALLS)
+        assert excluded.is_set() == is_member
+        assert (EXCLUDED in peer.refusal) == is_member

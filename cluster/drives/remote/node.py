@@ -90,7 +90,7 @@ class RemoteNode:
         numbers: "count[int]",
         settings: PeerSettings | None = None,
     ) -> None:
-        """`numbers` generates the RPC numbers, and must be shared by all clients in this process."""
+        """`numbers` generates the RPC numbers, and must be shared by all clients for this peer in this process."""
         self._transport, self.peer, self._me = transport, peer, me
         self._clock, self._runtime, self._numbers = clock, runtime, numbers
         self.settings = settings if settings is not None else PeerSettings()
@@ -106,6 +106,7 @@ class RemoteNode:
         self.wall_clock: ClockReading | None = None  # None if the last ping failed
         self._clock_read_at = -math.inf
         self._latency = SmoothedLatency()
+        self._refusal = ""
 
     @property
     def name(self) -> str:
@@ -123,6 +124,11 @@ class RemoteNode:
     def reason(self) -> str:
         """Why the peer is down; empty while it is up."""
         return self.monitor.detector.reason
+
+    @property
+    def refusal(self) -> str:
+        """The reason if it is a refusal, or else empty. Unlike `reason`, it holds no text that a stranger has chosen."""
+        return self._refusal if self._refusal == self.reason else ""
 
     def state(self, drive: DriveId) -> DriveState:
         """Returns the drive's state as of the latest reply, or MISSING if it is unknown or the peer is down."""
@@ -162,10 +168,13 @@ class RemoteNode:
             if drive in pong.states
         }
 
-    def _mark_down(self, reason: str, *, is_refusal: bool = False) -> None:
-        if EXCLUDED in reason:
+    def _mark_down(self, problem: str, error: Exception) -> None:
+        reason = f"node {self.name} {problem}: {error}"
+        # Other errors may quote a server that has not been authenticated, such as its reason for closing a connection.
+        self._refusal = reason if isinstance(error, (PeerRefusedError, RefusedError)) else ""
+        if EXCLUDED in self._refusal:
             self._me.on_excluded()
-        self.monitor.mark_down(reason, is_refusal=is_refusal)
+        self.monitor.mark_down(reason, is_refusal=isinstance(error, PeerRefusedError))
 
     def _note_clock(self, reading: ClockReading) -> None:
         self.wall_clock, self._clock_read_at = reading, trio.current_time()
@@ -204,10 +213,9 @@ class RemoteNode:
         try:
             return Call(await self._transport.open_stream(self.peer, traffic, size))
         except PeerDownError as error:
-            is_refusal = isinstance(error, PeerRefusedError)
             if isinstance(error, PeerRefusedError) and error.wall_ms is not None:
                 self._note_clock(ClockReading(error.wall_ms - self._runtime.steady_ms()))
-            self._mark_down(f"node {self.name} cannot be reached: {error}", is_refusal=is_refusal)
+            self._mark_down("cannot be reached", error)
             raise
 
     async def ask(self, request: rpc.NodeRequest) -> rpc.NodeReply:
@@ -347,7 +355,7 @@ class RemoteNode:
         except PeerDownError:
             return  # `open` has marked the peer down
         except CALL_ERRORS as error:
-            self._mark_down(f"node {self.name} does not answer: {error}")
+            self._mark_down("does not answer", error)
             return
         self._latency.add(trio.current_time() - asked_at)
         # Assume that the peer read its clock halfway through the round trip.

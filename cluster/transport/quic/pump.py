@@ -94,6 +94,8 @@ class Pump:
             if received is None:
                 break
             data, address = received
+            if not data:
+                continue
             if not data[0] & 0xC0:  # not a QUIC packet (RFC 9000, section 17)
                 router.answer(data, address)
             elif (link := router.find(data, address)) is not None:

@@ -91,7 +91,7 @@ class UdpSocket:
         await trio.lowlevel.wait_readable(self._socket)
 
     def receive(self) -> tuple[bytes, Address] | None:
-        """Returns the next non-empty datagram and its sender, or None if none is pending."""
+        """Returns the next datagram, which may be empty, and its sender, or None if none is pending."""
         while True:
             try:
                 data, ancillary, _, sender = self._socket.recvmsg(65535, 128)
@@ -106,8 +106,7 @@ class UdpSocket:
             for level, kind, value in ancillary:
                 if level == self._pktinfo.level and kind == self._pktinfo.kind:
                     self._remember_source(address, self._pktinfo.to_send(value))
-            if data:
-                return data, address
+            return data, address
 
     def _remember_source(self, address: Address, source: bytes) -> None:
         if self._replies_from.get(address) != source:

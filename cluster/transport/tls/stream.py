@@ -15,7 +15,8 @@ class TlsStream(Stream):
     """A TLS stream. Call `do_handshake` first. One task may send while another receives.
 
     Neither side sends close_notify. The protocols above mark their own ends, and treat the end of the stream as a lost
-    connection, so truncation is detected.
+    connection, so truncation is detected. If a stranger sends one, that ends the stream: OpenSSL consumes no input
+    after it, so any further bytes would pile up in memory.
     """
 
     def __init__(
@@ -24,6 +25,7 @@ class TlsStream(Stream):
         self._transport = transport
         self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.session = context.wrap_bio(self.incoming, self.outgoing, server_side=server_side)
+        self._has_ended = False  # close_notify has arrived
 
     @property
     def protocol(self) -> str | None:
@@ -70,7 +72,10 @@ class TlsStream(Stream):
     def decrypt(self, data_untrusted: bytes) -> bytes:
         """Decrypts received bytes, and returns the data of all complete records. Raises trio.BrokenResourceError."""
         self.incoming.write(data_untrusted)
-        return self._read(sys.maxsize)
+        data = self._read(sys.maxsize)
+        if self._has_ended:
+            raise trio.BrokenResourceError("the peer has closed the TLS session")
+        return data
 
     async def wait_send_all_might_not_block(self) -> None:
         """See trio.abc.SendStream."""
@@ -81,7 +86,7 @@ class TlsStream(Stream):
         limit = max_bytes or _RECEIVE_BYTES
         while True:
             data = self._read(limit)
-            if data:
+            if data or self._has_ended:
                 await trio.lowlevel.checkpoint()
                 return data
             if not await self._receive_records():
@@ -91,13 +96,14 @@ class TlsStream(Stream):
         """Decrypts the complete records that have arrived."""
         pieces, size = [], 0
         try:
-            while size < limit:
+            while size < limit and not self._has_ended:
                 pieces.append(self.session.read(min(RECORD_BYTES, limit - size)))
                 size += len(pieces[-1])
-                if not pieces[-1]:
-                    break
-        except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+                self._has_ended = not pieces[-1]
+        except ssl.SSLWantReadError:
             pass
+        except ssl.SSLZeroReturnError:
+            self._has_ended = True
         except ssl.SSLError as error:
             raise trio.BrokenResourceError(f"TLS failed: {error}") from error
         return b"".join(pieces)

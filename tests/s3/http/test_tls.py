@@ -199,6 +199,18 @@ async def encrypting_client(world):
         incoming.write(await stream.receive_some())
 
 
+async def test_close_notify_ends_the_connection(tmp_path):
+    """OpenSSL reads nothing after it, so whatever followed would pile up in memory."""
+    async with serving(tmp_path) as world:
+        stream, tls, _, outgoing = await encrypting_client(world)
+        with contextlib.suppress(ssl.SSLWantReadError):
+            tls.unwrap()
+        await stream.send_all(outgoing.read())
+        await read_all(stream)
+        await stream.aclose()
+        await until(lambda: not world.server._connections)
+
+
 @pytest.mark.parametrize(("record_bytes", "segment_bytes"), [(1, 1 << 20), (5000, 97)])
 async def test_records_and_segments_may_have_any_size(tmp_path, record_bytes, segment_bytes):
     body = BODY[:10_000]
