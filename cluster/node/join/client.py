@@ -74,16 +74,14 @@ async def try_tokens(
     """Asks each seed once, with the token that it has issued. Returns the first admission, or else the reasons."""
     reasons = {}
     for seed, token in tokens.items():
-        reasons[seed] = "it does not answer"
-        with trio.move_on_after(JOINING_SECONDS):
-            try:
-                reply = await _ask(seed, token, request, runtime)
-            except (PeerDownError, StreamBrokenError, IdentityError, JoinError) as error:
-                reasons[seed] = str(error)
-                continue
-            if isinstance(reply, JoinAccepted):
-                return reply
-            reasons[seed] = reply.reason
+        try:
+            reply = await _ask(seed, token, request, runtime)
+        except (PeerDownError, StreamBrokenError, IdentityError, JoinError) as error:
+            reasons[seed] = str(error)
+            continue
+        if isinstance(reply, JoinAccepted):
+            return reply
+        reasons[seed] = reply.reason
     return "; ".join(f"seed {seed}: {reason}" for seed, reason in reasons.items())
 
 
@@ -92,9 +90,11 @@ async def _ask(
 ) -> JoinAccepted | JoinRefused | JoinPending:
     host, port = split_address(seed)
     now_ms, pin = runtime.wall_ms(), decode_token(token).authority
-    async with open_join_channel(host, port, pin, now_ms) as (channel, _):
-        await channel.send(encode_join_message(replace(request, token=token, now_ms=now_ms)))
-        return decode_reply(await channel.receive(MAX_REPLY_BYTES))
+    with trio.move_on_after(JOINING_SECONDS):
+        async with open_join_channel(host, port, pin, now_ms) as (channel, _):
+            await channel.send(encode_join_message(replace(request, token=token, now_ms=now_ms)))
+            return decode_reply(await channel.receive(MAX_REPLY_BYTES))
+    raise PeerDownError("it does not answer")
 
 
 def check_seeds(seeds: Sequence[str]) -> None:
