@@ -4,6 +4,7 @@ This is the common base of the storage process (cluster.node.core) and the gatew
 """
 
 import abc
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count
 
@@ -110,7 +111,8 @@ class Coordinator(abc.ABC):
         self.gossip = Gossip(
             self.agreement, self.addresses, self._ping_now, self._list_suspects, runtime.emit
         )
-        self._call_numbers = count()
+        # One sequence for each peer, so that RPCs to others do not advance its replay window. It outlives the client.
+        self._call_numbers: defaultdict[NodeId, count[int]] = defaultdict(count)
         self._identity = CallerIdentity(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch,
             start=runtime.rng.getrandbits(63), on_newer=self.gossip.fetch_layout,
@@ -229,7 +231,7 @@ class Coordinator(abc.ABC):
     def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:
         return RemoteNode(
             self._transport, node, me=self._identity, clock=self.clock, runtime=self.runtime,
-            numbers=self._call_numbers, settings=settings or self._settings.peers,
+            numbers=self._call_numbers[node], settings=settings or self._settings.peers,
         )  # fmt: skip
 
     def _make_drive(

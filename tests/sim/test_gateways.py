@@ -7,6 +7,9 @@ import pytest
 import trio
 
 from cluster.base.clock import MAX_SKEW_MS, Ballot
+from cluster.drives.remote.messages import Ping, Pong
+from cluster.transport.base import Traffic
+from cluster.transport.rpc.replay import WINDOW
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.gateways import GatewayWorld, gateway_scenario
@@ -127,5 +130,21 @@ def test_the_replacement_of_a_gateway_speeds_up_anti_entropy_on_all_nodes():
         world.start_gateway(FIRST, 0)
         await trio.sleep(3)
         assert [count() - 1 for count in counters] == before
+
+    in_quiet_world(work)
+
+
+def test_rpcs_to_other_nodes_do_not_make_a_delayed_rpc_a_duplicate():
+    async def work(world, bucket):
+        peers, ping = world.processes[FIRST].peers, Ping({}, is_from_gateway=False)
+        second = peers.node(SECOND)
+        delayed = second.encode(ping, 10)
+        for _ in range(WINDOW):
+            peers.node(THIRD).encode(ping, 10)
+        await second.ask(ping)
+        call = await second.open(Traffic.CALLS)
+        await call.send(delayed)
+        assert isinstance(await second.receive(call), Pong)
+        await call.abandon()
 
     in_quiet_world(work)
