@@ -77,7 +77,8 @@ class Authority:
 class PeerCredentials:
     """A node's certificate and key, and the CAs that it trusts, all as PEM.
 
-    There are two CAs during a rotation. The constructor raises IdentityError if the parts do not belong together.
+    A node trusts exactly one CA, that of its cluster. The constructor raises IdentityError if the parts do not belong
+    together.
     """
 
     certificate: bytes
