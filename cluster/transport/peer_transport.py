@@ -42,7 +42,7 @@ from cluster.transport.sockets import NetworkSockets, open_sockets
 from cluster.transport.tls.identity import PeerCredentials
 from cluster.transport.tls.keyring import Keyring
 
-_RETURN_SECONDS = 10.0  # how often the preferred protocol is tried again after a fallback
+_REDIAL_SECONDS = 10.0  # between attempts to replace a fallback or a nearly spent connection
 # Streams with fewer bytes are cheaper on the multiplexed connection, where they share system calls.
 _DEDICATED_BYTES = 64 << 10
 # A longer stream waits for a new dedicated connection, because the multiplexer would limit it to one window for each
@@ -171,14 +171,14 @@ class PeerTransport:
         dial = self._dials.get(key)
         if dial is None:
             dial = self._dials[key] = _Dial()
-            self._background.start_soon(self._run_dial, key, dial)
+            self._background.start_soon(self._run_dial, key)
         await dial.done.wait()
         if dial.link is None:
             raise copy.copy(dial.error)  # each waiting task needs its own exception
         return dial.link
 
-    async def _run_dial(self, key: Key, dial: _Dial) -> None:
-        entry = None
+    async def _run_dial(self, key: Key) -> None:
+        dial, entry = self._dials[key], None
         try:
             entry = await self._connect(*key, self._peers.address_of(key[0]))
             dial.finish(entry.link)
@@ -190,6 +190,7 @@ class PeerTransport:
         finally:
             del self._dials[key]
             dial.done.set()
+        del dial  # it may refer to a connection that the peer dialled, which this one can outlive
         if entry is not None:
             await self._run_link(entry)
 
@@ -207,17 +208,18 @@ class PeerTransport:
         if entry is not None:
             await self._run_link(entry)
 
-    async def _leave_fallbacks(self) -> None:
+    async def _replace_links(self) -> None:
         """Dials the preferred protocol again wherever it has failed, since the cause is often a brief stall.
 
-        It dials one peer at a time, because many handshakes at once would cause the next stall.
+        It also dials a successor for each connection whose stream numbers are running out. It dials one peer at a time,
+        because many handshakes at once would cause the next stall.
         """
         while True:
-            await trio.sleep(_RETURN_SECONDS)
-            for old in self._links.find_fallbacks():
+            await trio.sleep(_REDIAL_SECONDS)
+            for old in self._links.find_replaceable():
                 with suppress(PeerDownError):
                     entry = await self._connect(
-                        old.peer, old.traffic, old.address, may_fall_back=False
+                        old.peer, old.traffic, old.address, may_fall_back=old.link.is_nearly_spent
                     )
                     self._background.start_soon(self._run_link, entry)
 
@@ -253,6 +255,7 @@ class PeerTransport:
         dial = self._dials.get((entry.peer, entry.traffic))
         if dial is not None and not entry.gateway:
             dial.finish(entry.link)
+        del dial  # see _run_dial
         try:
             await entry.link.run()
         finally:
@@ -346,7 +349,7 @@ class PeerTransport:
         """Starts accepting peers on the sockets and sending keepalives."""
         services: dict[str, Callable[[], Awaitable[object]]] = {
             "keepalive": self._sweep,
-            "the return from fallbacks": self._leave_fallbacks,
+            "the replacement of connections": self._replace_links,
         }
         for udp in sockets.udp:
             self._quic.append(QuicListener(udp, self._keyring, rng, self._acceptor.accept_quic))

@@ -21,6 +21,8 @@ REPLY_WINDOW: Final = 3 << 20
 MAX_PAYLOAD: Final = STREAM_WINDOW  # so that one write of a stream is one frame
 LINK_WINDOW: Final = 32 << 20
 MAX_STREAMS: Final = 1024  # concurrent streams that each side may open
+_NUMBERS = 1 << 32  # stream numbers are never reused
+_SPARE_NUMBERS = 1 << 24  # enough for two hours at 1,000 streams a second
 _LINK = 0  # the stream number of connection-level frames
 _HEADER = struct.Struct(">II")
 _CREDIT = struct.Struct(">I")
@@ -93,7 +95,17 @@ class Mux:
     @property
     def may_open(self) -> bool:
         """Whether the peer accepts one more stream."""
-        return self._ours < self._max_streams and not self._next >> 32
+        return self._ours < self._max_streams and not self.is_spent
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether this side has used all its stream numbers."""
+        return self._next >= _NUMBERS
+
+    @property
+    def is_nearly_spent(self) -> bool:
+        """Whether either side will soon have used all its stream numbers."""
+        return max(self._next, self._highest) >= _NUMBERS - _SPARE_NUMBERS
 
     def open(self) -> int:
         """Opens a stream, and returns its number."""
