@@ -11,6 +11,7 @@ from cli.chaos.versions.client import VERSIONS_BUCKET
 from cli.chaos.versions.model import Outcome, Put
 from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
+from cluster.register.age_rule import OP_TTL_MS
 from tests.replication.sites import catch_up
 from tests.soak.resources import MIB, disk_use
 from tests.soak.stores import (
@@ -26,6 +27,9 @@ from tests.soak.stores import (
 )
 
 _PATIENCE_SECONDS = 240  # for background work
+# The copy of an interrupted transition is kept until that can no longer take effect: for the time limit of a transfer
+# of 3 MB (60 + 46 s) and the lifetime of its commit, and then for the grace period (30 s). Workers poll every 5 s.
+_ABANDONED_COPY_SECONDS = 60 + 46 + OP_TTL_MS / 1000 + 30 + 15
 _SMALLEST_TIERED = 128 << 10
 _STORED_PER_BYTE = 1.6  # 4+2, with checksums
 
@@ -146,6 +150,7 @@ class FinalChecks:
                 one["Key"]
                 for one in self._stores.remote_s3.list_objects_v2(Bucket=COLD).get("Contents", ())
             ],
+            _ABANDONED_COPY_SECONDS,
         )
         time.sleep(max(0.0, emptied + 45 - time.monotonic()))  # the grace period, and more
         failed = sum(client.failed_bytes for client in (*self._clients, self._probes))
@@ -185,8 +190,8 @@ class FinalChecks:
     def _versions(self, bucket):
         return _list_versions(self._s3, bucket)
 
-    def _await_none(self, problem: str, find: Callable[[], Collection]):
-        deadline = time.monotonic() + _PATIENCE_SECONDS
+    def _await_none(self, problem: str, find: Callable[[], Collection], seconds=_PATIENCE_SECONDS):
+        deadline = time.monotonic() + seconds
         while (found := find()) and time.monotonic() < deadline:
             time.sleep(3)
         self._report(problem, found)
