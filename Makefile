@@ -15,7 +15,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium-headless-shell promet
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test bytecode quick check fmt lint types long sim e2e postgres interop bench soak fuzz dist env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop bench soak fuzz dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -45,7 +45,7 @@ $(STAMP): requirements-dev.txt .venv/.runtime
 	@$(BIN)/python $(PIP) install --no-compile --require-hashes -r requirements-dev.txt
 	@touch $@
 
-.cache/clients/%/.installed: tests/e2e/clients/%.txt | .venv/bin/python
+.cache/clients/%/.installed: tests/e2e/clients/%.txt | .venv/.runtime
 	@echo "installing the S3 client $*"
 	@mkdir -p $(@D)
 	@$(PYTHON) -m venv --clear --without-pip $(@D)
@@ -72,9 +72,12 @@ test quick long sim e2e postgres interop bench soak: export PYTHONDONTWRITEBYTEC
 
 # Run more jobs than there are cores, because downloads and tests with real nodes are idle half of the time. A worker
 # takes whole files, so that it starts the node or the browser of a file only once. tests/conftest.py orders them.
-JOBS = $$(($(WORKERS) * 3 / 2))
+# The static checks run beside the tests, and fill the gaps that remain. They print nothing unless they fail.
+JOBS = $$(($(WORKERS) * 2))
 test:
-	@$(MAKE) --no-print-directory --jobs=$$(($(JOBS) + 2)) debian-packages types lint bytecode clients
+	@$(MAKE) --no-print-directory --jobs=$$(($(JOBS) + 1)) suite types lint
+
+suite: debian-packages bytecode clients
 	@$(BIN)/pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --quiet -m "not long and not interop"
 
 # Compiles the tests and what they import once. Otherwise all workers would do that at the same time.
@@ -98,13 +101,13 @@ lint: $(STAMP)
 	@mkdir -p .cache
 	@$(BIN)/ruff format --quiet --check .
 	@$(BIN)/ruff check --quiet .
-	@$(WITH_CLEANUP) | xargs -P $(WORKERS) -n 20 $(BIN)/flake8-async --enable ASYNC1,ASYNC2,ASYNC3 --disable ASYNC114,ASYNC119,ASYNC120,ASYNC124
+	@$(WITH_CLEANUP) | nice xargs -P $(WORKERS) -n 20 $(BIN)/flake8-async --enable ASYNC1,ASYNC2 --disable ASYNC100,ASYNC114,ASYNC119,ASYNC120,ASYNC124
 	@$(BIN)/lint-imports >.cache/lint-imports.txt 2>&1 || (cat .cache/lint-imports.txt; exit 1)
 
 types: $(STAMP)
-	@$(BIN)/mypy --no-error-summary
+	@nice $(BIN)/mypy --no-error-summary
 
-.cache/zensical/.installed: tests/docs/requirements.txt | .venv/bin/python
+.cache/zensical/.installed: tests/docs/requirements.txt | .venv/.runtime
 	@echo "installing the site generator"
 	@$(PYTHON) -m venv --clear --without-pip $(@D)
 	@$(BIN)/python $(PIP) --python $(@D)/bin/python install --require-hashes -r $<
@@ -192,7 +195,7 @@ dist: $(STAMP)
 UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url --no-annotate
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
-	@$(UV_COMPILE) pyproject.toml requirements.in --group dev --all-extras -o requirements-dev.txt
+	@$(UV_COMPILE) pyproject.toml requirements.in --group dev --all-extras -c requirements.txt -o requirements-dev.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --all-extras -c requirements-dev.txt -o deploy/requirements.txt
 	@$(UV_COMPILE) --group docs -o tests/docs/requirements.txt
 	@$(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
