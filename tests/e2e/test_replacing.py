@@ -128,6 +128,7 @@ def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
         check(node)
 
 
+@pytest.mark.long
 @pytest.mark.mounts
 def test_a_full_store_heals(tmp_path):
     node = NodeProcess(tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", (), {})

@@ -11,7 +11,7 @@ from tests.migrate.stores import connect
 from tests.replication.guide import COMMANDS, RESTORE, RESTORE_FROM_OTHER, Guide
 from tests.replication.sites import contents
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 def test_the_guide(tmp_path):

@@ -82,10 +82,10 @@ async def timed_requests(store, bucket, size):
     return max(times)
 
 
-@pytest.mark.parametrize("clients", [100])
-@pytest.mark.parametrize("burst", [pytest.param(0, marks=pytest.mark.long), 300 * KI])
-def test_nobody_waits_for_slow_clients(clients, burst):
-    size = 16 * MI
+@pytest.mark.long
+@pytest.mark.parametrize("burst", [0, 300 * KI])
+def test_nobody_waits_for_slow_clients(burst):
+    size, clients = 16 * MI, 100
 
     async def work(store, bucket):
         await store.put(bucket, b"key", put_request((1, size), Random(1)))

@@ -16,7 +16,7 @@ from tests.e2e.node import NodeProcess
 from tests.e2e.test_clients import in_environment
 from tests.programs import require
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 def blocks_of(guide: str, language: str) -> list[str]:
