@@ -178,6 +178,10 @@ class Face:
         return lambda *args, **options: Face(open_stage(*args, **options), died)
 
     @property
+    def drive_id(self):
+        return self._inner.drive_id
+
+    @property
     def state(self):
         return self._inner.state
 
