@@ -53,6 +53,10 @@ def exit_status_of(http_status: int) -> int:
 
 def describe_silence(state: Path | None, error: OSError) -> str:
     """Returns the message for a node that does not answer."""
+    if state is not None and isinstance(error, FileNotFoundError | ConnectionRefusedError):
+        return (
+            f"no node answers at {state}: start the node, or check that this is its state directory"
+        )
     return f"no node answers at {state or find_endpoint().url}: {error}"
 
 

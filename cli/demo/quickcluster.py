@@ -8,8 +8,8 @@ from pathlib import Path
 
 from cli.demo.administrator import ensure_administrator, loopback_address
 from cli.demo.local_cluster import CODE, DRIVES, LocalNode, StartError, start_cluster, stop_cluster
-from cli.demo.quickstart import ADMIN_PORT, read_admin_url, write_environment
-from cluster.state.directory import CREDENTIALS_FILE
+from cli.demo.quickstart import ADMIN_PORT, make_demo_directory, read_admin_url, write_environment
+from cluster.state.directory import CREDENTIALS_FILE, StateDirectory
 
 _DIRECTORY = Path("storectl-cluster")
 _NODES = 3
@@ -31,7 +31,14 @@ def main() -> int:
         )
         for number in range(_NODES)
     ]
-    _DIRECTORY.mkdir(mode=0o700, exist_ok=True)
+    make_demo_directory(_DIRECTORY)
+    # A start would overwrite the log and the process id of a node that is running.
+    if running := [node.directory.name for node in nodes if StateDirectory(node.state).is_locked]:
+        print(
+            f"storectl: the cluster in {_DIRECTORY}/ is already running ({', '.join(running)}): stop it first",
+            file=sys.stderr,
+        )
+        return 1
     # A node treats SIGHUP as a reload, and would outlive the terminal.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
@@ -42,6 +49,8 @@ def main() -> int:
         _watch_nodes(nodes)
     except StartError as error:
         print(f"storectl: {error}", file=sys.stderr)
+        if "(node.listen)" in str(error):
+            print("To use other ports: STORECTL_FIRST_PORT=9101 make cluster", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
         return 0

@@ -1,5 +1,6 @@
 """Implements `make start`: starts a node on six local directories, and prints what to try next."""
 
+import contextlib
 import json
 import os
 import shlex
@@ -9,6 +10,7 @@ import sys
 import time
 from pathlib import Path
 
+from cli import exits
 from cli.demo.administrator import ensure_administrator, loopback_address
 from cluster.state.directory import CREDENTIALS_FILE, ENDPOINT_FILE
 from cluster.state.secrets import write_private
@@ -25,19 +27,39 @@ def main() -> int:
     state = root / "storectl-state"
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
     admin = os.environ.get("STORECTL_ADMIN_LISTEN") or loopback_address(ADMIN_PORT)
-    root.mkdir(mode=0o700, exist_ok=True)
+    make_demo_directory(root)
     command = [*STORECTL_COMMAND, "node", "start", "--listen", listen, "--admin-listen", admin]
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
     # A node treats SIGHUP as a reload, and would outlive the terminal.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: node.terminate())
+    with contextlib.suppress(KeyboardInterrupt):  # the node got the signal, too
+        if endpoint := _wait_for_endpoint(node, state):
+            _print_instructions(endpoint, state)
+        elif node.poll() == exits.FAILED:  # most often, the port is taken
+            print(
+                "If the port is taken, choose another: STORECTL_NODE_LISTEN=127.0.0.1:9100 make start",
+                file=sys.stderr,
+            )
+    return _wait_for_exit(node)
+
+
+def make_demo_directory(path: Path) -> None:
+    """Creates the private directory for the drives and the state, unless it exists. Ends the command if it cannot."""
+    try:
+        path.mkdir(mode=0o700, exist_ok=True)
+    except OSError as error:
+        exits.fail(f"cannot create the directory {path.absolute()}: {error.strerror}", exits.CONFIG)
+
+
+def _wait_for_endpoint(node: "subprocess.Popen[bytes]", state: Path) -> str:
+    """Returns the node's S3 endpoint once it listens, or an empty string if it exits or takes too long."""
     deadline = time.monotonic() + _START_SECONDS
     while not (endpoint := _find_endpoint(state, node.pid)):
         if node.poll() is not None or time.monotonic() > deadline:
-            return _wait_for_exit(node)
+            break
         time.sleep(0.05)
-    _print_instructions(endpoint, state)
-    return _wait_for_exit(node)
+    return endpoint
 
 
 def _find_endpoint(state: Path, pid: int) -> str:

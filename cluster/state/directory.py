@@ -72,6 +72,21 @@ class StateDirectory(msgspec.Struct, frozen=True):
         os.close(fd)
         raise ConfigError(f"{self.path} is in use by another storectl process: stop that one first")
 
+    @property
+    def is_locked(self) -> bool:
+        """Whether a process has locked the directory. False if the directory cannot be opened."""
+        try:
+            fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+        except OSError:
+            return False
+        try:
+            fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        finally:
+            os.close(fd)
+        return False
+
     def read_record(self) -> NodeRecord | None:
         """Reads the node record, or returns None if no node has completed a start with this directory.
 

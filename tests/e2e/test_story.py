@@ -135,6 +135,10 @@ def test_the_story_of_a_cluster_is_true(clone):
     script = move(move("\n".join(others), "900", s3), "400", peers)
     with started(start, clone, environment) as said:
         sign_in_as_printed(said.read_text())
+        pids = {path: path.read_text() for path in clone.glob("storectl-cluster/node*/pid")}
+        second = shell(f"! {start} 2>&1", clone, environment)
+        assert "already running (node1, node2, node3)" in second
+        assert {path: path.read_text() for path in pids} == pids
         told = shell(script, clone, environment)
         assert told.endswith("node 2 has not seen this\n")
         assert "node 2 was killed" in said.read_text()
@@ -153,4 +157,5 @@ def test_a_port_that_is_taken_ends_the_whole_cluster_and_is_named(clone):
     assert told.returncode != 0
     assert "node 2 did not start" in told.stderr
     assert f"cannot listen at 127.0.0.1, port {s3 + 1}" in told.stderr
+    assert "STORECTL_FIRST_PORT=" in told.stderr
     assert not list(clone.glob("storectl-cluster/**/endpoint.json")), "a node still runs"
