@@ -29,10 +29,11 @@ chaos: .venv/.runtime
 
 env: $(STAMP)
 
+# A failed attempt, as on Debian without python3-venv, leaves an environment without pip, which must not be used.
 .venv/bin/python:
 	@echo "creating .venv"
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "storectl needs Python 3.11 or newer; set PYTHON=")'
-	@$(PYTHON) -m venv .venv
+	@$(PYTHON) -m venv .venv || { rm -rf .venv; exit 1; }
 
 .venv/.runtime: requirements.txt pyproject.toml | .venv/bin/python
 	@echo "installing storectl"
