@@ -25,6 +25,8 @@ from tests.transport.relay import open_relay
 from tests.transport.test_contract import read_all
 from tests.transport.test_peer_transport import ask, in_three_tries, in_time, serving, wait_until
 
+pytestmark = pytest.mark.slow  # these tests wait for real timers
+
 
 @asynccontextmanager
 async def over_relay(*, udp=True, prefer="auto", **faults):

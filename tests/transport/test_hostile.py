@@ -26,6 +26,8 @@ from tests.transport.test_contract import read_all
 from tests.transport.test_faults import over_relay
 from tests.transport.test_peer_transport import ask, in_time, serving, wait_until
 
+pytestmark = pytest.mark.slow  # these tests wait for real timers
+
 # -- pure
 
 

@@ -14,6 +14,8 @@ from cluster.transport.base import Medium, PeerDownError, PeerRefusedError, Traf
 from cluster.transport.tls.identity import key_fingerprint, make_authority
 from tests.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue, open_nodes
 
+pytestmark = pytest.mark.slow  # these tests wait for real timers
+
 STREAMS_IN_TURN = 60
 both_ways = pytest.mark.parametrize("prefer", ["quic", "tcp"])
 
