@@ -102,7 +102,7 @@ lint: $(STAMP)
 	@mkdir -p .cache
 	@$(BIN)/ruff format --quiet --check .
 	@$(BIN)/ruff check --quiet .
-	@$(WITH_CLEANUP) | nice xargs -P $(WORKERS) -n 20 $(BIN)/flake8-async --enable ASYNC1,ASYNC2 --disable ASYNC100,ASYNC114,ASYNC119,ASYNC120,ASYNC124
+	@$(WITH_CLEANUP) | nice xargs -P $(WORKERS) -n 20 $(BIN)/flake8-async --enable ASYNC1,ASYNC2,ASYNC3 --disable ASYNC114,ASYNC119,ASYNC120,ASYNC124
 	@$(BIN)/lint-imports >.cache/lint-imports.txt 2>&1 || (cat .cache/lint-imports.txt; exit 1)
 
 types: $(STAMP)
