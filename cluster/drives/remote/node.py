@@ -127,7 +127,7 @@ class RemoteNode:
 
     @property
     def refusal(self) -> str:
-        """The reason if it is a refusal, or else empty. Unlike `reason`, it holds no text that a stranger has chosen."""
+        """The reason if it is a refusal, or else empty. Unlike `reason`, it never quotes a stranger."""
         return self._refusal if self._refusal == self.reason else ""
 
     def state(self, drive: DriveId) -> DriveState:
