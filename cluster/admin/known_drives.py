@@ -126,7 +126,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         if scrub is None
         else ScrubProgress(
             checked_ms=scrub.checked_ms,
-            begun_ms=scrub.begun_ms,
+            begun_ms=scrub.begun_ms or None,
             progress=scrub.share,
             end_ms=scrub.end_ms,
             corruptions=scrub.corruptions,

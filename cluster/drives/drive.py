@@ -75,7 +75,7 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
     """The progress of a drive's scrub. Times are milliseconds on its node's wall clock."""
 
     checked_ms: int | None  # all data was verified or written since then; None if unknown
-    begun_ms: int  # start of the current or most recent scrub
+    begun_ms: int  # start of the current or most recent scrub; 0 before the first
     share: float  # fraction of the data verified; 1 when finished
     end_ms: int | None  # estimated end; None if finished or unknown
     corruptions: int  # corrupt or missing shards and rows found

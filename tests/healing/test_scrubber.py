@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from cluster.base.ids import RowKey
+from cluster.drives.drive import ScrubStatus
 from cluster.drives.index.sqlite import Index
 from cluster.drives.local.shards.files import shard_path
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch, Priority
@@ -84,6 +85,15 @@ async def test_nothing_is_found_where_nothing_is_wrong(bench):
         status = (await drive.status()).scrub
         assert status.checked_ms >= begun
         assert status.share == 1
+
+
+async def test_a_drive_reports_progress_before_its_first_scan_has_begun(bench):
+    """`scrub start --wait` takes a drive that reports no progress to be out of service."""
+    bench.settings.background.apply(BackgroundSettings(is_paused=True))
+    async with bench.open() as drive:
+        assert (await drive.status()).scrub == ScrubStatus(
+            checked_ms=None, begun_ms=0, share=0.0, end_ms=None, corruptions=0
+        )
 
 
 def flip(at_byte):
@@ -253,7 +263,7 @@ async def test_a_scrub_leaves_what_was_written_after_its_start_to_the_next_one(b
         for number in (1, 2):
             await stage(drive, header(number), LARGE)
         switch.apply(BackgroundSettings(scrub_request=1, mib_per_second=1e-6))
-        await until(lambda: status_of(drive) is not None)
+        await until(lambda: status_of(drive).begun_ms)
         await stage(drive, header(3), LARGE)
         switch.apply(BackgroundSettings(scrub_request=1))
         await until(lambda: status_of(drive).share == 1)
@@ -279,7 +289,7 @@ async def test_without_a_request_the_check_takes_its_time(bench):
         for number in range(1, 13):
             await stage(drive, header(number), [bytes(BLOCK)])
         bench.settings.background.apply(BackgroundSettings())
-        await until(lambda: status_of(drive) is not None)
+        await until(lambda: status_of(drive).begun_ms)
         await trio.sleep(0.5)
         assert len(opened) <= 1
         assert status_of(drive).end_ms > bench.runtime.wall_ms() + 5 * 86_400_000

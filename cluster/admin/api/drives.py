@@ -13,7 +13,7 @@ class ScrubProgress(AdminResponse, frozen=True, kw_only=True):
     """The progress of a drive's scrub. All fields are null if the drive does not report it."""
 
     checked_ms: int | None = None  # all data has been verified or written since then
-    begun_ms: int | None = None  # the start of the current or last pass
+    begun_ms: int | None = None  # the start of the current or last pass; null before the first
     progress: float | None = None  # of that pass, from 0 to 1
     end_ms: int | None = None  # its expected end
     corruptions: int | None = None  # corrupt or missing shards and rows that it has found

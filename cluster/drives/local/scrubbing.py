@@ -44,8 +44,8 @@ class DriveScrubber(Protocol):
         """Scrubs until cancelled. Raises DriveError, OSError or apsw.Error; the next call continues the scan."""
         ...
 
-    def status(self) -> ScrubStatus | None:
-        """Returns the progress, or None before the first scan has begun."""
+    def status(self) -> ScrubStatus:
+        """Returns the progress, which is zero while the first scan has not begun."""
         ...
 
     def start_now(self) -> None:

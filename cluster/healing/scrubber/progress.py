@@ -93,6 +93,8 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
 
     def status(self, now_ms: int, period_ms: int) -> ScrubStatus:
         """Returns the status of the scan that is shown to operators."""
+        if not self.begun_ms:
+            return ScrubStatus(checked_ms=None, begun_ms=0, share=0.0, end_ms=None, corruptions=0)
         is_over = self.cursor[0] == OVER
         share = 1.0 if is_over else min(self.done / max(self.total, 1), 0.999)
         end_ms = None

@@ -60,10 +60,8 @@ class Scrubber:
         )
         self._saved_at = trio.current_time()
 
-    def status(self) -> ScrubStatus | None:
-        """Returns the status of the scrub, or None if no scan has begun yet."""
-        if not self._checkpoint.begun_ms:
-            return None
+    def status(self) -> ScrubStatus:
+        """See DriveScrubber."""
         return self._checkpoint.status(self._now_ms(), self._period_ms)
 
     def start_now(self) -> None:
