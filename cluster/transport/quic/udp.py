@@ -91,22 +91,22 @@ class UdpSocket:
         await trio.lowlevel.wait_readable(self._socket)
 
     def receive(self) -> tuple[bytes, Address] | None:
-        """Returns the next datagram, which may be empty, and its sender, or None if none is pending."""
-        while True:
-            try:
-                data, ancillary, _, sender = self._socket.recvmsg(65535, 128)
-            except BlockingIOError:
-                return None
-            except ConnectionRefusedError:
-                self.is_refused = True
-                continue
-            except OSError:
-                continue  # an ICMP error about an earlier datagram
-            address: Address = self._peer or sender[:2]
-            for level, kind, value in ancillary:
-                if level == self._pktinfo.level and kind == self._pktinfo.kind:
-                    self._remember_source(address, self._pktinfo.to_send(value))
-            return data, address
+        """Returns the next datagram, which may be empty, and its sender, or None if none is pending.
+
+        An ICMP error about an earlier datagram counts as an empty one, so a flood of errors cannot hold the caller up.
+        """
+        try:
+            data, ancillary, _, sender = self._socket.recvmsg(65535, 128)
+        except BlockingIOError:
+            return None
+        except OSError as error:
+            self.is_refused |= isinstance(error, ConnectionRefusedError)
+            return b"", ("", 0)
+        address: Address = self._peer or sender[:2]
+        for level, kind, value in ancillary:
+            if level == self._pktinfo.level and kind == self._pktinfo.kind:
+                self._remember_source(address, self._pktinfo.to_send(value))
+        return data, address
 
     def _remember_source(self, address: Address, source: bytes) -> None:
         if self._replies_from.get(address) != source:
