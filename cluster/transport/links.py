@@ -115,12 +115,12 @@ class Links:
                 return entry
         return None
 
-    def find_replaceable(self) -> list[LinkEntry]:
-        """Returns the connections in use that this process has dialled, and that are fallbacks or nearly spent."""
+    def find_fallbacks(self) -> list[LinkEntry]:
+        """Returns the connections in use that this process has dialled with a protocol that is not preferred."""
         return [
             entry
             for entry in self
-            if (entry.is_fallback or entry.link.is_nearly_spent)
+            if entry.is_fallback
             and entry.dialler == self._me
             and entry.link is self.find((entry.peer, entry.traffic))
         ]

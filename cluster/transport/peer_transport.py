@@ -42,7 +42,7 @@ from cluster.transport.sockets import NetworkSockets, open_sockets
 from cluster.transport.tls.identity import PeerCredentials
 from cluster.transport.tls.keyring import Keyring
 
-_REDIAL_SECONDS = 10.0  # between attempts to replace a fallback or a nearly spent connection
+_RETURN_SECONDS = 10.0  # how often the preferred protocol is tried again after a fallback
 # Streams with fewer bytes are cheaper on the multiplexed connection, where they share system calls.
 _DEDICATED_BYTES = 64 << 10
 # A longer stream waits for a new dedicated connection, because the multiplexer would limit it to one window for each
@@ -208,18 +208,17 @@ class PeerTransport:
         if entry is not None:
             await self._run_link(entry)
 
-    async def _replace_links(self) -> None:
+    async def _leave_fallbacks(self) -> None:
         """Dials the preferred protocol again wherever it has failed, since the cause is often a brief stall.
 
-        It also dials a successor for each connection whose stream numbers are running out. It dials one peer at a time,
-        because many handshakes at once would cause the next stall.
+        It dials one peer at a time, because many handshakes at once would cause the next stall.
         """
         while True:
-            await trio.sleep(_REDIAL_SECONDS)
-            for old in self._links.find_replaceable():
+            await trio.sleep(_RETURN_SECONDS)
+            for old in self._links.find_fallbacks():
                 with suppress(PeerDownError):
                     entry = await self._connect(
-                        old.peer, old.traffic, old.address, may_fall_back=old.link.is_nearly_spent
+                        old.peer, old.traffic, old.address, may_fall_back=False
                     )
                     self._background.start_soon(self._run_link, entry)
 
@@ -349,7 +348,7 @@ class PeerTransport:
         """Starts accepting peers on the sockets and sending keepalives."""
         services: dict[str, Callable[[], Awaitable[object]]] = {
             "keepalive": self._sweep,
-            "the replacement of connections": self._replace_links,
+            "the return from fallbacks": self._leave_fallbacks,
         }
         for udp in sockets.udp:
             self._quic.append(QuicListener(udp, self._keyring, rng, self._acceptor.accept_quic))

@@ -1,68 +1,71 @@
-"""Connections that live for weeks: their stream numbers run out, and they keep nothing of their predecessors."""
+"""Connections that live for weeks: their stream numbers wrap around, and they keep nothing of their predecessors."""
 
 import socket
 import weakref
-from functools import partial
 
 import msgspec
 import pytest
 import trio
 
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
-from cluster.transport import peer_transport
-from cluster.transport.base import PeerDownError, Traffic
-from tests.transport.networks import ONE, TWO, Cluster, open_nodes
-from tests.transport.test_peer_transport import ask, both_ways, in_time, serving, wait_until
+from cluster.transport.base import Traffic
+from cluster.transport.mux.frames import Kind, Mux, MuxError
+from tests.transport.networks import TWO, open_nodes
+from tests.transport.test_peer_transport import in_time
+
+HALF, END = 1 << 31, 1 << 32
 
 
-def leave_numbers(link, streams):
-    """Makes a link as old as if it could open only so many more streams."""
-    link._mux._next = (1 << 32) - 2 * streams + (link._mux._next & 1)
+def skip_to(mux, number):
+    """Makes a multiplexer as old as if it had reached this even number, or the odd one after it."""
+    mux._numbering.next = number + mux._parity
 
 
-@both_ways
-@pytest.mark.parametrize("opener", [ONE, TWO])
+def deliver(sender, receiver):
+    return [(frame.kind, frame.stream) for frame in receiver.receive(sender.take())]
+
+
+@pytest.mark.parametrize(("dialled", "reused"), [(True, [1, 7]), (False, [2, 8])])
+def test_numbers_wrap_around_and_skip_those_that_may_have_frames_in_flight(dialled, reused):
+    ours, theirs = Mux(dialled=dialled), Mux(dialled=not dialled)
+    brief, long, endless = ours.open(), ours.open(), ours.open()
+    ours.close(brief)
+    for number in (HALF, END - 2):
+        skip_to(ours, number)
+        ours.close(ours.open())
+    deliver(ours, theirs)
+    theirs.data(long, memoryview(b"late"))
+    ours.close(long)
+    assert [ours.open(), ours.open()] == reused
+    theirs.end(endless)
+    assert deliver(theirs, ours) == [(Kind.END, endless)]
+    assert deliver(ours, theirs) == [(Kind.CLOSE, long), *((Kind.OPEN, one) for one in reused)]
+
+
+def test_a_peer_cannot_wrap_around_to_a_stream_that_is_open():
+    ours, theirs = Mux(dialled=True), Mux(dialled=False)
+    for number in (0, END - 2, 0):
+        skip_to(ours, number)
+        ours.open()
+    with pytest.raises(MuxError, match="stream 1 may not be opened"):
+        deliver(ours, theirs)
+
+
 @in_time
-async def test_a_nearly_spent_connection_is_replaced_and_its_streams_go_on(
-    monkeypatch, prefer, opener
-):
-    monkeypatch.setattr(peer_transport, "_REDIAL_SECONDS", 0.02)
-    async with open_nodes(prefer=prefer) as nodes:
-        ours, theirs = await nodes.connect()
-        transport, peer = (nodes.one, TWO) if opener == ONE else (nodes.two, ONE)
-        find = partial(transport._links.find, (peer, Traffic.CALLS))
-        leave_numbers(old := find(), 1000)
-        await transport.open_stream(peer)
-        with trio.fail_after(10):
-            await wait_until(lambda: find() is not old)
-        assert (await transport.open_stream(peer)).number <= 2
-        await ours.send_all(b"x")
-        assert await theirs.receive_some() == b"x"
+async def test_a_gateway_channel_outlives_its_stream_numbers():
+    async def double(number):
+        return 2 * number
 
-
-@in_time
-async def test_a_spent_connection_is_closed_and_dialled_again():
-    cluster = Cluster()
-    async with cluster.open(ONE) as one, cluster.open(TWO) as two, serving(two):
-        await ask(one, TWO)
-        leave_numbers(one._links.find((TWO, Traffic.CALLS)), 1)
-        assert await ask(one, TWO) == b"hello"
-        with trio.fail_after(10), pytest.raises(PeerDownError, match="stream numbers"):
-            await ask(one, TWO)
-        assert await ask(one, TWO) == b"hello"
-
-
-async def test_a_spent_gateway_channel_ends_on_both_sides():
-    """The gateway then exits, and the storage process replaces it."""
+    numbers = msgspec.msgpack.Decoder(int)
     ends = zip(*(socket.socketpair() for _ in range(SOCKETS_PER_GATEWAY)), strict=True)
-    gateway, storage = (GatewayChannel(end, is_gateway=not i) for i, end in enumerate(ends))
-    leave_numbers(gateway._for_traffic[Traffic.CALLS], 0)
-    with trio.fail_after(10):
-        async with trio.open_nursery() as nursery:
-            for channel in (gateway, storage):
-                nursery.start_soon(channel.run, msgspec.msgpack.Decoder(), pytest.fail, pytest.fail)
-            with pytest.raises(PeerDownError, match="stream numbers"):
-                await gateway.open_stream(Traffic.CALLS)
+    channels = [GatewayChannel(end, is_gateway=not i) for i, end in enumerate(ends)]
+    async with trio.open_nursery() as nursery:
+        for channel in channels:
+            skip_to(channel._control._mux, END - 4)
+            nursery.start_soon(channel.run, numbers, double, pytest.fail)
+        for channel in channels:
+            assert [await channel.ask(number, numbers) for number in range(4)] == [0, 2, 4, 6]
+        nursery.cancel_scope.cancel()
 
 
 @in_time

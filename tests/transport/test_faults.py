@@ -83,7 +83,7 @@ async def test_where_udp_does_not_get_through_tcp_does():
 
 @in_time
 async def test_register_operations_return_to_quic_without_a_pause_or_a_failure(monkeypatch):
-    monkeypatch.setattr(peer_transport, "_REDIAL_SECONDS", 0.2)
+    monkeypatch.setattr(peer_transport, "_RETURN_SECONDS", 0.2)
     monkeypatch.setattr(peer_transport, "SWEEP_SECONDS", 0.05)
     monkeypatch.setattr(path, "_ATTEMPT_SECONDS", (0.15,))
     async with over_relay(loss=1.0) as (nodes, relay), trio.open_nursery() as nursery:

@@ -15,7 +15,6 @@ class FakeLink:
     heard_at: float = 0.0
     is_up: bool = True
     is_cut: bool = False
-    is_nearly_spent: bool = False
     open_streams: int = 0
     is_superseded: bool = False
     pings: int = 0
@@ -96,13 +95,13 @@ def test_who_is_no_member_any_more_is_cut_off():
 
 def test_the_preferred_protocol_supersedes_a_fallback_whoever_has_dialled():
     table, links = make(medium=Medium.TCP, calls=ME, shards=ME)
-    assert [entry.link for entry in table.find_replaceable()] == [links["calls"]]
+    assert [entry.link for entry in table.find_fallbacks()] == [links["calls"]]
     quic = FakeLink()
     table.add(LinkEntry(quic, PEER, Traffic.CALLS, Medium.QUIC, "", OTHER))
     sweep(table, 0)
     assert table.find((PEER, Traffic.CALLS)) is quic
     assert [link.is_superseded for link in (*links.values(), quic)] == [True, False, False]
-    assert not table.find_replaceable()
+    assert not table.find_fallbacks()
 
 
 def test_a_longer_peer_timeout_delays_the_keepalive_and_the_end_of_a_connection():

@@ -9,7 +9,7 @@ docs/formats/transport.md.
 
 import enum
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 import attrs
@@ -21,8 +21,8 @@ REPLY_WINDOW: Final = 3 << 20
 MAX_PAYLOAD: Final = STREAM_WINDOW  # so that one write of a stream is one frame
 LINK_WINDOW: Final = 32 << 20
 MAX_STREAMS: Final = 1024  # concurrent streams that each side may open
-_NUMBERS = 1 << 32  # stream numbers are never reused
-_SPARE_NUMBERS = 1 << 24  # enough for two hours at 1,000 streams a second
+_NUMBERS = 1 << 32  # stream numbers wrap around, within days on a busy connection
+_HALF = _NUMBERS // 2
 _LINK = 0  # the stream number of connection-level frames
 _HEADER = struct.Struct(">II")
 _CREDIT = struct.Struct(">I")
@@ -66,6 +66,28 @@ class _Flow:
     has_peer_ended: bool = False
 
 
+class _Numbering:
+    """The stream numbers of one side, which ascend and wrap around.
+
+    A number is reused only if its stream ended before the previous half of the numbers began. That is 2^30 streams ago,
+    so no frame of the old stream is still in flight.
+    """
+
+    def __init__(self, first: int) -> None:
+        self.next = first
+        self._skipped: frozenset[int] = frozenset()  # were open when the previous half began
+        self._lingering: frozenset[int] = frozenset()  # were open when this half began
+
+    def take(self, open_streams: Iterable[int]) -> int:
+        """Returns the number for a new stream."""
+        while True:
+            number, self.next = self.next, (self.next + 2) % _NUMBERS
+            if number % _HALF < 2:
+                self._skipped, self._lingering = self._lingering, frozenset(open_streams)
+            if number != _LINK and number not in self._skipped:
+                return number
+
+
 class Mux:
     """One endpoint of a multiplexed connection. The driver sends what `take` returns, and passes input to `receive`."""
 
@@ -74,8 +96,10 @@ class Mux:
         self._max_streams = max_streams
         self.queued = 0  # bytes
         self._queue: list[bytes | memoryview] = []
-        self._next = 1 if dialled else 2
-        self._highest = 0  # the highest stream number that the peer has opened
+        self._parity = int(dialled)  # of the numbers of our streams
+        self._numbering = _Numbering(1 if dialled else 2)
+        self._highest = [0, 0]  # the highest even and odd numbers that were ever opened
+        self._latest = 0  # the number of the last stream that the peer has opened
         self._flows: dict[int, _Flow] = {}
         self._link = _Flow(LINK_WINDOW, LINK_WINDOW)
         self._ours = self._theirs = 0  # open streams, by the side that opened them
@@ -95,22 +119,13 @@ class Mux:
     @property
     def may_open(self) -> bool:
         """Whether the peer accepts one more stream."""
-        return self._ours < self._max_streams and not self.is_spent
-
-    @property
-    def is_spent(self) -> bool:
-        """Whether this side has used all its stream numbers."""
-        return self._next >= _NUMBERS
-
-    @property
-    def is_nearly_spent(self) -> bool:
-        """Whether either side will soon have used all its stream numbers."""
-        return max(self._next, self._highest) >= _NUMBERS - _SPARE_NUMBERS
+        return self._ours < self._max_streams
 
     def open(self) -> int:
         """Opens a stream, and returns its number."""
         assert self.may_open
-        number, self._next = self._next, self._next + 2
+        number = self._numbering.take(self._flows)
+        self._highest[self._parity] = max(self._highest[self._parity], number)
         self._ours += 1
         self._flows[number] = _Flow(STREAM_WINDOW, REPLY_WINDOW)
         self._enqueue(Kind.OPEN, number)
@@ -174,7 +189,7 @@ class Mux:
         return True
 
     def _is_ours(self, stream: int) -> bool:
-        return stream & 1 == self._next & 1
+        return stream & 1 == self._parity
 
     # -- receiving
 
@@ -226,7 +241,7 @@ class Mux:
             return True
         flow = self._flows.get(stream)
         if flow is None:
-            if stream >= self._next if self._is_ours(stream) else stream > self._highest:
+            if stream > self._highest[stream & 1]:
                 raise MuxError(f"stream {stream} was never opened")
             self._return_credit(
                 self._link, _LINK, len(payload) if kind is Kind.DATA else 0, LINK_WINDOW
@@ -250,12 +265,14 @@ class Mux:
             self._remove_stream(stream)
 
     def _accept(self, stream: int) -> None:
-        if self._is_ours(stream) or stream <= self._highest:
+        is_next = stream > self._latest or stream < _HALF <= self._latest
+        if self._is_ours(stream) or not is_next or stream in self._flows:
             raise MuxError(f"stream {stream} may not be opened by the peer")
         if self._theirs >= self._max_streams:
             raise MuxError(f"more than {self._max_streams} streams at once")
         self._theirs += 1
-        self._highest = stream
+        self._latest = stream
+        self._highest[stream & 1] = max(self._highest[stream & 1], stream)
         self._flows[stream] = _Flow(REPLY_WINDOW, STREAM_WINDOW)
 
 

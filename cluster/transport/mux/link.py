@@ -53,21 +53,10 @@ class MuxLink:
         """The number of open streams, whichever side opened them."""
         return len(self._streams)
 
-    @property
-    def is_nearly_spent(self) -> bool:
-        """Whether the connection should be replaced, because its stream numbers will soon run out."""
-        return self._mux.is_nearly_spent
-
     async def open_stream(self) -> PeerStream:
-        """Opens a stream, waiting while the stream limit is reached. Raises PeerDownError.
-
-        It closes the connection if no stream number is left, so that the owner makes a new one.
-        """
+        """Opens a stream, waiting while the stream limit is reached. Raises PeerDownError."""
         while self.is_up and not self._mux.may_open:
-            if self._mux.is_spent:
-                self.close("the connection has used all its stream numbers")
-            else:
-                await self._slots.park()
+            await self._slots.park()
         if not self.is_up:
             raise PeerDownError(self._reason)
         stream = PeerStream(self, self._mux.open())
