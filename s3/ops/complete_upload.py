@@ -14,7 +14,7 @@ from cluster.objects.model import Bucket, Part, PartChoice, Precondition, Seal, 
 from s3.authorization.arguments import condition_arguments, condition_needs
 from s3.buckets.ownership import bucket_owner_id, check_acl
 from s3.buckets.settings import settings_of
-from s3.encryption.digests import NO_CIPHER, DigestCipher
+from s3.encryption.digests import NO_CIPHER
 from s3.errors import S3Error, invalid_argument
 from s3.objects.causes import CauseName, caused_by_write
 from s3.objects.encrypted import (
@@ -112,7 +112,11 @@ async def parse_complete_upload(context: Context, request: S3Request) -> Complet
 async def complete_multipart_upload(
     context: Context, request: S3Request, parsed: CompleteMultipartUpload
 ) -> Response:
-    """CompleteMultipartUpload. A retry of a successful request gets the same response."""
+    """CompleteMultipartUpload.
+
+    A retry of a successful request gets the same response. If the upload was completed with other parts, the error is
+    NoSuchUpload.
+    """
     upload, listed, found = parsed.upload, parsed.listed, parsed.opened
     announced = _Announced.of(request.headers)
     bucket = await find_bucket(request)
@@ -144,7 +148,8 @@ async def complete_multipart_upload(
                 encryption=replace(encryption, size=sum(sizes)),
                 checksum_value=cipher.encrypt(meta.checksum_value),
             )
-        etag = codec.for_store(request.key, imported_etag or _multipart_etag(cipher, parts))
+        etag = imported_etag or _multipart_etag([part_etag(cipher, part) for part in parts])
+        etag = codec.for_store(request.key, etag)
         return Seal(etag=etag, attributes=encode(meta), imported=imported)
 
     def choose() -> list[PartChoice]:
@@ -176,9 +181,12 @@ async def complete_multipart_upload(
         missing = next(item.choice for item in listed if str(item.choice.number) == error.name)
         raise _invalid_part(request, missing) from None
     codec = await codec_to_read(context, bucket, [version.etag])
+    etag = codec.for_client(request.key, version.etag)
+    if origin is None and not version.is_imported and not _is_made_of(etag, listed):
+        raise NotFoundError("upload")
     xml = element("Location", request.head.origin + request.head.path.decode("latin-1"))
     xml += element("Bucket", request.bucket) + element("Key", request.key.decode())
-    xml += f'<ETag>"{codec.for_client(request.key, version.etag)}"</ETag>'
+    xml += f'<ETag>"{etag}"</ETag>'
     meta = decode(version.attributes)
     if meta.encryption.algorithm:
         own = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
@@ -200,9 +208,16 @@ async def _find_upload(
         return None
 
 
-def _multipart_etag(cipher: DigestCipher, parts: Sequence[Part]) -> str:
-    joined = b"".join(bytes.fromhex(part_etag(cipher, part)) for part in parts)
-    return f"{hashlib.md5(joined, usedforsecurity=False).hexdigest()}-{len(parts)}"
+def _multipart_etag(part_etags: Sequence[str]) -> str:
+    joined = b"".join(map(bytes.fromhex, part_etags))
+    return f"{hashlib.md5(joined, usedforsecurity=False).hexdigest()}-{len(part_etags)}"
+
+
+def _is_made_of(etag: str, listed: Sequence[_Listed]) -> bool:
+    try:
+        return etag == _multipart_etag([item.choice.etag for item in listed])
+    except ValueError:  # a listed ETag is not hexadecimal
+        return False
 
 
 def _with_combined_checksum(

@@ -69,6 +69,19 @@ async def test_records_hold_digests_only_of_unencrypted_objects(client, how):
     assert set(stored_digests(client, *digests)) == (set() if how else set(digests))
 
 
+@pytest.mark.parametrize("how", [{}, AES, NAMED, SENT], ids=["plain", "SSE-S3", "SSE-KMS", "SSE-C"])
+async def test_a_completion_can_be_repeated_only_with_the_same_parts(client, how):
+    key = key_of(how)
+    upload, parts = await upload_parts(client, [NINE, b"other"], how, key)
+    done = await complete(client, upload, parts[:1], key)
+    for _ in ("while the object exists", "after its deletion"):
+        for other in (parts, parts[1:], [parts[0] | {"ETag": "no digest"}]):
+            with pytest.raises(S3Error, match="NoSuchUpload"):
+                await complete(client, upload, other, key)
+        assert (await complete(client, upload, parts[:1], key)).text("ETag") == done.text("ETag")
+        await client("DELETE", "/bkt/k")
+
+
 @KINDS
 async def test_clients_get_the_checksums(client, how):
     key = key_of(how)
