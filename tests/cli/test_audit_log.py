@@ -120,6 +120,14 @@ def test_records_wait_for_a_file_that_cannot_be_written(tmp_path):
     assert [type(event) for event in events] == [AuditTargetFails, AuditTargetWorks]
 
 
+@pytest.mark.parametrize("proxy", ["gopher://user:secret@proxy", "http://proxy:port"])
+def test_an_unusable_proxy_is_a_failure_of_the_webhook(monkeypatch, proxy):
+    """Any other error would end the thread that delivers the records."""
+    monkeypatch.setenv("https_proxy", proxy)
+    with pytest.raises(OSError, match=r"^audit\.example: the proxy .* cannot be used$"):
+        AuditWebhook("https://audit.example/", "").write(line(0))
+
+
 def test_a_webhook_that_is_down_gets_the_buffer_and_the_number_of_losses_later(tmp_path):
     events, token = [], tmp_path / "token"
     token.write_text("sesame\n")

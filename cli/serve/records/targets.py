@@ -145,8 +145,11 @@ class AuditWebhook:
         host, headers = urlsplit(self._url).netloc, {"content-type": "application/x-ndjson"}
         if self._token_file:
             headers["authorization"] = _read_authorization(self._token_file)
-        if self._client is None:
-            self._client = httpx2.Client(timeout=_WEBHOOK_SECONDS)
+        try:
+            self._client = self._client or httpx2.Client(timeout=_WEBHOOK_SECONDS)
+        except (ValueError, ImportError, httpx2.InvalidURL) as error:
+            # The error may quote the proxy's URL, with its password.
+            raise OSError(f"{host}: the proxy that the environment names cannot be used") from error
         try:
             with self._client.stream("POST", self._url, content=lines, headers=headers) as response:
                 # Reading to the end keeps the connection for the next batch, but that must not take for ever.
