@@ -106,8 +106,8 @@ def describe_rebuild(drive: api.DriveInfo) -> WorkLeft:
         return WorkLeft("waiting for the new drive to get its position")
     if not drive.votes:
         return WorkLeft("copying object metadata")
-    if drive.missing_shards is None:
-        return WorkLeft("finding the missing shards")
+    if not drive.missing_shards:
+        return WorkLeft("looking for missing shards")
     return WorkLeft(f"shards to rebuild: {drive.missing_shards:,}", drive.missing_shards)
 
 

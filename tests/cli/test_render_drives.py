@@ -33,7 +33,8 @@ def test_the_list_of_drives_fits_80_columns(monkeypatch, is_summary):
     ("changes", "says", "units"),
     [
         ({}, "copying object metadata", None),
-        ({"votes": True, "missing_shards": None}, "finding the missing shards", None),
+        ({"votes": True, "missing_shards": None}, "looking for missing shards", None),
+        ({"votes": True, "missing_shards": 0}, "looking for missing shards", None),
         ({"votes": True}, "shards to rebuild: 12,345", 12345),
         ({"state": "missing", "reason": "mount it"}, "waiting, because the new drive is missing: mount it", None),
     ],
