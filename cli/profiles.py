@@ -8,7 +8,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from cluster.base.errors import ConfigError
-from cluster.state.secrets import describe_exposure, write_private
+from cluster.state.durable_files import write_private
+from cluster.state.secrets import describe_exposure
 
 DEFAULT_PROFILE = "default"  # applies if a command names neither a node nor a profile
 

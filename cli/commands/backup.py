@@ -20,8 +20,9 @@ from cli.output.text import escaped
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
 from cluster.base.errors import ConfigError, SealedError
 from cluster.state.directory import StateDirectory
+from cluster.state.durable_files import write_private
 from cluster.state.locations import parse_location
-from cluster.state.secrets import describe_exposure, write_private
+from cluster.state.secrets import describe_exposure
 
 if TYPE_CHECKING:
     from cluster.state.backup import Backup

@@ -7,7 +7,7 @@ from pathlib import Path
 from cli.client import send_request
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.iam import AddUser, SetPassword
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import write_private
 
 _USER, _POLICY = "admin", "consoleAdmin"
 _PASSWORD_FILE = "console-password"  # noqa: S105 - the name of a file

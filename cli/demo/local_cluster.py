@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import attrs
 
 from cluster.state.directory import ENDPOINT_FILE, NODE_FILE
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import create_directory, write_private
 from storectl.__main__ import STORECTL_COMMAND
 
 DRIVES, CODE = 2, "4+2"  # for three nodes
@@ -70,7 +70,7 @@ class LocalNode:
 
     def start(self, *arguments: str) -> None:
         """Starts the process."""
-        self.directory.mkdir(mode=0o700, exist_ok=True)
+        create_directory(self.directory, 0o700)
         (self.state / ENDPOINT_FILE).unlink(missing_ok=True)
         command = [*STORECTL_COMMAND, *shlex.split(self.command)[1:], *arguments]
         with self.log.open("wb") as log:

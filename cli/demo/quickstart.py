@@ -13,7 +13,7 @@ from pathlib import Path
 from cli import exits
 from cli.demo.administrator import ensure_administrator, loopback_address
 from cluster.state.directory import CREDENTIALS_FILE, ENDPOINT_FILE
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import create_directory, write_private
 from storectl.__main__ import STORECTL_COMMAND
 
 _DIRECTORY = Path("storectl-data")
@@ -47,7 +47,7 @@ def main() -> int:
 def make_demo_directory(path: Path) -> None:
     """Creates the private directory for the drives and the state, unless it exists. Ends the command if it cannot."""
     try:
-        path.mkdir(mode=0o700, exist_ok=True)
+        create_directory(path, 0o700)
     except OSError as error:
         exits.fail(f"cannot create the directory {path.absolute()}: {error.strerror}", exits.CONFIG)
 

@@ -20,7 +20,8 @@ from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.file_ops import make_private
 from cluster.drives.local.format import COPIES
 from cluster.state.directory import NODE_FILE, SECRET_FILES
-from cluster.state.secrets import describe_exposure, write_private
+from cluster.state.durable_files import create_directory, write_private
+from cluster.state.secrets import describe_exposure
 
 # An empty file that root creates in the state directory. As long as the store's owner cannot read it, the owner is
 # assumed to be unable to read root's files on the drives as well.
@@ -64,7 +65,7 @@ def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False)
                 f"Run the command as that user (runuser -u {user} -- storectl …), or hand the store over to root "
                 f"(chown -R root {paths}). `storectl node start --allow-root` starts it as it is"
             )
-        state.mkdir(mode=0o700, parents=True, exist_ok=True)
+        create_directory(state, 0o700)
         write_private(marker, b"")
 
 

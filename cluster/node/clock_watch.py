@@ -17,7 +17,7 @@ from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import write_private
 
 _POLL_SECONDS = 2.0
 

@@ -35,6 +35,7 @@ from cluster.drives.slots.start_plan import (
 )
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import NodeRecord, StateDirectory
+from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation
 from cluster.topology.formation import assign_positions
 
@@ -43,7 +44,7 @@ def open_state_directory(path: Path) -> StateDirectory:
     """Opens the state directory, creating it if necessary. Raises ConfigError if it is not writable."""
     advice = "Make this user its owner (chown -R), or choose another one with --state"
     try:
-        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        create_directory(path, 0o700)
         entries = [entry for entry in path.iterdir() if entry.name not in SYSTEM_ENTRIES]
     except OSError as error:
         raise ConfigError(

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId
 from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, LAST_BACKUP_FILE, StateDirectory
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import create_directory, write_private
 from cluster.transport.tls.identity import Authority, make_authority
 
 MIN_PASSPHRASE = 12  # characters
@@ -84,7 +84,7 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
             f"{state.key_path} holds a different master key than the backup. If that key is wrong, move it away and "
             "run this command again"
         )
-    state.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    create_directory(state.path, 0o700)
     written = []
     if state.read_authority() is None:
         _write_authority(state, backup.authority)
@@ -130,7 +130,7 @@ def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> 
         )
     if path.exists():
         raise ConfigError(f"{path} already exists: copy it to the nodes that lack it")
-    state.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    create_directory(state.path, 0o700)
     _write_authority(state, make_authority(cluster, now_ms))
     return path
 

@@ -16,8 +16,9 @@ import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.state.durable_files import write_private
 from cluster.state.locations import DriveLocation, parse_location
-from cluster.state.secrets import KeyPair, read_private, write_private
+from cluster.state.secrets import KeyPair, read_private
 
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"

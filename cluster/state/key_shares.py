@@ -18,7 +18,7 @@ import trio
 from Crypto.Protocol.SecretSharing import Shamir
 from msgspec.structs import replace
 
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import write_private
 
 KEY_SHARE_FILE = "key-share"
 _DRIVE_SECONDS = 5.0  # timeout per drive, so that a hung disk does not block the start

@@ -98,23 +98,6 @@ def read_private(path: Path) -> bytes:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
 
 
-def write_private(path: Path, data: bytes) -> None:
-    """Writes a file with mode 0600, atomically and durably."""
-    scratch = path.with_name(path.name + ".new")
-    scratch.unlink(missing_ok=True)
-    fd = os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with os.fdopen(fd, "wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    scratch.replace(path)
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
-
-
 def seal(pair: KeyPair, key: bytes, rng: Random) -> bytes:
     """Encrypts the secret key of a pair with AES-GCM, bound to its access key. Returns the document to store."""
     nonce = rng.randbytes(12)

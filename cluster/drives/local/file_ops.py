@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.state.durable_files import sync_directory
+
 
 class FileOps:
     """The file system calls that drives make. All of them block and must run in a worker thread."""
@@ -100,11 +102,7 @@ class FileOps:
 
     def sync_directory(self, path: Path) -> None:
         """Makes the directory's entries durable."""
-        fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(fd)
-        finally:
-            os.close(fd)
+        sync_directory(path)
 
     def close(self, fd: int) -> None:
         """Closes a file."""

@@ -20,7 +20,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
 from cluster.drives.os_errors import INDEX_DAMAGED
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import write_private
 
 MARKS_FILE = "drive-faults.json"
 _WRITE_SECONDS = 2.0  # the state directory may be on the disk that hangs

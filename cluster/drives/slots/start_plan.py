@@ -29,6 +29,7 @@ from cluster.drives.local.format import (
     write_format,
 )
 from cluster.drives.local.shards.files import make_directories
+from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation, parse_location
 
 Owner: TypeAlias = tuple[ClusterId, NodeId]
@@ -418,7 +419,7 @@ def format_drives(plan: Plan, files: FileOps) -> None:
         if not slot.format_it:
             continue
         if isinstance(slot.path, Path):
-            slot.path.mkdir(parents=True, exist_ok=True)
+            create_directory(slot.path, sync=files.sync_directory)
         form = Format(
             cluster=plan.cluster,
             node=plan.node,

@@ -17,7 +17,7 @@ from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import TokenUse
 from cluster.state.directory import ADMISSION_FILE, StateDirectory
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import write_private
 
 # Serves the admin socket while the first node waits for the others, so that the operator can make tokens.
 BootstrapAdmin = Callable[[JoinServer], AbstractAsyncContextManager[None]]

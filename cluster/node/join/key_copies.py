@@ -22,8 +22,9 @@ from cluster.state.directory import (
     StateDirectory,
     derive_members_secret,
 )
+from cluster.state.durable_files import write_private
 from cluster.state.key_shares import on_all_drives
-from cluster.state.secrets import KeyPair, read_private, seal, unseal, write_private
+from cluster.state.secrets import KeyPair, read_private, seal, unseal
 from cluster.transport.tls.identity import (
     IdentityError,
     PeerName,

@@ -13,7 +13,8 @@ from cluster.state.directory import (
     CERTIFICATE_KEY_FILE,
     StateDirectory,
 )
-from cluster.state.secrets import read_private, write_private
+from cluster.state.durable_files import write_private
+from cluster.state.secrets import read_private
 from cluster.transport.tls.identity import (
     Authority,
     IdentityError,

@@ -16,7 +16,7 @@ from cluster.node.join.tokens import TokenError, decode_token
 from cluster.node.preparation import are_drives_unused
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import LAST_TOKEN_FILE, NodeRecord, StateDirectory
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import write_private
 
 
 class NodeRejoins(msgspec.Struct, frozen=True):

@@ -10,7 +10,7 @@ import trio
 from cluster.base.runtime import Runtime
 from cluster.node.join.peer_identity import PeerIdentity
 from cluster.state.directory import CERTIFICATE_FILE
-from cluster.state.secrets import write_private
+from cluster.state.durable_files import write_private
 from cluster.transport.peer_transport import PeerTransport
 from cluster.transport.tls.identity import issue_certificate, make_request
 

@@ -175,6 +175,18 @@ def test_another_code_is_refused(formed, ids):
         plan_for(formed, ids, "3+3")
 
 
+def test_a_first_start_syncs_the_directories_in_which_it_creates_others(tmp_path, ids):
+    synced = set()
+
+    class Recording(FileOps):
+        def sync_directory(self, path):
+            synced.add(path)
+
+    format_drives(plan_for([tmp_path / "new" / "drive"], ids), Recording())
+    assert synced >= {tmp_path, tmp_path / "new"}
+    assert tmp_path.parent not in synced
+
+
 def test_a_first_start_that_was_cut_off_anywhere_is_finished(tmp_path, ids):
     class Cut(FileOps):
         def __init__(self, after):
