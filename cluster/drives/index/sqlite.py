@@ -4,8 +4,10 @@ All calls block and must run in the drive's threads.
 """
 
 import ctypes
+import errno
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -136,7 +138,8 @@ class Index(SqlIndex[apsw.Connection]):
 
     def apply(self, batch: Batch) -> None:
         """Writes a batch durably. If this raises apsw.Error, the batch may or may not be durable."""
-        write_batch(self._db, batch)
+        with self._quota_as_full():
+            write_batch(self._db, batch)
 
     def checkpoint(self, *, truncate: bool = False) -> None:
         """Copies the write-ahead log into the database file, so that the next commit starts the log from the beginning.
@@ -147,6 +150,10 @@ class Index(SqlIndex[apsw.Connection]):
         Raises:
             apsw.BusyError: A reader did not finish in time.
         """
+        with self._quota_as_full():
+            self._checkpoint(truncate=truncate)
+
+    def _checkpoint(self, *, truncate: bool) -> None:
         moved = 0
         for _ in range(_CHECKPOINT_PASSES):
             before, (_, moved) = moved, self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
@@ -155,6 +162,17 @@ class Index(SqlIndex[apsw.Connection]):
         self._db.set_busy_timeout(_RESTART_MS)
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
         self._db.wal_checkpoint(mode=mode)
+
+    @contextmanager
+    def _quota_as_full(self) -> Iterator[None]:
+        """Raises apsw.FullError for an exceeded disk quota, which SQLite reports like a write to a broken disk."""
+        try:
+            yield
+        except apsw.IOError as error:
+            is_write = getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_WRITE
+            if is_write and self._db.system_errno == errno.EDQUOT:
+                raise apsw.FullError("the disk quota is exceeded") from error
+            raise
 
     # -- reading
 
