@@ -1,10 +1,10 @@
 """Generates and reads secret keys, and encrypts them with the cluster's master key before they are stored."""
 
-import base64
 import json
 import os
 import re
 import stat
+import string
 from collections.abc import Mapping
 from pathlib import Path
 from random import Random
@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cluster.base.errors import ConfigError, SealedError
 
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
+_SECRET_ALPHABET = string.ascii_letters + string.digits
 _WELL_KNOWN = frozenset({"minioadmin", "admin", "password", "secret", "changeme", "storectl"})
 
 
@@ -28,9 +29,12 @@ class KeyPair:
 
 
 def draw_key_pair(rng: Random) -> KeyPair:
-    """Generates a key pair of 20 and 40 characters, the lengths that AWS uses. The secret has 240 random bits."""
+    """Generates a key pair of 20 and 40 characters, the lengths that AWS uses.
+
+    The secret has 238 random bits. It consists of letters and digits, so that no command line takes it for an option.
+    """
     access = "".join(rng.choice(_ALPHABET) for _ in range(18))
-    secret = base64.urlsafe_b64encode(rng.randbytes(30)).decode()
+    secret = "".join(rng.choice(_SECRET_ALPHABET) for _ in range(40))
     return KeyPair(access_key=f"SK{access}", secret_key=secret)
 
 

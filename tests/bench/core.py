@@ -163,7 +163,7 @@ class Bench:
     source: Path | None = None  # another checkout, whose servers are measured; None: this one's
     rows: list[Row] = attrs.field(factory=list)
     keys: tuple[str, str] = attrs.field(
-        factory=lambda: ("AK" + secrets.token_hex(9).upper(), secrets.token_urlsafe(30))
+        factory=lambda: ("AK" + secrets.token_hex(9).upper(), secrets.token_hex(20))
     )  # of all fresh nodes, so that one load can go to several
 
     @contextlib.contextmanager

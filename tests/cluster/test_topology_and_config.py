@@ -1,6 +1,7 @@
 """Settings, set formation and what a layout tolerates; quorum arithmetic against the table that it must give."""
 
 import itertools
+import random
 
 import pytest
 from click.testing import CliRunner
@@ -187,9 +188,13 @@ def test_bad_patterns_are_refused(patterns):
         expand_drives(patterns)
 
 
-def test_secrets_are_sealed():
-    import random
+def test_no_generated_secret_key_looks_like_an_option():
+    """One that begins with a hyphen is refused by `mc alias set` and `aws configure set`."""
+    rng = random.Random(1)
+    assert all(secrets.draw_key_pair(rng).secret_key.isalnum() for _ in range(200))
 
+
+def test_secrets_are_sealed():
     rng = random.SystemRandom()
     key = rng.randbytes(32)
     pair = secrets.draw_key_pair(rng)

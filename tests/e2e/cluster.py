@@ -161,7 +161,7 @@ def running_cluster(
     """A cluster that serves; what still runs is killed at the end."""
     port, keys = (
         free_port(),
-        ("AK" + secrets.token_hex(9).upper(), secrets.token_urlsafe(30)),
+        ("AK" + secrets.token_hex(9).upper(), secrets.token_hex(20)),
     )
     first = place_of(0).node(
         root / "node0",

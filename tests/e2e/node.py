@@ -192,7 +192,7 @@ def running_node(
         root,
         drives,
         "AK" + secrets.token_hex(9).upper(),
-        secrets.token_urlsafe(30),
+        secrets.token_hex(20),
         arguments,
         wrapper=wrapper,
     )

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.e2e
 def new_node(root, *arguments, **changes):
     """A node of two drives that has not been started yet. It is killed at the end."""
     root.mkdir(exist_ok=True)
-    node = NodeProcess(root, 2, "AKHOSTS", secrets.token_urlsafe(30), arguments, **changes)
+    node = NodeProcess(root, 2, "AKHOSTS", secrets.token_hex(20), arguments, **changes)
     try:
         yield node
     finally:
