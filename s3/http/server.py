@@ -206,9 +206,10 @@ class HttpServer:
     def _close_idle(self) -> bool:
         """Closes the connections that have been idle longest. Returns False if none is idle.
 
-        It closes several at once, because scanning all connections for each new client would be too slow.
+        It closes several at once, because scanning all connections for each new client would be too slow. One that is
+        already being closed does not count: its place has gone to another client.
         """
-        idle = [connection for connection in self._connections if not connection.busy]
+        idle = [c for c in self._connections if not (c.busy or c.scope.cancel_called)]
         several = heapq.nsmallest(1 + len(idle) // 32, idle, key=lambda c: c.since)
         for connection in several:
             connection.scope.cancel()

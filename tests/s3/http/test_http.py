@@ -618,6 +618,23 @@ async def test_a_new_client_does_not_wait_one_turn_of_all_tasks_for_each_that_ca
     assert turns < 200
 
 
+async def test_a_burst_of_connections_does_not_exceed_the_limit():
+    """Each newcomer needs a place of its own, although a replaced connection takes a moment to end."""
+    handler, counts = Echo(), ConnectionCounts()
+    settings = ServerSettings(max_connections=4)
+    server = HttpServer(handler, settings, emit=handler.events.append, counts=counts)
+    listeners = await open_listeners("127.0.0.1", 0)
+    async with trio.open_nursery() as nursery:
+        with contextlib.ExitStack() as stack:
+            for _ in range(60):
+                stack.enter_context(socket.create_connection(("127.0.0.1", bound_port(listeners))))
+            await nursery.start(server.serve, listeners)
+            await trio.testing.wait_all_tasks_blocked()
+            total = counts.total
+            nursery.cancel_scope.cancel()
+    assert total == 4
+
+
 async def test_a_connection_is_refused_when_all_others_are_at_work(serving):
     async with serving(max_connections=2, sweep_seconds=0.01) as (connect, _, handler):
         handler.gate = trio.Event()
