@@ -13,6 +13,8 @@ from pathlib import Path
 
 import attrs
 
+from cli.client import send_request
+from cluster.admin.api.nodes import ListNodes
 from tests.e2e.client import Client, connect_to
 from tests.e2e.node import NO_RESERVE, NodeProcess
 
@@ -20,11 +22,12 @@ READY_SECONDS = 120.0
 
 
 def _share_of_ports() -> Iterator[int]:
-    """Ports of nodes, of which other processes of this test run get none: a port is not bound at once."""
+    """Consecutive ports, of which other processes of this test run get none: a port is not bound at once."""
     process = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    own = range(12_000, 32_000)[process::processes]
-    return itertools.cycle(random.sample(own, len(own)))
+    share = 20_000 // processes
+    own = range(12_000 + process * share, 12_000 + (process + 1) * share)
+    return itertools.islice(itertools.cycle(own), random.randrange(share), None)
 
 
 _ports = _share_of_ports()
@@ -36,7 +39,10 @@ def free_port(count: int = 1) -> int:
     It lies below those that the system gives to clients: a node that is stopped finds its port free when it starts
     again.
     """
-    return next(port for port in _ports if all(map(_is_free, range(port, port + count))))
+    while True:
+        ports = list(itertools.islice(_ports, count))
+        if ports == sorted(ports) and all(map(_is_free, ports)):
+            return ports[0]
 
 
 def _is_free(port: int) -> bool:
@@ -106,6 +112,15 @@ class ClusterOfProcesses:
                 assert node.process is not None
                 if node.process.poll() is not None or time.monotonic() > deadline:
                     raise AssertionError(f"node {number} is not ready:\n{node.log.read_text()}")
+                time.sleep(0.05)
+
+    def wait_connected(self) -> None:
+        """Until all nodes serve, and each has heard from all the others. To be ready, a node needs only a quorum."""
+        self.wait_ready()
+        deadline = time.monotonic() + READY_SECONDS
+        for node in self.nodes:
+            while sum(row.is_up for row in send_request(node.state, ListNodes())) < len(self.nodes):
+                assert time.monotonic() < deadline, node.log.read_text()
                 time.sleep(0.05)
 
     def client(self, number: int) -> Client:
@@ -178,7 +193,7 @@ def running_cluster(
         token = cluster.token(0, "--uses", str(nodes - 1))
         for number in range(1, nodes):
             cluster.join(root / f"node{number}", drives, token)
-        cluster.wait_ready()
+        cluster.wait_connected()
         yield cluster
     finally:
         for node in cluster.nodes:

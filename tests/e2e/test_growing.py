@@ -58,7 +58,7 @@ def grown_cluster(root, *, drives, erasure):
             token = cluster.token(0, "--uses", "2")
             for number in (1, 2):
                 cluster.join(root / f"node{number}", 2, token)
-            cluster.wait_ready()
+            cluster.wait_connected()
             yield cluster
         finally:
             for node in cluster.nodes[1:]:
@@ -75,13 +75,12 @@ def use_new_sets(cluster):
     first, second, third = cluster.nodes
     ids = [row["node"] for row in said(first, "node", "list")]
     for node in cluster.nodes:
-        wait_for(lambda node=node: all(row["is_up"] for row in said(node, "node", "list")))
         assert [(row["node"], row["drives"]) for row in said(node, "node", "list")] == [(i, 2) for i in ids]  # fmt: skip
     wait_for(lambda: len(said(third, "layout", "show")["sets"]) == 3)
     assert said(third, "layout", "plan")["sets"] == 0
     history = said(third, "layout", "history")
     assert sum("joined" in row["change"] for row in history) == 2
-    assert said(first, "layout", "history")[: len(history)] == history
+    wait_for(lambda: said(first, "layout", "history")[: len(history)] == history)
 
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(contextlib.closing(cluster.client(i))) for i in (1, 2)]
@@ -145,7 +144,7 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         assert (status, names[guest] in why) == (exits.CONFIG, True)
         assert refused(second, "node", "remove", names[guest])[0] == exits.USAGE  # nobody confirms
         said(second, "node", "remove", names[guest], "--yes")
-        assert [row["node"] for row in said(first, "node", "list")] == [own, other]
+        wait_for(lambda: [row["node"] for row in said(first, "node", "list")] == [own, other])
         wait_for(lambda: third.status()["warnings"] == [REMOVED])
         assert not is_ready(third)
         third.kill()
