@@ -119,12 +119,16 @@ class NodeProcess:
     def wait_for_shards(self, path: str) -> None:
         """Until /BUCKET/KEY has all its shards, and none is owed: a PUT does not wait for a late drive."""
         deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
-        while (
-            '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout
-            or (status := self.status())["missing_shards"] != 0
-            or status["catching_up"]
-        ):
+        while '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout:
             assert time.monotonic() < deadline
+            time.sleep(0.1)
+        self.wait_caught_up()
+
+    def wait_caught_up(self) -> None:
+        """Until no drive is known to lack a shard or a row."""
+        deadline = time.monotonic() + READY_SECONDS
+        while (status := self.status())["missing_shards"] != 0 or status["catching_up"]:
+            assert time.monotonic() < deadline, status
             time.sleep(0.1)
 
     def learn_keys(self) -> None:

@@ -318,6 +318,7 @@ def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(tmp_p
             """A request that reaches no drive once the key is let in: such a bucket there cannot be."""
             return code(fay.list_parts, Bucket="no_bucket", Key="k", UploadId="0" * 32)
 
+        assert ask() == "NoSuchBucket"  # the key is known from now on
         for number in (1, 2):
             node.drive(number).rename(tmp_path / f"away{number}")
         status, tries = exits.OK, 0

@@ -123,6 +123,7 @@ def test_a_restart_with_missing_drives_serves_and_says_what_to_do(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
             time.sleep(0.7)
+        node.wait_caught_up()
         assert node.stop() == 0
         node.drive(3).rename(tmp_path / "away")
         lose_directory(node.drive(4))
@@ -217,6 +218,7 @@ def test_two_drives_that_are_mounted_read_only_do_not_show_and_come_back(tmp_pat
     with running_node(tmp_path) as node, contextlib.ExitStack() as stack:
         with Load(node) as load:
             time.sleep(0.5)
+        node.wait_caught_up()
         assert node.stop() == 0
         for number in (2, 5):
             subprocess.run(["mount", "--bind", node.drive(number), node.drive(number)], check=True)
@@ -252,6 +254,7 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
     with running_node(tmp_path, arguments=("--config", str(_no_cache(tmp_path)))) as node:
         with Load(node) as load:
             time.sleep(1.0)
+        node.wait_caught_up()
         assert node.storectl("heal", "pause").returncode == 0  # the debt is to be seen
         assert node.stop() == 0
         for number in (1, 6):

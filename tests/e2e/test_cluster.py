@@ -9,6 +9,7 @@ import pytest
 
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster, use_transport
+from tests.metrics.scraping import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = (0, 10, 5_000, 300_000, 9_000_000)
@@ -85,11 +86,15 @@ def test_every_node_serves_every_object_and_a_dead_one_is_not_missed(
 
         read_everything(0, 1, 2)
         keep_accounts_and_quotas(cluster, clients)
-        status = json.loads(cluster.nodes[0].storectl("cluster", "status", "--json").stdout)
-        connected = [row["connected_over"] for row in status["nodes"] if not row["is_asked"]]
-        assert len(connected) == 2
-        assert all(media["calls"] == calls for media in connected)
-        assert {"shards": shards}.items() <= connected[0].items()
+
+        def check_transports() -> None:
+            nodes = cluster.nodes[0].status()["nodes"]
+            connected = [row["connected_over"] for row in nodes if not row["is_asked"]]
+            assert len(connected) == 2
+            assert all(media.get("calls") == calls for media in connected)
+            assert {"shards": shards}.items() <= connected[0].items()
+
+        eventually(check_transports)  # a peer that was just starting may be reached by the fallback
         cluster.nodes[1].kill()
         for number in (0, 2):
             names.append(f"/shared/after/{number}/300000")

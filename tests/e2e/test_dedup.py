@@ -103,6 +103,10 @@ def test_the_commands_of_the_guide(tmp_path, node):
     (tmp_path / "image.tar").write_bytes(data_of(0, 9 * MIB))
     keys = {"AWS_ACCESS_KEY_ID": node.access_key, "AWS_SECRET_ACCESS_KEY": node.secret_key}
     before, said = shard_bytes(node), ""
+
+    def is_stored_once():
+        assert 13.5 * MIB <= shard_bytes(node) - before < 14 * MIB
+
     for line in re.findall(r"^    ((?:storectl|aws) .*)$", guide, re.MULTILINE):
         program, *words = shlex.split(line.replace(" image.tar", f" {tmp_path}/image.tar"))
         if program == "aws":
@@ -112,7 +116,7 @@ def test_the_commands_of_the_guide(tmp_path, node):
         assert done.returncode == 0, done.stderr
         if "usage" in words:
             said = " ".join(done.stdout.split())
-            assert 13.5 * MIB <= shard_bytes(node) - before < 14 * MIB
+            eventually(is_stored_once)  # the files of a duplicate are removed in the background
     assert re.search(r"```text\n(.*)\n", guide)[1] in said
 
     def is_freed():

@@ -56,6 +56,7 @@ def clients_of_all(node: NodeProcess, keys=None):
             tcp_connections(pid) <= count for pid, count in zip(gateways, before, strict=True)
         ):
             assert len(clients) < 100
+            time.sleep(len(clients) / 200)  # a new gateway exists for a while before it accepts
             client = Client(node.endpoint, *(keys or (node.access_key, node.secret_key)))
             clients.append(stack.enter_context(contextlib.closing(client)))
             assert client.ask("GET", "/-/live")[0] == 200
@@ -248,14 +249,21 @@ def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
     node = NodeProcess(tmp_path, 1, "AKSOME", "some-secret-key", ("--workers=3",))
     node.settings = NO_RESERVE | {f"STORECTL_S3_{setting}": "4", "STORECTL_S3_HEAD_SECONDS": "120"}
     node.start()
+    deadline = time.monotonic() + PATIENCE
+
+    def connect():
+        client = socket.create_connection((node.host, urlsplit(node.endpoint).port))
+        stack.enter_context(client).sendall(b"GET / HTTP/1.1\r\n")  # so that it is not idle
+
     with contextlib.ExitStack() as stack:
         stack.callback(node.kill)
         for _ in range(12):
-            client = stack.enter_context(
-                socket.create_connection((node.host, urlsplit(node.endpoint).port))
-            )
-            client.sendall(b"GET / HTTP/1.1\r\n")  # so that it is not idle
-        node.wait_logged("ConnectionsRefused")
+            connect()
+        # In a burst, each connection may replace the one before it, which is idle until it is read.
+        while "ConnectionsRefused" not in node.log.read_text():
+            assert time.monotonic() < deadline
+            time.sleep(0.25)
+            connect()
         until(lambda: 0 < sum(map(tcp_connections, gateways_of(node))) <= 4)
 
 

@@ -66,6 +66,7 @@ def test_a_first_seed_that_has_lost_its_volumes_never_forms_a_second_cluster(nod
         node.start(wait=False)
     cluster, body = wait_for_one_cluster(first, second, third), secrets.token_bytes(100_000)
     assert ask(first, "PUT", "/bucket")[0] == ask(second, "PUT", "/bucket/key", body)[0] == 200
+    second.wait_for_shards("/bucket/key")
     for node in first, second, third:
         node.kill()
     erase(first)

@@ -24,8 +24,10 @@ def resident_mib(node):
 
 def count_further_heaps(node):
     maps = Path(f"/proc/{node.process.pid}/maps").read_text()
-    reserves = re.findall(r"^\w+-(\w+) ---p 0+ 00:00 0", maps, re.MULTILINE)
-    return sum(int(end, 16) % _HEAP_BYTES == 0 for end in reserves)
+    reserves = re.findall(r"^(\w+)-(\w+) ---p 0+ 00:00 0", maps, re.MULTILINE)
+    spans = [(int(start, 16), int(end, 16)) for start, end in reserves]
+    # The guard page of a stack may end at such a multiple by chance.
+    return sum(end % _HEAP_BYTES == 0 and end - start > 1 << 20 for start, end in spans)
 
 
 def test_an_idle_node_gives_its_buffers_back_and_serves_on(tmp_path):
