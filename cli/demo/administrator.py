@@ -27,7 +27,7 @@ def ensure_administrator(directory: Path, state: Path) -> str:
     path = directory / _PASSWORD_FILE
     if path.exists():
         return f"sign in as {_USER}; the first password is in {path}"
-    password = secrets.token_hex(12)  # noqa: TID251 - a command has no Runtime
+    password = secrets.token_urlsafe(15)
     try:
         send_request(state, AddUser(_USER, (_POLICY,)))
         send_request(state, SetPassword(_USER, password))
