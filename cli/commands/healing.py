@@ -13,7 +13,12 @@ from cli.client import call_node
 from cli.commands.options import JSON, STATE, absolute_drive
 from cli.exits import fail
 from cli.output.console import WorkLeft, follow_progress, paragraph, show
-from cli.output.healing import print_background_state, print_repairs, print_scrubs
+from cli.output.healing import (
+    describe_repairs_left,
+    print_background_state,
+    print_repairs,
+    print_scrubs,
+)
 from cluster.admin.api import healing as api
 from cluster.admin.api.drives import GetDrive
 from cluster.admin.api.status import GetClusterStatus
@@ -25,13 +30,13 @@ def heal() -> None:
 
 
 @heal.command("status")
-@click.option("--wait", is_flag=True, help="First wait until no shard is missing.")
+@click.option("--wait", is_flag=True, help="First wait until no shard is known to be missing.")
 @STATE
 @JSON
 def heal_status(*, wait: bool, state: Path | None, as_json: bool) -> None:
     """Show the missing shards of each drive, and any unreadable objects."""
     if wait:
-        _wait(partial(_poll_repairs, state), "no shard is missing", quiet=as_json)
+        _wait(partial(_poll_repairs, state), "the repair queues are empty", quiet=as_json)
     show(call_node(state, api.GetRepairStatus()), print_repairs, as_json=as_json)
 
 
@@ -99,6 +104,8 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
     only = call_node(state, GetDrive(drive)).drive if drive else None
     rows = call_node(state, api.GetScrubStatus()).drives
     before = {row.drive: row.begun_ms for row in rows if only in {None, row.drive}}
+    if not before:
+        fail(f"{drive} is in no erasure set, so it has no data to verify", exits.CONFIG)
     call_node(state, api.StartScrub(drive))
     _wait(partial(_poll_scrubs, state, before), "the scrub has ended", quiet=as_json)
     show(call_node(state, api.GetScrubStatus()), print_scrubs, as_json=as_json)
@@ -123,12 +130,10 @@ def _poll_repairs(state: Path | None) -> WorkLeft | None:
     drives = [drive for drive in status.drives if drive.set is not None]
     if status.unreadable.objects:
         fail("some objects cannot be repaired now: `storectl heal status` lists them", exits.FAILED)
-    if status.missing_shards == 0 and all(drive.is_complete for drive in drives):
-        return None
-    _refuse_pause(call_node(state, api.GetScrubStatus()))
-    if out := [drive for drive in drives if drive.missing_shards is None]:
-        return WorkLeft(f"waiting for drive {out[0].drive[:8]}, which is {out[0].state}")
-    return WorkLeft(f"missing shards: {status.missing_shards}", status.missing_shards)
+    left = describe_repairs_left(status.missing_shards, drives)
+    if left is not None:
+        _refuse_pause(call_node(state, api.GetScrubStatus()))
+    return left
 
 
 def _poll_scrubs(state: Path | None, before: Mapping[str, int | None]) -> WorkLeft | None:

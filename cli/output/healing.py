@@ -1,7 +1,10 @@
 """Prints the state of repair and scrubbing."""
 
-from cli.output.console import paragraph, print_warning, short_id, table
+from collections.abc import Iterable, Sequence
+
+from cli.output.console import WorkLeft, paragraph, print_warning, short_id, table
 from cli.output.text import format_count, format_duration
+from cluster.admin.api.drives import DriveInfo, ScrubProgress
 from cluster.admin.api.healing import BackgroundState, RepairReport, ScrubReport, ScrubSummary
 
 
@@ -46,11 +49,24 @@ def print_repairs(report: RepairReport) -> None:
         paragraph("There may be more unreadable objects, because the search was cut short.")
 
 
+def describe_repairs_left(
+    missing_shards: int | None, drives: Sequence[DriveInfo]
+) -> WorkLeft | None:
+    """Describes what the drives of the erasure sets still have to repair, or returns None if that is nothing."""
+    if missing_shards == 0 and all(drive.is_complete for drive in drives):
+        return None
+    if out := [drive for drive in drives if drive.missing_shards is None]:
+        return WorkLeft(f"waiting for drive {out[0].drive[:8]}, which is {out[0].state}")
+    if not missing_shards:  # a new or returning drive is still finding out what it lacks
+        return WorkLeft("looking for missing shards")
+    return WorkLeft(f"missing shards: {missing_shards}", missing_shards)
+
+
 def print_scrubs(report: ScrubReport) -> None:
     """Prints the output of `scrub status`."""
     if report.paused is not False:
         print_background_state(report)
-    paragraph(describe_scrub_age(report))
+    paragraph(describe_scrub_age(report, report.drives))
     cells = [
         (
             short_id(row.drive),
@@ -66,11 +82,11 @@ def print_scrubs(report: ScrubReport) -> None:
     table(("drive", "node", "done", "ends in", "oldest", "corrupt", "path"), cells)
 
 
-def describe_scrub_age(scrub: ScrubSummary) -> str:
-    """Returns one line about when all data was last verified."""
+def describe_scrub_age(scrub: ScrubSummary, drives: Iterable[ScrubProgress]) -> str:
+    """Returns one line about when all data was last verified. `drives` are those that `scrub` summarizes."""
     if scrub.checked_ms is not None:
         age = format_duration(max(2, (scrub.now_ms - scrub.checked_ms) / 1000))
         return f"all data was scrubbed within the last {age}"
-    if scrub.progress is None:
-        return "the time of the last complete scrub is unknown"
+    if scrub.progress is None or any(drive.progress is None for drive in drives):
+        return "the time of the last complete scrub is unknown until all drives answer"
     return f"not all data has been scrubbed yet: the first scrub is at {scrub.progress:.0%}"

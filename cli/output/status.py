@@ -40,7 +40,8 @@ def print_cluster_status(status: ClusterStatus) -> None:
             f"catching up: about {plural(status.catching_up, 'recent write')} on the way to a slow drive, with less "
             "redundancy until then"
         )
-    paragraph(describe_scrub_age(status.scrub))
+    scrubs = [drive.scrub for drive in status.drives if drive.set is not None]
+    paragraph(describe_scrub_age(status.scrub, scrubs))
     paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)

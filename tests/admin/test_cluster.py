@@ -72,7 +72,7 @@ def replace_a_drive(remote, cluster):
     third.drive(3).mkdir()
     replaced = remote("drive", "replace", dead["drive"], str(third.drive(3)), "--yes")
     assert "the new drive has all its data" in replaced.stdout, replaced.stderr
-    assert "no shard is missing" in remote("heal", "status", "--wait").stdout
+    assert "the repair queues are empty" in remote("heal", "status", "--wait").stdout
     refused = remote("node", "retire", str(dead["node"]), "--yes")
     assert refused.returncode == exits.CONFIG
     assert not re.search(r"node [0-9]{5}", refused.stderr + remote("layout", "plan").stdout)

@@ -111,6 +111,8 @@ def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
         kill_until_whole(node)
         node.drive(7).mkdir()
         said(node, "drive", "add", str(node.drive(7)), "--yes", "--force")
+        spare = node.storectl("scrub", "start", str(node.drive(7)), "--wait")
+        assert "is in no erasure set" in spare.stderr
         said(node, "heal", "pause")  # so that it does not end between the two commands
         begun, again = (
             said(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
