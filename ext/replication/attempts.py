@@ -57,7 +57,8 @@ class Attempts(Generic[_K]):
             return sequencers
         if attempt is None or not self._still_answers(attempt, sequencers):
             failures = attempt.failures + 1 if attempt and attempt.outcome.undone else 0
-            attempt = _Attempt(sequencers, failures, AttemptOutcome(sequencers))
+            reason = attempt.outcome.reason if attempt else ""  # holds until this attempt has ended
+            attempt = _Attempt(sequencers, failures, AttemptOutcome(sequencers, reason))
             self._remember(key, attempt)
             self._background.start_soon(self._work, attempt, work)
             if not await self._wait(attempt):
@@ -67,12 +68,13 @@ class Attempts(Generic[_K]):
         return sequencers.intersection(attempt.outcome.undone)
 
     def failures(self) -> list[tuple[_K, str]]:
-        """Returns the keys whose last attempt has recently failed, each with the reason."""
+        """Returns the keys that have recently failed or are being retried after a failure, each with the reason."""
         recent = trio.current_time() - _LONGEST_DELAY_SECONDS
         return [
             (key, attempt.outcome.reason)
             for key, attempt in self._known.items()
-            if attempt.outcome.reason and attempt.retry_at > recent
+            if attempt.outcome.reason
+            and (attempt.retry_at > recent or not attempt.has_ended.is_set())
         ]
 
     def forget(self, is_obsolete: Callable[[_K], bool]) -> None:

@@ -201,3 +201,20 @@ async def test_a_failed_change_waits_longer_each_time_and_a_new_one_does_not(
     assert (len(times), times[-1] - times[-2]) == (12, 120)
     assert await attempts.run("key", first | {b"2"}, work) == first
     assert (len(times), attempts.failures()) == (13, [("key", "refused")])
+
+
+async def test_a_key_counts_as_failing_until_a_retry_has_succeeded(autojump_clock, nursery):
+    attempts, first = Attempts(Background(nursery, pytest.fail)), frozenset({b"1"})
+
+    async def work(failures):
+        if not failures:
+            return AttemptOutcome(first, "refused")
+        await trio.sleep(3600)
+        return AttemptOutcome()
+
+    for seconds in 1, 3000:
+        assert await attempts.run("key", first, work) == first
+        await trio.sleep(seconds)
+        assert attempts.failures() == [("key", "refused")]
+    await trio.sleep(1000)
+    assert attempts.failures() == []
