@@ -65,7 +65,8 @@ def replace_a_drive(remote, cluster):
         rows = json.loads(remote("drive", "list", "--json").stdout)
         return [row for row in rows if row["state"] != "active"]
 
-    wait_until(find_dead)
+    # A node is ready with a quorum, so at first it may also list the drives of a peer that it has yet to reach.
+    wait_until(lambda: [row["path"] for row in find_dead()] == [str(third.drive(1))])
     (dead,) = find_dead()
     client.close()
     assert dead["machine"] == f"node {dead['node_name']}"

@@ -268,7 +268,8 @@ def test_the_null_version_is_never_lost_without_asking(console, page, node):
     expect(page.get_by_role("dialog", name="Restore this version?")).to_be_visible()
     assert read(node, "paused", "key").body == b"newer"
     submit(console, "Restore")
-    assert read(node, "paused", "key").body == VERSIONING
+    # The copy begins only when the dialog has closed.
+    block_until(lambda: read(node, "paused", "key").body == VERSIONING)
     page.keyboard.press("Escape")
 
 
@@ -393,18 +394,19 @@ def test_forms_write_the_settings_of_a_bucket(console, page, node):
     console.check("bucket-permissions")
 
     console.visit("/buckets/site/settings")
-    for button, label, value, confirm in [
-        ("Turn on versioning", None, None, "Turn on"),
-        ("Change the encryption", "SSE-S3", None, "Save"),
-        ("Change Object Lock", "Governance mode", None, "Turn on"),
-        ("Change the quota", "Size", "1.5", "Save"),
+    for button, label, value, confirm, shown in [
+        ("Turn on versioning", None, None, "Turn on", "Every write adds a version."),
+        ("Change the encryption", "SSE-S3", None, "Save", "(SSE-S3)."),
+        ("Change Object Lock", "Governance mode", None, "Turn on", "locked for 30 days"),
+        ("Change the quota", "Size", "1.5", "Save", "0 B of 1.5 GiB"),
     ]:
         console.press(button)
         if label:
             control = page.get_by_role("dialog").get_by_label(label)
             control.fill(value) if value else control.check()
         submit(console, confirm)
-    expect(page.get_by_text("0 B of 1.5 GiB")).to_be_visible()
+        # The page is rendered again, and a click on a button that is just being replaced would be lost.
+        expect(page.get_by_text(shown)).to_be_visible()
     assert b"AES256" in read(node, "site", encryption="").body
     assert b"<Days>30</Days>" in read(node, "site", **{"object-lock": ""}).body
     console.visit("/buckets")
@@ -554,6 +556,7 @@ def test_a_new_user_sees_what_it_may_use_and_manages_its_own_credentials(console
     console.press("Change password")
     type_into_form(page, "first password", "second password", "second password")
     expect(page.get_by_text("Your password is changed.")).to_be_visible()
+    console.visit("/access")  # waits until the page has been rendered again
     console.press("Create access key")
     submit(console, "Create")
     key = page.get_by_role("textbox", name="Access key").input_value()

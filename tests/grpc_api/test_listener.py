@@ -108,13 +108,13 @@ def test_tls_the_standard_services_and_a_graceful_stop(tmp_path):
                     list(watch)
                 send(data=b"in time", last=True)
                 assert future.result().size == 7
-        assert node.stop() == 0
+        assert node.wait_stopped() == 0
         assert all(line.startswith("20") for line in node.log.read_text().splitlines())
 
 
 @pytest.mark.slow
 def test_slow_callers_are_cancelled_and_cannot_delay_a_stop(tmp_path):
-    short = dict.fromkeys(("S3_HEAD_SECONDS", "S3_STOP_SECONDS"), 2)
+    short = {"S3_HEAD_SECONDS": 4, "S3_STOP_SECONDS": 2}
     short |= dict.fromkeys(("S3_UPLOAD_PAUSE_SECONDS", "S3_DOWNLOAD_PAUSE_SECONDS"), 4)
     admin = {
         "ADMIN_LISTEN": ADMIN_LISTENER["STORECTL_ADMIN_LISTEN"],
@@ -135,6 +135,8 @@ def test_slow_callers_are_cancelled_and_cannot_delay_a_stop(tmp_path):
             head = "/storectl.v1.Objects/Head"
             with silent_calls(second, head, 1) as (stranger,):
                 assert stranger.code().name == "UNAUTHENTICATED"
+            # The first scrape is slow, and the calls below are in flight only for seconds.
+            Scraper(node).has("grpc_calls_in_flight", 0)
             with (
                 silent_calls(second, "/grpc.health.v1.Health/Check", 1) as (anonymous,),
                 silent_calls(channel, head, 1, client.metadata) as (silent,),

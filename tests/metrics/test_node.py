@@ -169,6 +169,7 @@ def fill_buckets(node, metrics):
     bucket = {"bucket": "drafts"}
     ask(node, "PUT", "/drafts")
     ask(node, "PUT", "/drafts", VERSIONING, "versioning")
+    metrics.has("cluster_objects", 1)  # the node may have cached the usage before the first upload
     with metrics.expecting(
         rises("cluster_objects", 1),
         rises("cluster_stored_bytes", 30),

@@ -299,7 +299,8 @@ def test_nats_gets_the_events_of_its_outage_and_a_refusal_is_not_a_delivery(scen
 
     with running_server(port, tmp_path, require("nats-server"), "-c", "nats.conf"):
         block_until(lambda: "permissions violation" in (scene.info().problem or "").lower())
-        scene.add_target("nats", hosts, **login, topic="kept", jetstream=True)
+        # A retry with these settings may still be running when the stream is added.
+        scene.add_target("nats", hosts, **login, topic="of-no-stream", jetstream=True)
         with pytest.raises(AdminError, match="no response from stream"):
             scene.admin(api.ProbeTarget(scene.name))
         scene.add_target("nats", hosts, **login, topic="secret")

@@ -30,7 +30,8 @@ RESTORE = b"<RestoreRequest><Days>2</Days></RestoreRequest>"
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     root = tmp_path_factory.mktemp("node")
-    (root / "config.toml").write_text(QUICK)
+    # The first daily scan begins within a hundredth of a day, and would move the versions that `tier run` is to count.
+    (root / "config.toml").write_text(f"{QUICK}[s3]\nlifecycle_day_seconds = 1e8\n")
     settings = NO_RESERVE | {"STORECTL_NODE_WORKERS": "3", "STORECTL_DRIVE_READ_GRACE_SECONDS": "1"}
     arguments = ("--erasure=1+1", f"--config={root}/config.toml")
     started = NodeProcess(root, 2, "AKTIERS", "a-secret-for-tiers", arguments, settings)

@@ -8,6 +8,8 @@ from random import Random
 import attrs
 import trio
 
+from cluster.transport.sockets import open_sockets
+
 
 @attrs.define(kw_only=True)
 class Relay:
@@ -112,9 +114,11 @@ async def open_relay(address: str, *, udp: bool = True, **faults) -> AsyncIterat
     relay = Relay(target=(host, int(port)), **faults)
     try:
         async with trio.open_nursery() as nursery:
-            listeners = await nursery.start(trio.serve_tcp, relay.serve_tcp, 0)
-            place = ("127.0.0.1", listeners[0].socket.getsockname()[1])
+            free = await open_sockets("127.0.0.1:0")  # a port that is free for UDP, too
+            await nursery.start(trio.serve_listeners, relay.serve_tcp, free.tcp)
+            place = free.udp[0].address
             relay.address = f"{place[0]}:{place[1]}"
+            free.udp[0].close()
             if udp:
                 front = relay.make_socket()
                 await front.bind(place)

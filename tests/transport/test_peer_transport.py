@@ -328,7 +328,7 @@ async def test_a_node_that_is_cut_off_hears_nobody_until_that_ends():
                 return await ask(transport, peer) == b"hello"
             return False
 
-        assert await is_heard(nodes.one, TWO)
+        assert await ask(nodes.one, TWO) == b"hello"
         nodes.one.cut_off(is_cut_off=True)
         for way in ways:
             assert not await is_heard(*way)

@@ -519,17 +519,20 @@ async def test_slow_and_idle_clients_are_swept(serving):
         assert [(event.method, event.path) for event in handler.events] == [("PUT", "/x")]
 
 
-async def paused_download(connect, wish):
+async def paused_download(connect, server, wish, **limits):
+    """The short limits apply only once the download has begun, or the new connection could be closed as idle."""
     stream = await connect()
     await stream.send_all(b"GET /big HTTP/1.1\r\nHost: h\r\nConnection: %b\r\n\r\n" % wish)
+    await until(lambda: any(one.is_download for one in server._connections))
+    server.configure(ServerSettings(**limits))
     return stream
 
 
 @pytest.mark.parametrize("wish", [b"keep-alive", b"close"])
 async def test_a_paused_download_outlasts_all_other_time_limits(serving, wish):
     limits = {"idle_seconds": 0.1, "upload_pause_seconds": 0.01, "sweep_seconds": 0.01}
-    async with serving(**limits) as (connect, server, handler):
-        stream = await paused_download(connect, wish)
+    async with serving(sweep_seconds=0.01) as (connect, server, handler):
+        stream = await paused_download(connect, server, wish, **limits)
         await trio.sleep(0.3)
         assert len(server._connections) == 1
         assert (await until_closed(stream)).partition(b"\r\n\r\n")[2] == bytes(1 << 20)
@@ -538,8 +541,8 @@ async def test_a_paused_download_outlasts_all_other_time_limits(serving, wish):
 
 async def test_a_download_that_pauses_for_too_long_is_cut_off_and_logged(serving):
     limits = {"idle_seconds": 0.1, "download_pause_seconds": 0.02, "sweep_seconds": 0.01}
-    async with serving(**limits) as (connect, server, handler):
-        await paused_download(connect, b"keep-alive")
+    async with serving(sweep_seconds=0.01) as (connect, server, handler):
+        await paused_download(connect, server, b"keep-alive", **limits)
         await until(lambda: handler.events and not server._connections)
         (event,) = handler.events
         assert isinstance(event, SlowClientDisconnected)
