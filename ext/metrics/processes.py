@@ -2,7 +2,6 @@
 
 import mmap
 import os
-import threading
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -48,8 +47,8 @@ def read_meters(core: Coordinator, _: ReadMeters) -> ProcessReadings:
     CPU_SECONDS.series[()] = [times.user + times.system]
     with suppress(OSError):  # out of file descriptors
         RESIDENT_BYTES.set(int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE)
+        _THREADS.set(sum(1 for _ in Path("/proc/self/task").iterdir()))
     _PROCESSES.set(1)
-    _THREADS.set(threading.active_count())
     _BUFFERS.set(core.store.context.buffers.used)
     readings = {
         # Threads may add series, so the dictionary is copied in one step.

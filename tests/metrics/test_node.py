@@ -7,12 +7,14 @@ import platform
 import signal
 import socket
 import time
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 
 from cli.chaos import faults
 from cli.client import call_node
+from cli.serve.supervisor import find_children
 from cluster.admin.api.traffic import GetGrowth
 from cluster.base.meters import METERS
 from cluster.base.supervision import TaskFailed
@@ -33,6 +35,7 @@ from tests.metrics.scraping import (
     GRPC_FAMILIES,
     Scraper,
     becomes,
+    eventually,
     fetch,
     rises,
 )
@@ -138,9 +141,16 @@ def serve_requests(node, metrics):
         rises("rpc_requests_total", method="Submit"),
         rises("process_cpu_seconds_total"),
         rises("process_resident_memory_bytes"),
-        rises("process_threads"),
     ):
         ask(node, "PUT", "/photos/large", os.urandom(16 * MIB))
+
+    def counts_all_threads():
+        pids = find_children(node.process.pid).values()
+        threads = sum(len(list(Path(f"/proc/{pid}/task").iterdir())) for pid in pids)
+        assert metrics.value("process_threads") == threads
+
+    eventually(counts_all_threads)  # idle threads end at any time
+    metrics.checked.add("process_threads")
     with metrics.expecting(
         rises("s3_request_duration_seconds", 5, **get),
         rises("s3_time_to_first_byte_seconds", 5, **get),
