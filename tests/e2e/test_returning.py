@@ -8,10 +8,10 @@ from cli import exits
 from cli.chaos.faults import pretend
 from cli.client import send_request
 from cluster.admin.api.drives import ListDrives
+from tests.e2e.cluster import is_ready
 from tests.e2e.node import NO_RESERVE, running_node
 from tests.e2e.test_growing import refused, said, wait_for
 from tests.e2e.test_replacing import client_of
-from tests.metrics.scraping import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 BODY = bytes(range(256)) * 400
@@ -69,9 +69,9 @@ def test_a_node_of_two_workers_outlives_a_stall_and_errors_of_all_disks(tmp_path
         wait_for(lambda: "hung" in states(node))
         break_disks(node, "none", 1, 2, 3)
         wait_for(lambda: set(states(node)) == {"active"})
-        # The gateway hears of that with its next heartbeat.
-        eventually(lambda: check(node, "before"))
-        wait_for(lambda: write(node, "after") == 200)
+        wait_for(lambda: is_ready(node))  # which includes the gateway, once it has heard of that
+        check(node, "before")
+        assert write(node, "after") == 200
 
 
 def test_a_faulty_drive_is_rebuilt_in_its_directory_only_while_the_others_can_fill_it(tmp_path):

@@ -114,7 +114,7 @@ def test_tls_the_standard_services_and_a_graceful_stop(tmp_path):
 
 @pytest.mark.slow
 def test_slow_callers_are_cancelled_and_cannot_delay_a_stop(tmp_path):
-    short = {"S3_HEAD_SECONDS": 4, "S3_STOP_SECONDS": 2}
+    short = dict.fromkeys(("S3_HEAD_SECONDS", "S3_STOP_SECONDS"), 2)
     short |= dict.fromkeys(("S3_UPLOAD_PAUSE_SECONDS", "S3_DOWNLOAD_PAUSE_SECONDS"), 4)
     admin = {
         "ADMIN_LISTEN": ADMIN_LISTENER["STORECTL_ADMIN_LISTEN"],
