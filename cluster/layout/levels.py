@@ -11,11 +11,12 @@ from cluster.base.errors import ConfigError
 from storectl import __version__
 
 FIRST_LEVEL: Final = 1  # the formats of storectl 1.0
-SUPPORTED_LEVEL: Final = 1  # this version supports all levels up to this one
+SECOND_LEVEL: Final = 2  # the formats that storectl 1.1 adds
+SUPPORTED_LEVEL: Final = 2  # this version supports all levels up to this one
 
 
 class FeatureLevelError(ConfigError):
-    """A version of storectl is too old for a feature level."""
+    """A version of storectl is too old for a feature level, or the level is too low for a feature."""
 
 
 def check_supported(level: int) -> None:
@@ -25,4 +26,13 @@ def check_supported(level: int) -> None:
             f"the cluster is at feature level {level}, but storectl {__version__} supports only level "
             f"{SUPPORTED_LEVEL}. A downgrade is not possible after `storectl cluster upgrade`: install the newer "
             "version again. No data was changed"
+        )
+
+
+def require_level(level: int, needed: int, feature: str) -> None:
+    """Raises FeatureLevelError if a cluster at `level` may not use `feature` yet, which is named as a noun phrase."""
+    if level < needed:
+        raise FeatureLevelError(
+            f"{feature} needs feature level {needed}, but the cluster is at level {level}. Install this version on "
+            "all nodes, and then run `storectl cluster upgrade`"
         )
