@@ -12,7 +12,7 @@ from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
 from s3.objects.imports import ChangeTimes, Origin
 from s3.objects.lock import Lock
-from s3.objects.tags import parse_tagging_header
+from s3.objects.tags import parse_tagging_header, tagging_header
 from s3.policies.acl import Acl
 from s3.protocol.checksums import ALGORITHMS, FULL_OBJECT, Algorithm, Hasher, encode_value
 from s3.protocol.messages import Headers, decode_header
@@ -251,9 +251,14 @@ def size_of(version: VersionOutline) -> int:
     return encryption.size if encryption.algorithm else version.size
 
 
-def tag_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
-    """Returns the header with the number of tags, if there are any."""
-    return [(b"x-amz-tagging-count", b"%d" % len(meta.tags))] if meta.tags else []
+def tag_headers(meta: ObjectMeta, requested: Headers) -> list[tuple[bytes, bytes]]:
+    """Returns the header with the number of tags, if there are any. As on MinIO, a request can ask for the tags."""
+    if not meta.tags:
+        return []
+    headers = [(b"x-amz-tagging-count", b"%d" % len(meta.tags))]
+    if requested.get(b"x-amz-tagging-directive") == "ACCESS":
+        headers.append((b"x-amz-tagging", tagging_header(meta.tags).encode()))
+    return headers
 
 
 def part_checksum_headers(meta: ObjectMeta, part: PartMeta) -> list[tuple[bytes, bytes]]:

@@ -2,7 +2,7 @@
 
 import unicodedata
 from collections.abc import Iterable, Mapping
-from urllib.parse import unquote_to_bytes
+from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from s3.errors import S3Error
 from s3.protocol.documents import parse_document
@@ -41,6 +41,11 @@ def parse_tagging_header(text: str) -> dict[str, str]:
             key, _, value = item.partition("=")
             pairs.append((_decode(key), _decode(value)))
     return check_tags(pairs, MAX_OBJECT_TAGS)
+
+
+def tagging_header(tags: Mapping[str, str]) -> str:
+    """Formats tags as the value of x-amz-tagging, sorted by key."""
+    return urlencode(sorted(tags.items()), quote_via=quote)
 
 
 def _decode(part: str) -> str:

@@ -6,8 +6,10 @@ from collections.abc import Callable, Sequence
 from urllib.parse import quote
 
 import msgspec
+import trio
 
 from cluster.objects.model import (
+    NULL_VERSION,
     Bucket,
     Entry,
     Listing,
@@ -19,12 +21,13 @@ from s3.buckets.ownership import owner_xml
 from s3.encryption.digests import is_encrypted
 from s3.errors import S3Error, invalid_argument
 from s3.objects.etags import ETagCodec, cluster_codec, codec_to_read
+from s3.objects.listed_metadata import listed_metadata_xml
 from s3.objects.metadata import STANDARD, decode, size_of
 from s3.objects.restores import read_restore_statuses, restore_status_xml, wants_restore_status
 from s3.protocol.messages import Response
 from s3.protocol.version_ids import parse_version_id, version_text
 from s3.protocol.xml import element, text, timestamp, xml_response
-from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
+from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_count
 
 _MAX_KEYS = 1000
 _TOKEN_PREFIX = b"1:"  # the version of the token format
@@ -39,6 +42,7 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
     encode: Callable[[bytes], str]
     encoding_type: str | None
     shows_restores: bool
+    shows_metadata: bool
 
     @classmethod
     def of(cls, request: S3Request, limit_name: str = "max-keys") -> "ListParams":
@@ -57,6 +61,7 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
             encode=_url if encoding else _plain,
             encoding_type=encoding,
             shows_restores=wants_restore_status(request.headers),
+            shows_metadata=query.get("metadata") == "true",
         )
 
     def element(self, name: str, value: bytes | None) -> str:
@@ -145,7 +150,7 @@ def _after_key(key: bytes, params: ListParams) -> bytes:
 
 
 def _contents(
-    entry: Entry, params: ListParams, bucket: Bucket, restore: str, *, with_owner: bool
+    entry: Entry, params: ListParams, bucket: Bucket, optional: str, *, with_owner: bool
 ) -> str:
     version = entry.versions[0]
     meta = decode(version.attributes)
@@ -156,23 +161,34 @@ def _contents(
     return (
         f"<Contents><Key>{params.encode(entry.key)}</Key><LastModified>{timestamp(version.mtime_ms)}</LastModified>"
         f'<ETag>"{version.etag}"</ETag>{checksum}<Size>{size_of(version)}</Size>{owner}'
-        f"<StorageClass>{meta.storage_class or STANDARD}</StorageClass>{restore}</Contents>"
+        f"<StorageClass>{meta.storage_class or STANDARD}</StorageClass>{optional}</Contents>"
     )
 
 
-async def _entries(
-    context: Context, listing: Listing, params: ListParams, bucket: Bucket, *, with_owner: bool
+async def _metadata(
+    request: S3Request, key: bytes, version_id: bytes | None, attributes: bytes
 ) -> str:
+    await trio.lowlevel.checkpoint()  # policies are evaluated for each of up to 1,000 entries
+    version = Need(request.target.action, request.bucket, key, version_id)
+    return listed_metadata_xml(request.access, version, attributes)
+
+
+async def _entries(
+    context: Context, request: S3Request, listing: Listing, params: ListParams, *, with_owner: bool
+) -> str:
+    bucket = await find_bucket(request)
     restores = (
         await read_restore_statuses(context, bucket, listing.entries)
         if params.shows_restores
         else {}
     )
-    contents = [
-        _contents(entry, params, bucket, restores.get(entry.key, ""), with_owner=with_owner)
-        for entry in listing.entries
-        if not entry.is_prefix
-    ]
+    contents = []
+    for entry in listing.entries:
+        if not entry.is_prefix:
+            optional = restores.get(entry.key, "")
+            if params.shows_metadata:
+                optional += await _metadata(request, entry.key, None, entry.versions[0].attributes)
+            contents.append(_contents(entry, params, bucket, optional, with_owner=with_owner))
     prefixes = [
         f"<CommonPrefixes><Prefix>{params.encode(entry.key)}</Prefix></CommonPrefixes>"
         for entry in listing.entries
@@ -195,7 +211,7 @@ async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequ
     xml += element("MaxKeys", params.max_keys)
     xml += params.element("Delimiter", params.delimiter or None)
     xml += element("EncodingType", params.encoding_type) + element("IsTruncated", truncated)
-    xml += await _entries(context, listing, params, bucket, with_owner=True)
+    xml += await _entries(context, request, listing, params, with_owner=True)
     return xml_response("ListBucketResult", xml)
 
 
@@ -218,7 +234,7 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
     if listing.resume is not None:
         xml += element("NextContinuationToken", encode_continuation(listing.resume))
     with_owner = request.query.get("fetch-owner") == "true"
-    xml += await _entries(context, listing, params, bucket, with_owner=with_owner)
+    xml += await _entries(context, request, listing, params, with_owner=with_owner)
     return xml_response("ListBucketResult", xml)
 
 
@@ -278,7 +294,9 @@ async def list_object_versions(
     stored = (entry.version.etag for entry in listing.entries if entry.version is not None)
     codec = await codec_to_read(context, bucket, stored)
     rows = [
-        _row(entry, params, bucket, codec) for entry in listing.entries if entry.version is not None
+        await _row(request, entry, params, bucket, codec)
+        for entry in listing.entries
+        if entry.version is not None
     ]
     rows += [
         f"<CommonPrefixes>{params.element('Prefix', entry.key)}</CommonPrefixes>"
@@ -299,7 +317,9 @@ def _next_markers(listing: VersionListing, params: ListParams) -> str:
     return xml
 
 
-def _row(entry: VersionEntry, params: ListParams, bucket: Bucket, codec: ETagCodec) -> str:
+async def _row(
+    request: S3Request, entry: VersionEntry, params: ListParams, bucket: Bucket, codec: ETagCodec
+) -> str:
     version = entry.version
     assert version is not None
     xml = (
@@ -312,8 +332,11 @@ def _row(entry: VersionEntry, params: ListParams, bucket: Bucket, codec: ETagCod
         return f"<DeleteMarker>{xml}{owner}</DeleteMarker>"
     etag = codec.for_client(entry.key, version.etag)
     storage_class = meta.storage_class or STANDARD
-    restore = restore_status_xml(version.tiered) if params.shows_restores else ""
+    optional = restore_status_xml(version.tiered) if params.shows_restores else ""
+    if params.shows_metadata:
+        version_id = version.version_id or NULL_VERSION
+        optional += await _metadata(request, entry.key, version_id, version.attributes)
     return (
         f'<Version>{xml}<ETag>"{etag}"</ETag><Size>{size_of(version)}</Size>{owner}'
-        f"<StorageClass>{storage_class}</StorageClass>{restore}</Version>"
+        f"<StorageClass>{storage_class}</StorageClass>{optional}</Version>"
     )

@@ -312,7 +312,7 @@ def _restricted_headers(request: S3Request, attributes: bytes) -> list[tuple[byt
         return []
     target = request.target
     for need, group in (
-        (target.reading("Tagging"), tag_headers(meta)),
+        (target.reading("Tagging"), tag_headers(meta, request.headers)),
         (
             Need("s3:GetObjectRetention", target.bucket, target.key),
             lock_headers(replace(meta.lock, hold=False)),

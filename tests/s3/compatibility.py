@@ -88,6 +88,14 @@ and the tags of the request unless their directive is `REPLACE`. Unknown headers
 parameters, are ignored. So are response headers that a client sends back, and the `x-amz-copy-source-*` headers that
 the AWS Common Runtime repeats with the other requests of a multipart copy.
 
+## Extensions of MinIO
+
+With `metadata=true`, listings of objects and of versions include each entry's `UserMetadata` and `UserTags`, which
+`mc find` and `mc mirror` use. As on MinIO, the first is omitted where the caller may not read the object, and the
+second where it may not read the tags, so a job that selects by tags needs `s3:GetObjectTagging`. If the name of a
+metadata item cannot be that of an XML element, the listing is refused with 501. With `x-amz-tagging-directive: ACCESS`,
+GET and HEAD return the tags in the header `x-amz-tagging`.
+
 ## Conditional uploads
 
 `If-Match` and `If-None-Match` are also accepted on CreateMultipartUpload, where minio-go sends them. They are evaluated

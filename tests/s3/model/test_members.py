@@ -311,7 +311,6 @@ async def test_extensions_and_unknown_features_are_refused(operation):
         ("CreateBucket", {"x-amz-bucket-namespace": "global"}, {}, 200),
         ("UploadPart", {"x-amz-storage-class": "STANDARD", "Content-Type": "text/plain"}, {}, 200),
         ("GetObject", {"x-amz-te": "append-md5", "x-amz-unknown": "1"}, {"cache-buster": "1"}, 200),
-        ("ListObjectsV2", {}, {"metadata": "true"}, 200),
         ("GetObject", {}, {"layout": "grid", "events": "all", "usage": "thumbnail"}, 200),
         ("HeadObject", {}, {"layout": "grid"}, 200),
         ("PutObject", {"x-amz-replication-status": "COMPLETED", "x-amz-restore": 'ongoing-request="false"'}, {}, 200),
