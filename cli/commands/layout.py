@@ -47,8 +47,7 @@ def layout_plan(*, erasure: str, state: Path | None, as_json: bool) -> None:
 def layout_apply(*, erasure: str, state: Path | None, as_json: bool) -> None:
     """Form the sets that `layout plan` shows.
 
-    Unless `layout auto` is off, the cluster forms sets with the default code automatically, ten seconds after the last
-    drive was added.
+    Sets never form automatically. A set cannot be removed once it is in use, which on a busy cluster takes seconds.
     """
     show(call_node(state, api.ApplyLayout(erasure)), output.print_growth, as_json=as_json)
 
@@ -58,10 +57,9 @@ def layout_apply(*, erasure: str, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def layout_auto(*, wanted: str, state: Path | None, as_json: bool) -> None:
-    """Choose whether free drives form new sets automatically.
+    """Keep nodes of version 1.0 from forming sets automatically.
 
-    This is on in a new cluster. Turn it off before you add drives or nodes if you want to review the plan, choose
-    another erasure code, or keep spare drives.
+    Later versions never do, so `on` is refused. Use `layout apply` instead.
     """
     done = call_node(state, api.SetAutoGrowth(auto_grow=wanted == "on"))
     show(done, output.print_auto_growth, as_json=as_json)
@@ -74,7 +72,7 @@ def layout_auto(*, wanted: str, state: Path | None, as_json: bool) -> None:
 def layout_remove(*, names: tuple[str, ...], state: Path | None, as_json: bool) -> None:
     """Remove sets that no bucket has used yet.
 
-    Their drives become free, and automatic growth is turned off.
+    Their drives become free.
     """
     show(call_node(state, api.RemoveSets(names)), output.print_removed_sets, as_json=as_json)
 

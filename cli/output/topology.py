@@ -58,8 +58,6 @@ def print_layout(layout: api.LayoutInfo) -> None:
     table(("set", "pool", "code", "state", "drives on nodes"), cells)
     changing = ", and is being changed" if layout.is_system_changing else ""
     paragraph(f"the system set is on {_count_by_node(layout.system)}{changing}")
-    if not layout.auto_grow:
-        print_auto_growth(api.AutoGrowth(auto_grow=False))
     for row in layout.free_drives:
         if row.drives is None:
             paragraph(f"node {row.node_name} does not answer: its free drives are not known")
@@ -78,31 +76,22 @@ def _count_by_node(drives: Sequence[api.DriveLocation]) -> str:
     return ", ".join(f"{node} ({count})" if count > 1 else node for node, count in counts.items())
 
 
-def print_auto_growth(setting: api.AutoGrowth) -> None:
+def print_auto_growth(_: api.AutoGrowth) -> None:
     """Prints the output of `layout auto`."""
-    if setting.auto_grow:
-        paragraph("automatic growth is on: free drives form new sets as soon as there are enough")
-    else:
-        paragraph("automatic growth is off: only `storectl layout apply` forms new sets")
+    paragraph("automatic growth is off: only `storectl layout apply` forms new sets")
 
 
 def print_removed_sets(done: api.RemovedSets) -> None:
     """Prints the output of `layout remove`."""
     for set_id in done.removed:
         paragraph(f"set {set_id} was removed, and its drives are free")
-    print_auto_growth(api.AutoGrowth(auto_grow=False))
 
 
 def print_growth_plan(plan: api.GrowthPlan) -> None:
     """Prints the output of `layout plan`."""
     if plan.sets:
         option = "" if plan.is_default_code else f" --erasure {plan.code}"
-        automatic = "" if option or plan.waits_because else ", or automatically in a moment"
-        paragraph(
-            f"{_describe_sets(plan)} can be formed now: with `storectl layout apply{option}`{automatic}"
-        )
-        if plan.waits_because:
-            paragraph(f"no set is formed automatically, because {plan.waits_because}")
+        paragraph(f"{_describe_sets(plan)} can be formed now: with `storectl layout apply{option}`")
     else:
         paragraph("no new set can be formed now")
     _print_remainder(plan)

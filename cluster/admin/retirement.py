@@ -15,6 +15,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING
 from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.layout.names import name_of
+from cluster.layout.quorum import Quorum
 from cluster.node.core import Core
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
@@ -47,10 +48,21 @@ async def find_successor(
             f"{old.name} is {old.status.state.value}, so it cannot be emptied: use `storectl drive replace` to rebuild "
             "its data on an empty drive"
         )
+    _require_movable(node.layout, old.position.set_id)
     spares = large_enough_spares(node.layout, drives, old.position.set_id)
     new = (await _choose_spares(node, [old.ref.drive], spares))[old.position]
     begin_move(node.layout, old.position, new)  # raises if the move is not allowed
     return new, False
+
+
+def _require_movable(layout: Layout, set_id: int) -> None:
+    """Raises ConfigError for a set that needs all of its drives for a quorum, because a successor cannot vote yet."""
+    code = layout.code_of(set_id)
+    if Quorum(code.n).accept == code.n:
+        raise ConfigError(
+            f"the drives of set {set_id} cannot be retired, because with the code {code.k}+{code.m} every write needs "
+            "all of them: copy the buckets to a new store with `storectl migrate`"
+        )
 
 
 async def _choose_spares(
@@ -139,10 +151,15 @@ def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
 async def check_node_retirement(node: Node, targets: Collection[NodeId]) -> None:
     """Checks that these nodes can be retired together, in addition to those that are being retired already.
 
-    Raises ConfigError if the other nodes have too few spare drives, and UnavailableError without a quorum.
+    Raises:
+        ConfigError: The other nodes have too few spare drives, or the code of a set allows no move.
+        UnavailableError: There is no quorum.
     """
     if lost := node.core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so no node can be retired. {LAST_RESORT}")
+    for one in node.layout.sets:
+        if any(position.node in targets for position in one.positions):
+            _require_movable(node.layout, one.set_id)
     free = node.core.layout_drives.free_drives()
     spares = {host: drives for host, drives in free.items() if host not in targets}
     leaving = [position.drive for position in retiring_positions(node.layout, targets)]

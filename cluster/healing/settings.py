@@ -21,7 +21,7 @@ class HealingSettings:
         page_bytes: The size limit of a page.
         at_once: How many rows are copied, or small bodies repaired, concurrently.
         layout_change_seconds: The longest interval between two steps of a layout change.
-        grow_after_seconds: How long the free drives must stay the same before new sets are formed.
+        grow_after_seconds: How long the layout must stay the same before the system set is spread further.
         auto_replace: Whether free drives automatically replace failed drives.
         replace_faulty_seconds: How long a drive must be faulty before it is replaced.
         replace_away_seconds: How long a drive must be unreachable before it is replaced.

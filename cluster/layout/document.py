@@ -207,7 +207,7 @@ class Layout(_Document, frozen=True, dict=True):
     system_since: int = 0  # the epoch in which the current step of that change began
     history: tuple[LayoutChange, ...] = ()  # the last changes, oldest first
     last_removed_set: int = 0  # the highest id of a removed set; ids are never reused
-    auto_grow: bool = True  # whether free drives form new sets automatically
+    auto_grow: bool = True  # whether nodes of version 1.0 form new sets automatically
     recovery: Recovery | None = None
     # Whether `system` lists the survivors of a forced recovery. A row may be on only one of them, so reads need all.
     system_forced: bool = False

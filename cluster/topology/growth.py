@@ -9,7 +9,6 @@ import msgspec
 from cluster.base.ids import DriveId, NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.document import DriveRef, Layout
-from cluster.layout.names import name_of
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.members import add_pool
 from cluster.topology.changes.positions import next_epoch
@@ -73,31 +72,9 @@ def grow(layout: Layout, growth: Growth) -> Layout:
     )
 
 
-def find_obstacle(layout: Layout, down: Collection[DriveId]) -> str:
-    """Returns the reason why free drives cannot form sets automatically now, or "" if they can.
-
-    Free drives are reserved while a position may need a replacement, because its node is being retired or its drive is
-    in `down`.
-    """
-    if not layout.auto_grow:
-        return "automatic growth is off (`storectl layout auto on` turns it on)"
-    draining = {entry.node for entry in layout.nodes if entry.state == "draining"}
-    for erasure_set in layout.sets:
-        for position in erasure_set.positions:
-            if position.drive in down and position.learner is None:
-                return (
-                    f"drive {position.drive.hex()[:8]} of set {erasure_set.set_id} is out of service, and free drives "
-                    "are kept to replace it (`storectl drive replace`, `storectl node retire`)"
-                )
-            if position.node in draining:
-                name = name_of(layout, position.node)
-                return f"node {name} is being retired, and free drives are kept for its positions"
-    return ""
-
-
-def set_auto_grow(layout: Layout, *, is_on: bool) -> Layout:
-    """Turns automatic growth on or off."""
-    return next_epoch(layout, auto_grow=is_on)
+def turn_off_auto_grow(layout: Layout) -> Layout:
+    """Keeps nodes of version 1.0 from forming sets automatically. Later versions never do."""
+    return next_epoch(layout, auto_grow=False)
 
 
 def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | None:

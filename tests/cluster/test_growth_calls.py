@@ -28,7 +28,9 @@ async def test_a_set_is_removed_and_its_drives_form_one_with_another_code(tmp_pa
         assert (await machine.tell("/layout/remove", names=["1"]))["removed"] == [1]
         assert [row["set"] for row in (await machine.ask("/cluster/status"))["sets"]] == [0, 2]
         assert (await machine.tell("/layout/remove", names=["pool-2"]))["removed"] == [2]
-        assert "layout auto on" in (await machine.ask("/layout/plan"))["waits_because"]
+        status, content = await machine.call("POST", "/layout/auto", auto_grow=True)
+        assert (status, "layout apply" in content["error"]) == (400, True)
+        assert not (await machine.tell("/layout/auto", auto_grow=False))["auto_grow"]
     async with machine.running():
         store = machine.node.store
         assert [row["state"] for row in await machine.ask("/drives")].count("free") == 5

@@ -173,7 +173,7 @@ def test_a_gateway_takes_a_new_set_into_use(node):
     for number in (4, 5, 6):
         node.drive(number).mkdir()
     done(node, "drive", "add", *(str(node.drive(number)) for number in (4, 5, 6)), "--yes")
-    node.storectl("layout", "apply")  # unless the set has formed by itself
+    node.storectl("layout", "apply")
     until(lambda: len(node.status()["sets"]) == 2)
     with client_of(node) as client:
         assert client.ask("PUT", "/wide")[0] == 200

@@ -76,7 +76,11 @@ def use_new_sets(cluster):
     ids = [row["node"] for row in said(first, "node", "list")]
     for node in cluster.nodes:
         assert [(row["node"], row["drives"]) for row in said(node, "node", "list")] == [(i, 2) for i in ids]  # fmt: skip
-    wait_for(lambda: len(said(third, "layout", "show")["sets"]) == 3)
+    status, why = refused(second, "node", "retire", str(ids[0]), "--yes")
+    assert (status, "with the code 1+1" in " ".join(why.split())) == (exits.CONFIG, True), why
+    wait_for(lambda: said(third, "layout", "plan")["sets"] == 2)
+    assert said(third, "layout", "apply")["sets"] == 2
+    assert len(said(third, "layout", "show")["sets"]) == 3
     assert said(third, "layout", "plan")["sets"] == 0
     history = said(third, "layout", "history")
     assert sum("joined" in row["change"] for row in history) == 2

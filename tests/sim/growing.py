@@ -5,9 +5,11 @@ spreads: in an order that the seed draws, as far as one step does not need anoth
 """
 
 from collections import Counter
+from contextlib import suppress
 
 import trio
 
+from cluster.base.errors import ClusterError
 from cluster.layout.document import DriveRef, NodeEntry
 from cluster.topology.changes.members import add_node
 from cluster.topology.changes.positions import PositionRef, begin_move
@@ -123,7 +125,7 @@ async def scenario(rng, trace):
 
 
 class SelfGrowingWorld(GrowingWorld):
-    """The nodes bring free drives. The cluster itself forms the pool, and spreads the system set."""
+    """The nodes bring free drives. An operator applies the plan, and the cluster spreads the system set."""
 
     grow_after_seconds = 1.0
     has_free_drives = False
@@ -132,15 +134,19 @@ class SelfGrowingWorld(GrowingWorld):
         """Left to the cluster."""
 
     async def extend(self):
-        """Every node gets drives, and no layout names them."""
+        """Every node gets drives that no layout names, and one node is told to form a set of them."""
         layout = self.newest_layout
         if len(layout.nodes) == len(NODES) and not self.has_free_drives:
             self.has_free_drives = True
             for number in range(layout.n):
                 place = PositionRef(len(layout.sets), number)
                 self.add_drive(NODES[number % len(NODES)], place)
+        process = self.processes[self.rng.choice(sorted(self.processes))]
+        if self.has_free_drives and not process.died.is_set():
+            with trio.move_on_after(10), suppress(ClusterError):
+                await process.core.healing.growth.apply()
 
 
 async def self_growing_scenario(rng, trace):
-    """Runs one seed in which the cluster grows by itself."""
+    """Runs one seed in which the cluster plans its growth itself."""
     return await changing.scenario(rng, trace, make_world=SelfGrowingWorld)

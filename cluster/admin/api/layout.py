@@ -49,7 +49,7 @@ class LayoutInfo(AdminResponse, frozen=True):
     sets: list[SetInfo]
     system: list[DriveLocation]  # the drives that store the layout, buckets and users
     is_system_changing: bool
-    auto_grow: bool
+    auto_grow: bool  # always false since version 1.1
     free_drives: list[SpareDrives]
 
 
@@ -95,7 +95,7 @@ class AutoGrowth(AdminResponse, frozen=True):
 
 
 class SetAutoGrowth(AdminRequest[AutoGrowth], frozen=True):
-    """Chooses whether spare drives form new sets automatically."""
+    """Keeps nodes of version 1.0 from forming sets automatically. Later versions never do, and refuse `true`."""
 
     route = "POST /layout/auto"
     auto_grow: bool
@@ -109,7 +109,7 @@ class RemovedSets(AdminResponse, frozen=True):
 
 
 class RemoveSets(AdminRequest[RemovedSets], frozen=True):
-    """Removes unused sets, given by their numbers or the names of their pools, and turns automatic growth off."""
+    """Removes unused sets, given by their numbers or the names of their pools."""
 
     route = "POST /layout/remove"
     names: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1)]

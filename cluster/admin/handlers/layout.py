@@ -4,12 +4,14 @@ from functools import partial
 
 from cluster.admin.api import layout as api
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import NotFoundError
+from cluster.base.errors import ConfigError, NotFoundError
 from cluster.erasure.profile import Profile, parse_profile
 from cluster.layout.document import ErasureSet, Layout
 from cluster.layout.names import NodeNames, node_names
 from cluster.topology.changes.unused_sets import remove_sets
-from cluster.topology.growth import set_auto_grow
+from cluster.topology.growth import turn_off_auto_grow
+
+_NOT_AUTOMATIC = "a set that is in use cannot be removed, so only `storectl layout apply` forms one"
 
 
 async def _get_layout(context: AdminContext, _: api.GetLayout) -> api.LayoutInfo:
@@ -25,7 +27,7 @@ async def _get_layout(context: AdminContext, _: api.GetLayout) -> api.LayoutInfo
             for ref in layout.system_drives
         ],
         is_system_changing=bool(layout.system_next or layout.system_previous),
-        auto_grow=layout.auto_grow,
+        auto_grow=False,
         free_drives=[
             api.SpareDrives(
                 node,
@@ -69,7 +71,7 @@ async def _grow(context: AdminContext, request: api.PlanLayout | api.ApplyLayout
         sets=growth.sets,
         code=str(growth.profile),
         is_default_code=growth.profile == Profile(layout.k, layout.m),
-        waits_because=driver.find_obstacle(),
+        waits_because=_NOT_AUTOMATIC,
         drives=[
             api.SpareDrives(node, names[node], [drive.hex() for drive in drives])
             for node, drives in growth.drives_of.items()
@@ -81,10 +83,12 @@ async def _grow(context: AdminContext, request: api.PlanLayout | api.ApplyLayout
 
 
 async def _set_auto_growth(context: AdminContext, request: api.SetAutoGrowth) -> api.AutoGrowth:
+    if request.auto_grow:
+        raise ConfigError(f"automatic growth cannot be turned on: {_NOT_AUTOMATIC}")
     core = context.node.core
-    if (await core.agreement.refresh(core.table)).auto_grow != request.auto_grow:
-        await core.agreement.propose(core.table, partial(set_auto_grow, is_on=request.auto_grow))
-    return api.AutoGrowth(request.auto_grow)
+    if (await core.agreement.refresh(core.table)).auto_grow:
+        await core.agreement.propose(core.table, turn_off_auto_grow)
+    return api.AutoGrowth(auto_grow=False)
 
 
 async def _remove_sets(context: AdminContext, request: api.RemoveSets) -> api.RemovedSets:

@@ -1,7 +1,7 @@
-"""Grows the cluster automatically: forms erasure sets from free drives, and spreads the system set over machines.
+"""Forms erasure sets from free drives when an operator asks, and spreads the system set over machines automatically.
 
-The first reachable node does this. It is safe for two nodes to do so concurrently, because each change is a
-compare-and-set on the layout register.
+The first reachable node spreads the system set. It is safe for two nodes to do so concurrently, because each change is
+a compare-and-set on the layout register.
 """
 
 from collections.abc import Callable
@@ -17,28 +17,26 @@ from cluster.drives.layout_drives import LayoutDrives
 from cluster.erasure.profile import Profile
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM, DriveRef, Layout
+from cluster.layout.document import SYSTEM, DriveRef
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.growth import (
     FreeDrives,
     Growth,
-    find_obstacle,
     find_system_size,
     grow,
     plan_growth,
 )
 
-_CHECK_SECONDS = 2.0  # between two checks for free drives
+_CHECK_SECONDS = 2.0  # between two checks of the layout
 _ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # retries while a new layout propagates
 
 
 class ClusterGrowth:
-    """Plans and applies the growth of the cluster. Automatic growth happens while `run` is running."""
+    """Plans and applies the growth of the cluster. The system set is spread while `run` is running."""
 
     def __init__(
         self,
@@ -54,22 +52,19 @@ class ClusterGrowth:
         self._settings = settings
 
     async def run(self) -> None:
-        """Runs until cancelled. Grows only once the free drives stop changing, since nodes often join together."""
+        """Runs until cancelled. Acts only once the layout stops changing, since nodes often join together."""
         seen, since = None, 0.0
         while True:
             await trio.sleep(_CHECK_SECONDS)
-            now = self._agreement.current, self._layout_drives.free_drives(), self.find_obstacle()
+            layout = self._agreement.current
+            now = layout, self._layout_drives.free_drives()
             if now != seen:
                 seen, since = now, trio.current_time()
-            elif len(now[0].nodes) == 1 and not any(now[1].values()) and now[0].recovery is None:
-                continue  # a single node without free drives cannot grow
+            elif len(layout.nodes) == 1 and layout.recovery is None:
+                continue  # a single node has no other machine to spread to
             elif trio.current_time() - since >= self._settings.grow_after_seconds:
                 with suppress(ClusterError):  # no quorum: the next check tries again
-                    await self._grow(now[1])
-
-    def find_obstacle(self) -> str:
-        """Returns the reason why sets are not formed automatically now, or "" if they are."""
-        return find_obstacle(self._agreement.current, self._layout_drives.find_down())
+                    await self._spread_system_set()
 
     async def plan(self, profile: Profile | None = None) -> Growth:
         """Plans which sets the free drives can form now, by default with the code of the first pool."""
@@ -77,7 +72,7 @@ class ClusterGrowth:
         return plan_growth(self._agreement.current, free, profile)
 
     async def apply(self, profile: Profile | None = None) -> Growth:
-        """Forms all sets that are possible now, ignoring `find_obstacle`. Raises ClusterError."""
+        """Forms all sets that are possible now. Raises ClusterError."""
         growth = await self.plan(profile)
         if growth.sets:
             await self._agreement.propose(self._table, partial(grow, growth=growth))
@@ -111,17 +106,10 @@ class ClusterGrowth:
         nodes = (entry.node for entry in self._agreement.current.nodes)
         return next((node for node in nodes if self._is_routable(node)), None) == self._me
 
-    async def _grow(self, free: FreeDrives) -> None:
+    async def _spread_system_set(self) -> None:
         if not self.is_first():
             return
         layout = self._agreement.current
-        if plan_growth(layout, free).sets and not self.find_obstacle():
-            growth = await self.plan()
-            if growth.sets:
-                await self._agreement.propose(
-                    self._table, partial(self._grow_automatically, growth)
-                )
-                return
         # An unused set gets no system registers, so that it can still be removed.
         unused = {p.drive for one in layout.sets if not one.is_used for p in one.positions}
         down = [
@@ -133,9 +121,3 @@ class ClusterGrowth:
         if size is not None:
             change = partial(begin_system_change, size=size, avoid=down)
             await self._agreement.propose(self._table, change)
-
-    def _grow_automatically(self, growth: Growth, layout: Layout) -> Layout:
-        """Applies `growth` after rechecking for obstacles. An operator may just have disabled automatic growth."""
-        if obstacle := find_obstacle(layout, self._layout_drives.find_down()):
-            raise WrongStepError(obstacle)
-        return grow(layout, growth)

@@ -32,7 +32,7 @@ def mark_used(layout: Layout, set_ids: Collection[int]) -> Layout:
 
 
 def remove_sets(layout: Layout, set_ids: Collection[int]) -> Layout:
-    """Removes unused sets, and turns off automatic growth, which would otherwise form them again.
+    """Removes unused sets, and keeps nodes of version 1.0 from forming them again.
 
     Raises:
         NotInLayoutError: One of the sets does not exist.

@@ -119,7 +119,7 @@ export async function addDrive() {
         ),
         h(
           "p",
-          "Spare drives form a new erasure set once there are enough of them, unless automatic growth is off.",
+          "Once there are enough spare drives, the command storectl layout apply forms a new erasure set of them.",
         ),
       ];
     },
