@@ -371,6 +371,7 @@ def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:
         hybrid_ms=lambda: node.core.clock.tick().hlc,
         is_mine=lambda bucket: node.is_assigned(int.from_bytes(bucket.bucket_id[:4], "big")),
         wait_running=node.core.wait_until_expiry_runs,
+        backlog=node.core.feed.backlog,
         emit=machine.emit,
         rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - spreads work, no secrets
     )

@@ -10,13 +10,15 @@ from cluster.objects.model import Bucket, Versioning
 from cluster.register.changes import Resubscribe
 from ext.remotes.registry import REMOTES, may_replicate
 from ext.replication.documents import REMOTE_ARN, parse_replication, replication_xml
-from ext.replication.queues import (
+from ext.replication.queues import scan_queue, subscribe_to_writes
+from s3.buckets.replication import (
     QUEUE_PREFIX,
-    scan_queue,
-    subscribe_to_writes,
+    REPLICATION,
+    USE_REMOTE,
+    Replication,
+    ReplicationRule,
     write_queue,
 )
-from s3.buckets.replication import REPLICATION, USE_REMOTE, Replication, ReplicationRule
 from s3.buckets.settings import BucketSettings, change_settings
 from s3.errors import S3Error, invalid_argument
 from s3.operations import BUCKET, S3Operation

@@ -20,8 +20,9 @@ from cluster.objects.model import Bucket
 from ext.api import Extension
 from ext.metrics.collector import collector_of
 from ext.replication.configuration import replication_operations
-from ext.replication.queues import QUEUE_PREFIX, ReplicationScan, enqueue_scan
+from ext.replication.queues import ReplicationScan, enqueue_scan
 from ext.site import SiteOfProcess
+from s3.buckets.replication import QUEUE_PREFIX
 
 if TYPE_CHECKING:
     from ext.replication.replicator import Replicator

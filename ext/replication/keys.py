@@ -5,7 +5,7 @@ records the state of its replicas. A step can therefore be repeated at any time,
 in the destination.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
 import attrs
@@ -16,11 +16,10 @@ from cluster.base.errors import CorruptError, NotFoundError
 from cluster.objects.model import Bucket, Version
 from cluster.objects.store import ObjectStore
 from ext.replication.destinations import Destination
-from ext.replication.queues import write_queue
 from ext.replication.reports import REPLICATED_VERSIONS
 from ext.replication.source import SourceVersion
 from ext.replication.transfer import Transfer
-from s3.buckets.replication import Replication, replica_state
+from s3.buckets.replication import Replication, ReplicationRule, replica_state, write_queue
 from s3.encryption.segments import CUSTOMER
 from s3.errors import S3Error
 from s3.objects.causes import CauseName, caused_by
@@ -37,7 +36,7 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         created: The ids of new versions, with None for the null version.
-        updated: The ids of the versions whose tags or lock have changed.
+        updated: The ids of the versions whose tags or lock have changed, each with the hybrid time of its first change.
         updated_here: Those among them that a client of this cluster has changed.
         is_whole: Whether to look at all versions.
         is_resync: Whether to ask the destination what it has, instead of trusting the recorded states.
@@ -45,11 +44,20 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     created: Collection[bytes | None] = ()
-    updated: Collection[bytes | None] = ()
+    updated: Mapping[bytes | None, int] = {}
     updated_here: Collection[bytes | None] = ()
     is_whole: bool = False
     is_resync: bool = False
     with_replicas: bool = False
+
+    def has_announced(self, version: Version, rule: ReplicationRule) -> bool:
+        """Returns whether it names a version as new, or as changed under the rules that preceded `rule`.
+
+        The latter may have been waiting because it had got matching tags.
+        """
+        changed = self.updated.get(version.version_id)
+        is_inherited = changed is not None and (rule.since is None or changed <= rule.since)
+        return is_inherited or version.version_id in self.created
 
 
 @attrs.frozen
@@ -87,7 +95,7 @@ class ReplicationRoute:
             is_wanted = request.with_replicas
         else:
             is_recorded = replica_state(meta, known_as) is not None
-            is_wanted = is_recorded or rule.covers(version) or version.version_id in request.created
+            is_wanted = is_recorded or rule.covers(version) or request.has_announced(version, rule)
         if not is_wanted:
             return None
         return SourceVersion(

@@ -15,7 +15,6 @@ from cluster.feed.model import SubscriberUnavailableError
 from cluster.objects.model import VersionPosition
 from ext.replication.keys import ReplicationRoute
 from ext.replication.queues import (
-    QUEUE_PREFIX,
     ReplicationScan,
     enqueue_scan,
     lag_seconds,
@@ -23,6 +22,7 @@ from ext.replication.queues import (
 )
 from ext.replication.replicator import Replicator
 from ext.replication.verification import verify_key
+from s3.buckets.replication import QUEUE_PREFIX
 from s3.protocol.version_ids import version_text
 from s3.remote import RemoteError
 

@@ -15,10 +15,10 @@ from cluster.node.coordinator import Coordinator
 from cluster.objects.model import Bucket
 from cluster.register.changes import Resubscribe, Subscription
 from cluster.register.records import ChangeKind
-from s3.buckets.replication import Replication
+from s3.buckets.replication import QUEUE_PREFIX, Replication, write_queue
 from s3.objects.causes import CauseName
 
-QUEUE_PREFIX, SCAN_SUFFIX = "replication:", ":scan"
+SCAN_SUFFIX = ":scan"
 SCAN, SCANNED_KEY = "scan", "scanned-key"  # the causes of the entries in the second queue
 CLIENT_UPDATES = (
     CauseName.PUT_TAGS,
@@ -37,11 +37,6 @@ class ReplicationScan(msgspec.Struct, frozen=True, array_like=True):
 
 
 decode_scan = msgspec.msgpack.Decoder(ReplicationScan).decode
-
-
-def write_queue(bucket: Bucket, replication: Replication, destination: str) -> str:
-    """Returns the name of the queue of writes."""
-    return f"{QUEUE_PREFIX}{bucket.bucket_id.hex()}:{replication.destination_id(destination).hex()}"
 
 
 def scan_queue(queue: str) -> str:

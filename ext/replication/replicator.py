@@ -6,6 +6,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.supervision import Background, Emit, run_for_each
 from cluster.feed.model import ObjectChange, SubscriberUnavailableError
@@ -19,7 +20,6 @@ from ext.replication.keys import KeyRequest, KeyStep, ReplicationRoute
 from ext.replication.links import DestinationLinks
 from ext.replication.queues import (
     CLIENT_UPDATES,
-    QUEUE_PREFIX,
     SCAN,
     SCAN_SUFFIX,
     SCANNED_KEY,
@@ -31,7 +31,7 @@ from ext.replication.queues import (
     scan_queue,
 )
 from ext.replication.reports import REPLICATION_BACKLOG, REPLICATION_LAG, KeyNotReplicated
-from s3.buckets.replication import REPLICATION
+from s3.buckets.replication import QUEUE_PREFIX, REPLICATION
 from s3.objects.causes import CauseName
 from s3.remote import RemoteError
 from s3.request import Context
@@ -178,6 +178,6 @@ def _request_of(changes: Sequence[ObjectChange]) -> KeyRequest:
     updates = [one for one in changes if one.kind is ChangeKind.UPDATED]
     return KeyRequest(
         created={one.version_id for one in changes if one.kind is not ChangeKind.UPDATED},
-        updated={one.version_id for one in updates},
+        updated={one.version_id: Ballot.unpack(one.sequencer).hlc for one in reversed(updates)},
         updated_here={one.version_id for one in updates if one.cause in CLIENT_UPDATES},
     )

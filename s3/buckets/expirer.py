@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from cluster.base.clock import MAX_SKEW_MS
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError
 from cluster.base.supervision import run_together
+from cluster.feed.model import FeedBacklog
 from cluster.objects.model import (
     NULL_VERSION,
     AttributesAre,
@@ -37,7 +38,7 @@ from s3.buckets.lifecycle import (
     expired_versions,
     facts_of,
 )
-from s3.buckets.replication import awaits_replication
+from s3.buckets.replication import QUEUE_PREFIX, awaits_replication, may_wait_from_earlier_rules
 from s3.buckets.settings import settings_of
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.lock import may_remove
@@ -85,6 +86,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         hybrid_ms: Returns the hybrid clock, from which ballots take their time.
         is_mine: Returns whether this node is responsible for a bucket.
         wait_running: Waits while background work is paused.
+        backlog: Measures the queues of the change feed whose names have a prefix.
     """
 
     objects: Objects
@@ -94,6 +96,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     hybrid_ms: Callable[[], int]
     is_mine: Callable[[Bucket], bool]
     wait_running: Callable[[], Awaitable[None]]
+    backlog: Callable[[str], Awaitable[FeedBacklog]]
     emit: Callable[[object], None]
     rng: Random
 
@@ -203,7 +206,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             keys = await pages.read()
             bucket = await self._read_again(bucket)
             rules, now = settings_of(bucket).lifecycle, self._trusted_now()
-            removed += await self._remove_all(bucket, self._find_expired(rules, keys, now))
+            expired = await self._without_waiting(bucket, self._find_expired(rules, keys, now))
+            removed += await self._remove_all(bucket, expired)
             await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
         return removed
 
@@ -229,6 +233,25 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             ]
         return found
 
+    async def _without_waiting(
+        self, bucket: Bucket, expired: Sequence[tuple[bytes, Version, bool]]
+    ) -> list[tuple[bytes, Version, bool]]:
+        """Leaves out the versions that have yet to be replicated. It measures the queues at most once."""
+        measured: FeedBacklog | None = None
+
+        async def backlog() -> FeedBacklog:
+            nonlocal measured
+            if measured is None:
+                measured = await self.backlog(QUEUE_PREFIX + bucket.bucket_id.hex())
+            return measured
+
+        return [
+            (key, version, is_current)
+            for key, version, is_current in expired
+            if not awaits_replication(bucket, key, version)
+            and not await may_wait_from_earlier_rules(bucket, key, version, backlog)
+        ]
+
     async def _remove_all(
         self, bucket: Bucket, expired: Sequence[tuple[bytes, Version, bool]]
     ) -> int:
@@ -248,10 +271,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     ) -> bool:
         """Deletes a version as a client would, and returns whether it did.
 
-        The version stays if it has changed since it was listed, or if it has yet to be replicated.
+        The version stays if it has changed since it was listed.
         """
-        if awaits_replication(bucket, key, version):
-            return False
         version_id: bytes | None = version.version_id or NULL_VERSION
         expect = (
             AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),

@@ -5,11 +5,13 @@ lifecycle rules must not remove a version that is still waiting. Source: "Replic
 "Getting replication status information", S3 User Guide.
 """
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from hashlib import blake2b
 
 import msgspec
 
+from cluster.base.clock import MAX_SKEW_MS
+from cluster.feed.model import FeedBacklog
 from cluster.objects.model import Bucket, Version
 from s3.buckets.extension_settings import ExtensionSetting
 from s3.encryption.segments import CUSTOMER, KMS
@@ -18,6 +20,7 @@ from s3.objects.metadata import ObjectMeta, ReplicaState, decode
 PENDING, COMPLETED, FAILED = "PENDING", "COMPLETED", "FAILED"
 # Rules write with the key of a remote, so setting them needs this action, as it needs iam:PassRole in AWS.
 USE_REMOTE = "admin:UseRemote"
+QUEUE_PREFIX = "replication:"  # of its queues in the change feed
 
 
 class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -98,6 +101,11 @@ class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 REPLICATION = ExtensionSetting("replication", Replication)
 
 
+def write_queue(bucket: Bucket, replication: Replication, destination: str) -> str:
+    """Returns the name of a destination's queue of writes."""
+    return f"{QUEUE_PREFIX}{bucket.bucket_id.hex()}:{replication.destination_id(destination).hex()}"
+
+
 def replica_state(meta: ObjectMeta, destination_id: bytes) -> ReplicaState | None:
     """Returns what has been recorded about a version's replica in one destination bucket."""
     return next((one for one in meta.replicas if one.destination == destination_id), None)
@@ -130,6 +138,29 @@ def awaits_replication(bucket: Bucket, key: bytes, version: Version) -> bool:
     if replication_status(bucket, key, version) not in {PENDING, FAILED}:
         return False
     return decode(version.attributes).encryption.algorithm != CUSTOMER
+
+
+async def may_wait_from_earlier_rules(
+    bucket: Bucket, key: bytes, version: Version, backlog: Callable[[], Awaitable[FeedBacklog]]
+) -> bool:
+    """Returns whether a version that is older than its rule may still be in a queue, from which it will be sent.
+
+    Such a version has no status, and the earlier rules are not kept. It therefore counts as waiting for as long as its
+    destination's queue holds any change from before the rule. Raises the errors of `backlog`.
+    """
+    replication = REPLICATION.of(bucket) if bucket.attributes else None
+    if replication is None or version.is_replica:
+        return False
+    meta = decode(version.attributes)
+    for destination in replication.destinations:
+        rule = replication.rule_for(destination, key.decode(), version, meta)
+        state = replica_state(meta, replication.destination_id(destination))
+        if rule is None or state is not None or rule.covers(version):
+            continue
+        oldest_ms = (await backlog()).of(write_queue(bucket, replication, destination)).oldest_ms
+        if oldest_ms is not None and (rule.since is None or oldest_ms <= rule.since + MAX_SKEW_MS):
+            return meta.encryption.algorithm != CUSTOMER
+    return False
 
 
 def _has_tags(meta: ObjectMeta, tags: Mapping[str, str]) -> bool:

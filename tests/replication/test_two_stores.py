@@ -266,6 +266,28 @@ def test_filters_priorities_and_permanent_deletions(pair):
     assert lengths == [{"in/a": 2, "in/old/a": 1}, {"out": 1}]
 
 
+def test_what_waits_when_the_filter_changes_arrives_if_it_still_matches(pair):
+    name = pair.name
+    tagged = {"Filter": {"Tag": {"Key": "k", "Value": "v"}}, "DeleteMarkerReplication": OFF}
+    pair.link.cut()
+    pair.set_rules(rule(name, **tagged))
+    for key in "in/created", "out":
+        pair.put(key, Tagging="k=v")
+    for key in "in/tagged", "in/tagged too late":
+        pair.put(key)
+    pair.link.is_cut = False
+    catch_up(pair.east, name)
+    pair.link.cut()
+    for key in "in/waits", "out waits":
+        pair.put(key, Tagging="k=v")
+    pair.here.put_object_tagging(Bucket=name, Key="in/tagged", Tagging=tagging(k="v"))
+    pair.set_rules(rule(name, Filter={"Prefix": "in/"}))
+    pair.here.put_object_tagging(Bucket=name, Key="in/tagged too late", Tagging=tagging(k="v"))
+    pair.link.is_cut = False
+    catch_up(pair.east, name)
+    assert set(contents(pair.there, name)) == {"in/created", "out", "in/waits", "in/tagged"}
+
+
 def test_two_directions_converge_without_a_loop(pair):
     name, there = pair.name, pair.there
     both = rule(name, SourceSelectionCriteria={"ReplicaModifications": ON})

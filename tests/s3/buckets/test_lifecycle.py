@@ -8,6 +8,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import UnavailableError
+from cluster.feed.model import FeedBacklog, QueueBacklog
 from cluster.objects.model import Quota
 from s3.buckets.expirer import Expirer, ExpiryFailed, ExpirySettings, ObjectsExpired
 from s3.buckets.lifecycle import (
@@ -19,7 +20,7 @@ from s3.buckets.lifecycle import (
     lifecycle_xml,
     parse_lifecycle,
 )
-from s3.buckets.replication import REPLICATION, Replication, ReplicationRule
+from s3.buckets.replication import REPLICATION, Replication, ReplicationRule, write_queue
 from s3.buckets.settings import change_settings
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
@@ -193,13 +194,17 @@ def test_rules_are_written_as_they_were_read(about):
     assert lifecycle_xml(parse_lifecycle(document(rules))) == rules
 
 
-def expirer(objects, now, events, *, doubt=str, hybrid=None, **settings):
+def expirer(objects, now, events, *, doubt=str, hybrid=None, queues=(), **settings):
     async def wait_running():
         pass
+
+    async def backlog(prefix):
+        return FeedBacklog(0, {name: one for name, one in queues if name.startswith(prefix)})
 
     return Expirer(
         objects=objects, settings=ExpirySettings(**settings), now=lambda: now, is_mine=lambda _: True, wait_running=wait_running,
         emit=events.append, rng=random.Random(1), clock_doubt=doubt, hybrid_ms=lambda: int((hybrid or now) * 1000),
+        backlog=backlog,
     )  # fmt: skip
 
 
@@ -432,6 +437,38 @@ async def test_a_version_that_waits_for_replication_does_not_expire(autojump_clo
         await client.objects.change_attributes(bucket, key.encode(), None, lambda _: encode(meta))
     await client.objects.change_bucket(bucket, change_settings(REPLICATION.set_to(TO_WEST)))
     await expirer(client.objects, START_MS / 1000 + 99 * DAY_SECONDS, events).run_once()
+    kept = (await client("GET", "/bkt", "versions")).texts("Version/Key")
+    assert kept == ["other", *["waits"] * count]
+
+
+CHANGED_MS = START_MS + 3_600_000
+
+
+@pytest.mark.parametrize(
+    ("since", "oldest_ms", "count"),
+    [
+        (CHANGED_MS, START_MS, 2),
+        (None, START_MS, 2),
+        (CHANGED_MS, None, 1),
+        (CHANGED_MS, CHANGED_MS + 60_000, 1),
+    ],
+    ids=["waiting", "rule is starting", "caught up", "only later changes wait"],
+)
+async def test_a_version_that_may_wait_from_before_a_change_of_the_rules_does_not_expire(
+    autojump_clock, since, oldest_ms, count
+):
+    client = Client()
+    await client("PUT", "/bkt")
+    await client("PUT", "/bkt", "versioning", body=configuration("Enabled"))
+    await client("PUT", "/bkt", "lifecycle", body=document(rule(OLD.format(""))))
+    for key in "waits", "waits", "other", "other":
+        await client("PUT", f"/bkt/{key}")
+    changed = replace(TO_WEST, rules=(replace(SENDS, existing=None, since=since),))
+    bucket = await client.objects.get_bucket("bkt")
+    await client.objects.change_bucket(bucket, change_settings(REPLICATION.set_to(changed)))
+    queues = [(write_queue(bucket, changed, "there"), QueueBacklog(oldest_ms=oldest_ms))]
+    now = START_MS / 1000 + 99 * DAY_SECONDS
+    await expirer(client.objects, now, [], queues=queues).run_once()
     kept = (await client("GET", "/bkt", "versions")).texts("Version/Key")
     assert kept == ["other", *["waits"] * count]
 
