@@ -134,7 +134,7 @@ class RequestTrace:
                 sent_bytes=sent,
                 is_complete=is_complete,
                 account=identity.owner or None,
-                user=identity.user or identity.acting_user or None,
+                user=(identity.actor or identity).user or None,
                 version_id=self._version_id,
                 copy_source=self.headers.get(b"x-amz-copy-source"),
                 deleted=self._deleted,

@@ -6,6 +6,7 @@ keeps its own idle connections, because the library's pool polls all of them for
 
 import base64
 import hashlib
+import re
 import ssl
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -18,6 +19,7 @@ import trio
 
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
+from s3.protocol.unsupported import MINIO_PATHS
 from s3.protocol.xml import Element, document, element, parse_xml  # noqa: TID251 - it parses responses, not requests
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
@@ -25,6 +27,8 @@ _CONNECT_SECONDS = 15.0
 _IDLE_SECONDS = 5.0  # less than servers wait before they close a connection
 _TIMEOUTS = {"read": 300.0, "write": 300.0}  # seconds without progress
 _MAX_DOCUMENT_BYTES = 16 << 20
+# It includes the names that AWS allowed until 2018, and has no character with a meaning in a URL.
+_BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _NO_VALUES: Mapping[str, str] = {}
 
 
@@ -46,7 +50,8 @@ class RemoteError(Exception):
 class RemoteRequest:
     """A path-style request. Header names are in lower case, and values are Latin-1 text, one character for each byte.
 
-    A streamed body needs the header content-length.
+    A streamed body needs the header content-length. A path of MinIO's own API is refused without `is_admin_call`,
+    because a tenant who names a bucket and a key could otherwise have an admin call signed.
     """
 
     method: str
@@ -55,6 +60,7 @@ class RemoteRequest:
     query: Mapping[str, str] = _NO_VALUES
     headers: Mapping[str, str] = _NO_VALUES
     body: bytes | AsyncIterable[bytes] = b""
+    is_admin_call: bool = attrs.field(default=False, kw_only=True)
 
 
 @attrs.frozen
@@ -174,7 +180,7 @@ class RemoteS3:
                 headers["content-md5"] = base64.b64encode(digest).decode()
         items = [(name.encode("latin-1"), text.encode("latin-1")) for name, text in headers.items()]
         items.append((b"host", url.netloc.encode()))
-        path = f"/{request.bucket}/{quote(request.key)}" if request.key else f"/{request.bucket}"
+        path = self._path(request)
         query = "&".join(f"{name}={quote(text, safe='')}" for name, text in request.query.items())
         head = RequestHead(
             method=request.method,
@@ -198,6 +204,19 @@ class RemoteS3:
             headers=items,
             content=request.body,
             extensions={"timeout": _TIMEOUTS},
+        )
+
+    def _path(self, request: RemoteRequest) -> str:
+        """Raises RemoteError if a server could take the path for something other than the bucket and the key."""
+        path = f"/{request.bucket}/{quote(request.key)}" if request.key else f"/{request.bucket}"
+        if path != "/" and not _BUCKET.fullmatch(request.bucket):
+            problem = f"{request.bucket!r} is not the name of a bucket"
+        elif path.encode().startswith(MINIO_PATHS) and not request.is_admin_call:
+            problem = f"{path} is a path of MinIO's API: use another name for the bucket or the key"
+        else:
+            return path
+        raise RemoteError(
+            self.url, 400, "UnsafePath", f"the request was not sent, because {problem}"
         )
 
     async def _read(self, body: AsyncIterator[bytes]) -> bytes:

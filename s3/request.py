@@ -38,7 +38,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     claims: tuple[tuple[str, tuple[str, ...]], ...] = ()  # of a web identity, by lowercase name
     parent_key: str = ""  # for a session, the access key or the user whose rate limit it shares
     has_signed_in: bool = False  # with the user's password
-    acting_user: str = ""  # for records: the user of another account who acts as this root user
+    actor: "Identity | None" = None  # the caller of another account who acts as this root user
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "owner_id", self.owner_id or self.owner)
@@ -152,6 +152,8 @@ class Context:
     offload: Offload
     # Returns why `now` cannot be trusted to end a retention period, or "" if it can.
     clock_doubt: Callable[[], str] = str
+    # Returns whether the cluster has reached a feature level.
+    has_level: Callable[[int], bool] = lambda _: True
     day_seconds: float = 86_400.0  # of lifecycle rules and restores; shorter in tests
     key_encryption_keys: KeySource | None = None  # None disables encryption
     # Maps (account, user) to an id, or to None if unknown. User "" is the account itself. Raises UnavailableError.

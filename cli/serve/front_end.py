@@ -62,6 +62,7 @@ class FrontEnd:
             region=config.region,
             now=machine.now,
             clock_doubt=core.clock_doubt,
+            has_level=lambda level: core.layout.feature_level >= level,
             day_seconds=config.lifecycle_day_seconds,
             offload=machine.offload,
             key_encryption_keys=core.key_encryption_keys,

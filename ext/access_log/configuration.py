@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket
 from ext.access_log.target import LogTarget, logging_xml, parse_logging
 from s3.authorization.access import RequestAccess
@@ -64,15 +65,14 @@ async def _parse_put(context: Context, request: S3Request) -> _PutLogging:
 
 
 async def _put(context: Context, request: S3Request, parsed: _PutLogging) -> Response:
-    if parsed.target is not None:
-        await _check_target(context, request, parsed.target)
-    return await write_settings(context, request, LOGGING.set_to(parsed.target), 200)
+    target = parsed.target and await _bind_target(context, request, parsed.target)
+    return await write_settings(context, request, LOGGING.set_to(target), 200)
 
 
-async def _check_target(context: Context, request: S3Request, target: LogTarget) -> None:
-    """Raises S3Error unless the log could be written now."""
+async def _bind_target(context: Context, request: S3Request, target: LogTarget) -> LogTarget:
+    """Returns the target with the id of its owner. Raises S3Error unless the log could be written now."""
     try:
-        await request.access.bucket(target.bucket)
+        found = await request.access.bucket(target.bucket)
     except NotFoundError:
         raise S3Error("InvalidTargetBucketForLogging", TargetBucket=target.bucket) from None
     bucket, now = await find_bucket(request), context.now()
@@ -90,6 +90,9 @@ async def _check_target(context: Context, request: S3Request, target: LogTarget)
     if not await RequestAccess(context, BucketLookup(context.objects), facts, need).may(need):
         message = f"The target bucket does not allow s3:PutObject to the account {bucket.owner}."
         raise S3Error("InvalidTargetBucketForLogging", message, TargetBucket=target.bucket)
+    if not context.has_level(SECOND_LEVEL):
+        return target
+    return replace(target, owner_id=bucket_owner_id(found))
 
 
 def _need_to_write(context: Context, bucket: Bucket, target: LogTarget) -> Need:

@@ -13,6 +13,7 @@ import trio
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import Emit
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket
 from cluster.objects.stop_notices import StopNotices
 from ext.access_log.batches import LogBatch, LogBatches
@@ -25,7 +26,7 @@ from s3.delegation import DelegatedS3, S3Call, S3Caller
 from s3.http.proxies import UNKNOWN_CLIENT
 from s3.protocol.messages import BytesBody, Headers
 from s3.protocol.xml import parse_xml  # noqa: TID251 - a response of this process
-from s3.request import Context, Identity
+from s3.request import EXPECTED_OWNER, Context, Identity
 
 _RETRY_SECONDS, _LAST_RETRY_SECONDS = 5.0, 0.5  # the latter while the process stops
 _CONCURRENT_WRITES = 4
@@ -179,9 +180,21 @@ class AccessLogger:
             if await self._has_new_owner(batch.source):
                 self._drop(batch, "the name of the bucket now belongs to another account")
                 return True
+            target = await self._context.objects.get_bucket(batch.target.bucket)
+        except NotFoundError:
+            self._drop(batch, f"the target bucket {batch.target.bucket} does not exist")
+            return True
         except ClusterError:
             return False
-        status, code = await self._put(batch)
+        agreed = {batch.target.owner_id, bucket_owner_id(batch.source)}
+        if bucket_owner_id(target) not in agreed and self._context.has_level(SECOND_LEVEL):
+            reason = (
+                f"the target bucket {target.name} belongs to the account {target.owner}, which is not known to have "
+                "owned it when the log was enabled: enable the log again if that account should get the records"
+            )
+            self._drop(batch, reason)
+            return True
+        status, code = await self._put(batch, target.owner)
         if status >= 500 or status == 409:
             return False
         if status == 200:
@@ -199,8 +212,8 @@ class AccessLogger:
             return False
         return bucket_owner_id(current) != bucket_owner_id(source)
 
-    async def _put(self, batch: LogBatch) -> tuple[int, str | None]:
-        """Runs the PutObject of a batch, and returns its status and its error code."""
+    async def _put(self, batch: LogBatch, owner: str) -> tuple[int, str | None]:
+        """Runs the PutObject of a batch to a bucket of this account, and returns its status and its error code."""
         batch.key = batch.key or batch.target.key(
             log_partition(self._context, batch.source),
             event_time=batch.event_time,
@@ -216,6 +229,7 @@ class AccessLogger:
             b"content-length": b"%d" % size,
             b"content-type": b"text/plain",
             b"x-amz-acl": LOG_ACL.encode(),
+            EXPECTED_OWNER: owner.encode(),
         }
         response = await self._s3.run(
             S3Call("PUT", batch.target.bucket, batch.key, headers=Headers(headers.items())),

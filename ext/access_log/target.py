@@ -21,6 +21,9 @@ class LogTarget(msgspec.Struct, frozen=True, array_like=True):
     prefix: str
     key_format: str = ""  # "SimplePrefix" or "PartitionedPrefix"; empty means the former
     date_source: str | None = None  # of a partitioned prefix: "EventTime" or "DeliveryTime"
+    owner_id: str = (
+        ""  # of the account of `bucket` when the log was enabled; empty before feature level 2
+    )
 
     def key(self, partition: str, *, event_time: float, now: float, unique: str) -> str:
         """Returns the key of a log object. `partition` is ACCOUNT/REGION/BUCKET, and times are seconds since 1970."""

@@ -32,6 +32,9 @@ from s3.signatures.presigned import session_token_of
 MINIO_HEALTH_PREFIX = b"/minio/health/"
 NOT_AN_OBJECT = "While node.extensions has minio, this path is MinIO's API, and not an object in a bucket named minio."
 _ADMIN_PREFIXES = (b"/minio/admin/v3/", b"/minio/admin/v4/")
+# S3 clients send these with objects, and MinIO's admin clients never do. "amz-sdk-" marks the SDKs of AWS.
+_OBJECT_HEADERS = (b"x-amz-", b"amz-sdk-", b"content-md5")
+_SIGNATURE_HEADERS = frozenset({b"x-amz-content-sha256", b"x-amz-date", b"x-amz-security-token"})
 _MAX_WAITING = 16  # requests that wait for a key derivation
 _OPERATIONS = {
     one.route: one
@@ -130,6 +133,7 @@ class MinioAdminServer:
     ) -> Response:
         operation, received = _find_operation(head), site.now()
         trace.route = replace(NOWHERE, operation=f"Minio:{operation.route.split()[1]}")
+        _refuse_object_request(head)
         await _authorize(site, head, operation, received, trace)
         if (content := await read_short_body(body, MAX_REQUEST_BYTES)) is None:
             raise AdminError(400, f"the request has more than {MAX_REQUEST_BYTES} bytes")
@@ -182,6 +186,16 @@ def _find_operation(head: RequestHead) -> MinioOperation:
             f"storectl does not serve {head.method} {path}: use {instead}. {NOT_AN_OBJECT}",
         )
     return operation
+
+
+def _refuse_object_request(head: RequestHead) -> None:
+    """Raises AdminError if an S3 client has sent the request, as it does when it copies a bucket named minio."""
+    for name, _ in head.headers.items:
+        if name.startswith(_OBJECT_HEADERS) and name not in _SIGNATURE_HEADERS:
+            header = name.decode("latin-1")[:100]
+            raise AdminError(
+                400, f"an admin call does not have the header {header}. {NOT_AN_OBJECT}"
+            )
 
 
 async def _authorize(

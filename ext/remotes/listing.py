@@ -97,6 +97,8 @@ class KeyListing:
         except ValueError as error:
             raise RemoteError(self._server.url, 200, "MalformedListing", str(error)) from error
         for key, version in entries:
+            if not key:  # a request for it would address the bucket
+                raise RemoteError(self._server.url, 200, "MalformedListing", "a key is empty")
             if not self._keys or self._keys[-1].key != key:
                 self._keys.append(ListedKey(key))
             self._keys[-1].versions.append(version)

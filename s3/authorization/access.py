@@ -225,8 +225,8 @@ class RequestAccess:
     ) -> Decision:
         """Decides on a permission whose bucket has been looked up. `attributes` is None if the version is unread."""
         identity = self._facts.identity
-        own = identity.grants
-        if own.everything and not own.limits and need.action in _ALWAYS_FOR_ROOT:
+        own, actor = identity.grants, identity.actor
+        if need.action in _ALWAYS_FOR_ROOT and own.everything and not (own.limits or actor):
             return Decision.ALLOW
         meta = None if attributes is None else decode(attributes)
         owner, of_bucket, ownership = (
@@ -252,6 +252,12 @@ class RequestAccess:
         question = Question(
             need.action, _resource(need, anywhere=anywhere), facts, optimistic, anywhere
         )
+        if actor is not None:
+            # Acting as an account replaces every Allow, but each Deny and each limit also sees the real caller.
+            of_actor = replace(facts, request=replace(self._facts, identity=actor))
+            decision = evaluate(replace(question, facts=of_actor), own, of_bucket, is_foreign=False)
+            if decision is not Decision.ALLOW:
+                return decision
         if permission is None:
             by_acl = False
         elif need.existing and meta is None:

@@ -53,6 +53,7 @@ ARGUMENT_KEYS: Mapping[str, frozenset[str]] = {
     "s3:PutObjectTagging": _TAGS,
     "s3:PutObjectVersionAcl": _ACL,
     "s3:PutObjectVersionTagging": _TAGS,
+    "s3:ReplicateTags": _TAGS,
 }
 _MAX_HEADER_LENGTH = 2048
 

@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from cluster.objects.model import NULL_VERSION
 from s3.authorization.arguments import hold_arguments, retention_arguments, tag_arguments
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
@@ -13,7 +14,7 @@ from s3.objects.imports import (
     change_times_of_headers,
     order_of_headers,
 )
-from s3.objects.lock import MAY_BYPASS, lock_of_headers
+from s3.objects.lock import MAY_BYPASS, lock_of_headers, may_change_lock
 from s3.objects.merging import merge_changes
 from s3.objects.metadata import ObjectMeta, decode, encode
 from s3.objects.tags import parse_tagging_header
@@ -58,7 +59,7 @@ async def put_replica_attributes(
         now = _EARLIEST if context.clock_doubt() else context.now()
         own = decode(attributes)
         merged = merge_changes(own, sent, now)
-        for need in _needs(request.target, own, merged, now):
+        for need in _needs(request.target, parsed.order, own, merged, now):
             request.access.check_version(need, attributes)
         return attributes if merged == own else encode(merged)
 
@@ -68,11 +69,22 @@ async def put_replica_attributes(
     return Response(status=200, headers=version_headers(bucket, version))
 
 
-def _needs(target: Need, own: ObjectMeta, merged: ObjectMeta, now: float) -> list[Need]:
-    """Lists the permissions to replace `own` by `merged`. A later time needs them too, as it blocks other changes."""
+def _needs(
+    target: Need, order: bytes, own: ObjectMeta, merged: ObjectMeta, now: float
+) -> list[Need]:
+    """Lists the permissions to replace `own` by `merged`, which include those of the ordinary operations.
+
+    A later time needs them too, as it blocks other changes.
+    """
     old, new, needs = own.lock, merged.lock, []
     if (merged.tags, merged.changed.tags_ms) != (own.tags, own.changed.tags_ms):
-        needs.append(replace(target, action=MAY_IMPORT_TAGS).given(tag_arguments(merged.tags)))
+        tagging = replace(target, existing=True).given(tag_arguments(merged.tags))
+        needs.append(replace(tagging, action=MAY_IMPORT_TAGS))
+        # The order key is the version's id, unless this is the null version.
+        needs += [
+            replace(tagging, action="s3:PutObjectVersionTagging", version_id=version_id)
+            for version_id in (order, NULL_VERSION)
+        ]
     if (new.hold, merged.changed.hold_ms) != (old.hold, own.changed.hold_ms):
         hold = replace(target, action="s3:PutObjectLegalHold")
         needs.append(hold.given(hold_arguments(is_on=new.hold)))
@@ -80,6 +92,6 @@ def _needs(target: Need, own: ObjectMeta, merged: ObjectMeta, now: float) -> lis
     if not is_same or merged.changed.retention_ms != own.changed.retention_ms:
         retention = target.given(retention_arguments(new.mode, new.until_ms))
         needs.append(replace(retention, action="s3:PutObjectRetention"))
-        if old.is_retained(now) and new.until_ms < old.until_ms:
+        if not may_change_lock(old, new, now, may_bypass=False):
             needs.append(replace(retention, action=MAY_BYPASS))
     return needs

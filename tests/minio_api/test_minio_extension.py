@@ -72,6 +72,10 @@ def test_the_admin_client_of_minio_manages_a_node_through_its_gateways(node, tmp
             s3.get_object(Bucket="minio", Key="health/live")
         with pytest.raises(ClientError, match="501"):
             s3.put_object(Bucket="minio", Key="admin/v3/notes", Body=b"shadowed")
+        node.storectl("group", "add", "admins").check_returncode()
+        joining = json.dumps({"group": "admins", "members": ["app"]})
+        with pytest.raises(ClientError, match="400"):
+            s3.put_object(Bucket="minio", Key="admin/v3/update-group-members", Body=joining)
     node.stop()
     node.start()
     node.wait_logged("MinioBucketShadowed")

@@ -49,8 +49,8 @@ def events():
 
 @pytest.fixture
 async def send(events):
-    async def find_id(account, _user):
-        return account if account in {"root", "sales"} else None
+    async def find_id(account, user):
+        return (user or account) if account in {"root", "sales"} else None
 
     context = Context(
         objects=FakeObjects(),
@@ -159,6 +159,58 @@ async def test_acting_as_another_account_lifts_no_restriction(send, caller):
         await send(caller, "DELETE", ("policy", ""), bucket="orders", account="*")
     ).status == 403
     assert (await send(caller, "DELETE", bucket="orders", account="*")).status == 403
+
+
+def deny(action="s3:ListBucket", **condition):
+    return allow(action, **condition) | {"Effect": "Deny"}
+
+
+async def set_policy_of_orders(send, *statements):
+    await send(LOCAL, "PUT", bucket="orders", account="sales")
+    on_orders = [
+        {"Principal": "*"} | one | {"Resource": "arn:aws:s3:::orders"} for one in statements
+    ]
+    body = policy(*on_orders).encode()
+    answer = await send(LOCAL, "PUT", ("policy", ""), body=body, bucket="orders", account="sales")
+    assert answer.status == 204
+
+
+ABOUT_THE_CALLER = [
+    {"StringEquals": {"aws:username": "ann"}},
+    {"StringEquals": {"aws:userid": "ann"}},
+    {"StringEquals": {"aws:PrincipalType": "User"}},
+    {"ArnLike": {"aws:PrincipalArn": "arn:aws:iam::root:user/*"}},
+    {"StringNotEquals": {"aws:ResourceAccount": "${aws:PrincipalAccount}"}},
+]
+
+
+@pytest.mark.parametrize("condition", ABOUT_THE_CALLER, ids=str)
+@pytest.mark.parametrize("where", ["user", "key", "bucket"])
+async def test_a_deny_sees_the_caller_who_acts_as_another_account(send, condition, where):
+    denial = deny(**condition)
+    await set_policy_of_orders(send, denial if where == "bucket" else deny("s3:PutBucketCORS"))
+    own = [denial] if where == "user" else []
+    limits = [policy(allow(), denial)] if where == "key" else []
+    caller = user(allow(), *own, limits=limits, may_act_as_account=True)
+    assert (await send(caller, "GET", bucket="orders", account="sales")).status == 403
+    answer = await send(caller, "GET", ("versioning", ""), bucket="orders", account="sales")
+    assert answer.status == 200
+
+
+async def test_the_policy_of_a_key_must_allow_the_caller_who_acts_as_another_account(send):
+    await send(LOCAL, "PUT", bucket="orders", account="sales")
+    at_home = policy(allow(StringEquals={"aws:ResourceAccount": "${aws:PrincipalAccount}"}))
+    caller = user(allow(), limits=[at_home], may_act_as_account=True)
+    assert (await send(caller, "GET", bucket="orders", account="sales")).status == 403
+
+
+@pytest.mark.parametrize("named", ["arn:aws:iam::root:user/ann", "arn:aws:iam::root:root", "*"])
+async def test_only_the_root_can_remove_a_bucket_policy_that_denies_it(send, named):
+    await set_policy_of_orders(send, deny("s3:*") | {"Principal": {"AWS": named}})
+    caller, orders = user(allow(), may_act_as_account=True), {"bucket": "orders", "account": "*"}
+    assert (await send(caller, "GET", **orders)).status == 403
+    assert (await send(caller, "DELETE", ("policy", ""), **orders)).status == 403
+    assert (await send(LOCAL, "DELETE", ("policy", ""), **orders)).status == 204
 
 
 async def test_the_event_names_the_user_who_acts_as_another_account(send, events):

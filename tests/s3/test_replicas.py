@@ -151,9 +151,14 @@ async def test_a_compliance_retention_never_gets_shorter(client):
 @pytest.mark.parametrize(
     ("times", "headers", "actions"),
     [
-        ("9,0,0", {"x-amz-tagging": "a=1"}, ["ReplicateTags"]),
+        ("9,0,0", {"x-amz-tagging": "a=1"}, ["ReplicateTags", "PutObjectVersionTagging"]),
         ("0,0,9", {"x-amz-object-lock-legal-hold": "OFF"}, ["PutObjectLegalHold"]),
         ("0,9,0", retention(GOVERNANCE, LATER), ["PutObjectRetention"]),
+        (
+            "0,9,0",
+            retention(COMPLIANCE, LATER),
+            ["PutObjectRetention", "BypassGovernanceRetention"],
+        ),
         ("0,9,0", {}, ["PutObjectRetention", "BypassGovernanceRetention"]),
     ],
 )
@@ -165,6 +170,27 @@ async def test_each_change_needs_its_permissions(client, times, headers, actions
         assert (await merge(client.refused, times, headers)).code == "AccessDenied"
     allow(client, *needed)
     await merge(client, times, headers)
+
+
+@pytest.mark.parametrize(
+    ("version", "action", "condition"),
+    [
+        (OLD, "s3:PutObjectVersionTagging", {"s3:ExistingObjectTag/class": "secret"}),
+        (OLD, "s3:PutObjectVersionTagging", {"s3:RequestObjectTag/class": "public"}),
+        (OLD, "s3:PutObjectVersionTagging", {"s3:VersionId": OLD}),
+        (f"null:{OLD}", "s3:PutObjectVersionTagging", {"s3:VersionId": "null"}),
+        (OLD, "s3:ReplicateTags", {"s3:ExistingObjectTag/class": "secret"}),
+        (OLD, "s3:ReplicateTags", {"s3:RequestObjectTag/class": "public"}),
+    ],
+)
+async def test_a_conditional_deny_stops_a_change_of_tags(client, version, action, condition):
+    await put(client, replica(version) | {"x-amz-tagging": "class=secret"})
+    everything = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
+    denial = {"Effect": "Deny", "Action": action, "Condition": {"StringEquals": condition}}
+    statements = [everything, everything | denial]
+    client.grants = Grants(parse_policy(json.dumps({"Statement": statements})))
+    refused = await merge(client.refused, "9,0,0", {"x-amz-tagging": "class=public"})
+    assert refused.code == "AccessDenied"
 
 
 @WRITES

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from cluster.access.records import is_key_id
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from cluster.objects.stop_notices import StopNotices
 from ext.access_log.batches import BATCH_BYTES, MAX_BUCKET_BYTES
 from ext.access_log.configuration import LOG_WRITER
@@ -19,6 +20,7 @@ from tests.web.store import ROOT, SALES, WebStore, policy, statement
 
 INTERVAL = 60
 FIELD = re.compile(r'\[[^]]*\]|"[^"]*"|\S+')
+LATER_SALES = Identity(access_key="AL", owner="sales", owner_id="sales:2", grants=SALES.grants)
 CONSENT = statement("s3:PutObject", "theirs/site/*", {"AWS": "arn:aws:iam::root:root"})
 
 
@@ -175,6 +177,51 @@ async def test_the_former_owner_of_a_name_gets_no_records(store, autojump_clock)
     await store.put("/site", caller=SALES)
     await trio.sleep(INTERVAL + 1)
     assert (await read_logs(store), len(losses(store))) == ({}, 1)
+
+
+async def let_everybody_write(store, bucket, caller):
+    await store.put(f"/{bucket}", caller=caller)
+    public = policy(statement("s3:PutObject", f"{bucket}/*"))
+    await store.put(f"/{bucket}?policy", public, caller=caller)
+
+
+@pytest.mark.parametrize("level", [FIRST_LEVEL, SECOND_LEVEL])
+@pytest.mark.parametrize(
+    ("owner", "successor", "objects"),
+    [(ROOT, SALES, 0), (SALES, LATER_SALES, 0), (ROOT, ROOT, 1)],
+    ids=["stranger", "namesake", "same"],
+)
+async def test_a_log_does_not_follow_its_target_to_another_account(
+    store, autojump_clock, owner, successor, objects, level
+):
+    consume, store.consume = store.consume, lambda _: None
+    await let_everybody_write(store, "target", owner)
+    store.level = level
+    await store.put("/site?logging", logging_to("target"))
+    store.level = SECOND_LEVEL
+    await store.send("DELETE", "/target", caller=owner)
+    await let_everybody_write(store, "target", successor)
+    store.consume = consume
+    await store.send("HEAD", "/site")
+    await trio.sleep(INTERVAL + 1)
+    assert len(await read_logs(store, "target", successor)) == objects
+    assert ["enable the log again" in one.reason for one in losses(store)] == [True] * (1 - objects)
+    await store.put("/site?logging", logging_to("target"))
+    await trio.sleep(INTERVAL + 1)
+    assert len(await read_logs(store, "target", successor)) == objects + 1
+
+
+async def test_the_owner_of_a_target_is_neither_stored_nor_needed_at_level_1(store, autojump_clock):
+    store.level = FIRST_LEVEL
+    await let_everybody_write(store, "target", SALES)
+    await store.put("/site?logging", logging_to("target"))
+    await store.send("HEAD", "/site")
+    await trio.sleep(INTERVAL + 1)
+    assert await read_logs(store, "target", SALES)
+    store.level = SECOND_LEVEL
+    await store.send("HEAD", "/site")
+    await trio.sleep(INTERVAL + 1)
+    assert ["enable the log again" in one.reason for one in losses(store)] == [True]
 
 
 async def test_records_wait_for_the_target_within_a_budget(store, autojump_clock):

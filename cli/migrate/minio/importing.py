@@ -58,7 +58,9 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
 async def import_quotas(run: Migration, names: Sequence[str], state: Path | None) -> None:
     """Copies the quotas of those buckets that have one in MinIO, and reports what fails."""
     for name in names:
-        request = RemoteRequest("GET", "minio", "admin/v3/get-bucket-quota", {"bucket": name})
+        request = RemoteRequest(
+            "GET", "minio", "admin/v3/get-bucket-quota", {"bucket": name}, is_admin_call=True
+        )
         try:
             _, body = await with_retries(partial(run.source.call, request))
             quota = msgspec.json.decode(body, type=MinioQuota)
