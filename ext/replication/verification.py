@@ -1,5 +1,7 @@
 """Compares the versions of a key with their replicas, without trusting or changing what they have recorded."""
 
+from collections.abc import Sequence
+
 from ext.remotes.attributes import read_attributes
 from ext.remotes.listing import ListedVersion
 from ext.replication.destinations import Destination
@@ -34,8 +36,36 @@ async def verify_key(
         else:
             last = positions.get(replica.version_id, last)
             problem = await _compare(source, replica, destination)
+            if not problem and source.version.order == history[-1].order:
+                problem = await _check_current(route, source, replica, listed)
         found.append((source, problem))
     return found
+
+
+async def _check_current(
+    route: ReplicationRoute,
+    source: SourceVersion,
+    replica: ListedVersion,
+    listed: Sequence[ListedVersion],
+) -> str:
+    """Returns what hides the replica of the current version, and how to repair that, or "" if readers see the same.
+
+    Permanent deletions are not replicated, so the destination keeps a newer version or marker that was removed here.
+    """
+    if not listed:
+        return ""
+    newest = listed[-1]
+    if newest.version_id == replica.version_id or (newest.is_marker and replica.is_marker):
+        return ""
+    present = await route.store.versions_of(route.bucket, source.key, None, 1)
+    if [one.order for one in present] != [source.version.order]:  # a write has come in between
+        return ""
+    kind = "delete marker" if newest.is_marker else "version"
+    repeat = "delete the key again" if replica.is_marker else "copy the object onto itself"
+    return (
+        f"is current here, but the {kind} {newest.version_id} is current there: "
+        f"{repeat} here, or remove that {kind} there"
+    )
 
 
 async def _compare(source: SourceVersion, replica: ListedVersion, destination: Destination) -> str:

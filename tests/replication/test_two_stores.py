@@ -288,6 +288,38 @@ def test_what_waits_when_the_filter_changes_arrives_if_it_still_matches(pair):
     assert set(contents(pair.there, name)) == {"in/created", "out", "in/waits", "in/tagged"}
 
 
+@BOTH_KINDS
+def test_verify_reports_another_current_version_until_it_is_repaired_as_it_says(pair):
+    here, there, name = pair.here, pair.there, pair.name
+    pair.set_rules()
+    for key in "deleted", "rolled back", "undeleted":
+        pair.put(key)
+    here.delete_object(Bucket=name, Key="deleted")
+    newest = {key: pair.put(key, b"newer") for key in ("deleted", "rolled back")}
+    newest["undeleted"] = here.delete_object(Bucket=name, Key="undeleted")["VersionId"]
+    pair.assert_equal()
+    for key, version_id in newest.items():
+        here.delete_object(Bucket=name, Key=key, VersionId=version_id)
+    found = dict(differences(pair.east, name))
+    assert found.keys() == newest.keys()
+
+    assert "delete the key again here" in found["deleted"]
+    here.delete_object(Bucket=name, Key="deleted")
+    assert "copy the object onto itself here" in found["rolled back"]
+    here.copy_object(
+        Bucket=name,
+        Key="rolled back",
+        CopySource=f"{name}/rolled back",
+        MetadataDirective="REPLACE",
+    )
+    marker = found["undeleted"].partition("the delete marker ")[2].split()[0]
+    there.delete_object(Bucket=name, Key="undeleted", VersionId=marker)
+    catch_up(pair.east, name)
+    assert differences(pair.east, name) == []
+    assert there.get_object(Bucket=name, Key="rolled back")["Body"].read() == b"data"
+    assert there.get_object(Bucket=name, Key="undeleted")["Body"].read() == b"data"
+
+
 def test_two_directions_converge_without_a_loop(pair):
     name, there = pair.name, pair.there
     both = rule(name, SourceSelectionCriteria={"ReplicaModifications": ON})

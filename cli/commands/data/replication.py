@@ -91,8 +91,9 @@ def replication_verify(
 ) -> None:
     """Check that the destinations of BUCKET have every version that its rules cover.
 
-    It compares the order, sizes, ETags, tags, retention and legal holds, and changes nothing. The exit status is 1 if
-    something is missing or differs, which includes versions that are still on their way.
+    It compares the order, sizes, ETags, tags, retention and legal holds, and which version of a key is current. It
+    changes nothing. The exit status is 1 if something is missing or differs, which includes versions that are still on
+    their way.
     """
     count, found = 0, 0
     differences: list[api.ReplicaDifference] = []
