@@ -236,7 +236,7 @@ TRANSITION = transition._Transition
 SAFEGUARDS = {
     "the copy is read back": (
         corrupted_upload,
-        mutant(TRANSITION._upload, "await _read_back(", "("),
+        mutant(TRANSITION._upload, "await verify_copy(", "("),
         LOST,
     ),
     "an upload has a task": (
@@ -328,6 +328,28 @@ def test_a_download_continues_on_the_tier_when_the_shards_are_gone():
                 while (buffers := await reader.next()) is not None:
                     data += b"".join(buffers)
             assert data == content(value_of(version.etag))[7:]
+
+    simulate(run, seed=1)
+
+
+def test_a_restored_version_stays_while_the_middle_of_its_copy_is_corrupt():
+    async def run(rng, trace):
+        async with tier_world(rng, trace) as (world, bucket):
+            world.only_worker = world.nodes[0]
+            place = bucket, b"key", await world.write(world.store, bucket, b"key", parts=17)
+            assert await world.transition(world.store, *place)
+            await world.restore(world.store, *place)
+            await until_state(world, *place, is_cold=False)
+            name = TIERS[0], (await current(world, *place)).tiered.copy_id
+            intact = world.tiers.copies[name]
+            damaged = bytearray(intact)
+            damaged[len(damaged) // 2] ^= 1
+            world.tiers.copies[name] = bytes(damaged)
+            await trio.sleep(10)
+            assert not (await current(world, *place)).is_cold
+            await world.read(world.store, *place)
+            world.tiers.copies[name] = intact
+            await until_state(world, *place, is_cold=True)
 
     simulate(run, seed=1)
 

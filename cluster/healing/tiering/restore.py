@@ -21,7 +21,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Cause, Object, PutRequest, Seal
 from cluster.objects.read.get import StoredObject, choose_version
 from cluster.objects.read.source import object_source
-from cluster.objects.read.tiered import open_copy
+from cluster.objects.read.tiered import verify_copy
 from cluster.objects.spill.registers import change_version, locate_version
 from cluster.objects.tier_format import pack_outlines
 from cluster.objects.tier_storage import TIER_OPERATIONS
@@ -145,11 +145,18 @@ class Restorer:
             return left_ms
         return None if await self._drop(task, stored, version.tiered) else 0
 
-    async def cancel(self, task: TierTask) -> None:
-        """Withdraws the request for a restore that cannot succeed. Raises ClusterError."""
+    async def handle_corruption(self, task: TierTask) -> int:
+        """Withdraws the request for a restore that cannot succeed. Raises ClusterError.
+
+        Returns the milliseconds for which the task should rest. The copy of a restored version is checked again only
+        after a day, because each check downloads it.
+        """
         found = await find_referrer(self._context.table, task)
-        if found is not None and (tiered := found[1].tiered) is not None and tiered.restore_days:
+        if found is None or (tiered := found[1].tiered) is None:
+            return 0
+        if tiered.restore_days:
             await self._commit(task, _change(found[1], replace(tiered, restore_days=0)))
+        return 0 if found[1].is_cold else self._expiry_of(1) - self._context.runtime.wall_ms()
 
     async def _download(self, task: TierTask, cold: Object, tiered: Tiered) -> None:
         context, begun = self._context, self._context.layout()
@@ -183,9 +190,8 @@ class Restorer:
         return part
 
     async def _drop(self, task: TierTask, stored: StoredObject, tiered: Tiered) -> bool:
-        """Drops the expired shards, unless the tier is down or has lost the copy, whose last frame is read first."""
-        size = stored.version.size
-        await (await open_copy(self._context, stored.version, size - 1, size, None)).aclose()
+        """Drops the expired shards, unless the tier is down or any frame of the copy is missing or corrupt."""
+        await verify_copy(self._context, stored.version)
         body_id = BodyId(self._context.draw_data_id())
         outlines, body, bodies = pack_outlines(stored.version, await stored.parts(), body_id)
         cold = replace(tiered, parts=outlines, restored_until_ms=0)

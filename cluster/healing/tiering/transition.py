@@ -21,7 +21,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import NULL_VERSION, Bucket, Cause, Object, Source
 from cluster.objects.read.get import find_object
 from cluster.objects.read.source import object_source
-from cluster.objects.read.tiered import open_copy
+from cluster.objects.read.tiered import verify_copy
 from cluster.objects.spill.registers import change_version
 from cluster.objects.tier_format import MAC_KEY_BYTES, Frames, pack_outlines
 from cluster.objects.tier_storage import TIER_BYTES, TIER_OPERATIONS, TierUnavailableError
@@ -128,7 +128,7 @@ class _Transition:
         with trio.move_on_after(seconds):
             content = _Content(context, found, tiered)
             await context.tiers.storage.write(tier, tiered.copy_id, content)
-            await _read_back(context, replace(self._listed, tiered=tiered))
+            await verify_copy(context, replace(self._listed, tiered=tiered))
             return
         raise TierUnavailableError(tier, f"a transfer took more than {seconds:.0f} seconds")
 
@@ -182,13 +182,6 @@ class _Transition:
                 attempt = partial(commit, version, attributes)
                 return await context.buckets.retry_after_fence(self._bucket, attempt)
         raise UnavailableError("the object changes faster than it can be moved to a tier")
-
-
-async def _read_back(context: StoreContext, version: Version) -> None:
-    """Verifies every frame of a new copy. Raises ClusterError."""
-    async with aclosing(await open_copy(context, version, 0, version.size, None)) as reader:
-        while await reader.next() is not None:
-            pass
 
 
 class _Content:

@@ -140,10 +140,11 @@ class TierWorker:
             self.context.runtime.emit(
                 TierTaskFailed(tier=task.tier, queue=queue, copy=copy, reason=str(error))
             )
+            rest_ms = 0
             if isinstance(error, CorruptError) and task.kind is TaskKind.RESTORE:
                 with suppress(ClusterError):
-                    await self.restorer.cancel(task)
-            return int(self.settings.retry_seconds * 1000)
+                    rest_ms = await self.restorer.handle_corruption(task)
+            return max(rest_ms, int(self.settings.retry_seconds * 1000))
 
 
 async def clean_up(context: StoreContext, task: TierTask) -> bool:

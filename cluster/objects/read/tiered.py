@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing
 from functools import partial
 
 import attrs
@@ -59,6 +60,13 @@ async def open_copy(
         reader.close()
         raise
     return reader
+
+
+async def verify_copy(context: StoreContext, version: Version) -> None:
+    """Verifies every frame of a version's copy. Raises the errors of `open_copy`."""
+    async with aclosing(await open_copy(context, version, 0, version.size, None)) as reader:
+        while await reader.next() is not None:
+            pass
 
 
 def _start_reading(
