@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 
 _COLOURS = {"+": "green", "-": "red"}
 _EXPORT_HEADER = """\
-# This is not a full backup of the configuration. It omits remotes, notification targets, tiers, access logs, ACLs,
-# admin tokens, the material of encryption keys, and the settings of nodes. In another store, add the remotes, targets
-# and tiers first, because the rules of buckets name them.
+# This is not a full backup of the configuration. It omits ACLs, admin tokens, the material of encryption keys, and
+# the settings of nodes.
 # Secrets are not exported. To create a key in another store, give it `secret: {env: NAME}` or `secret: {file: PATH}`.
-# The same holds for the `password` of a user and the `client_secret` of a provider.
+# The same holds for the `password` of a user, the `client_secret` of a provider, the `secret_key` of a remote, and the
+# `token` and `signing_secret` of a target. The URLs of targets lack their queries.
 """
 
 
@@ -89,7 +89,7 @@ def apply_command(
 def export_command(state: Path | None) -> None:
     """Print the buckets, users, groups, keys, policies and quotas as a file for `storectl apply`, without secrets.
 
-    This is not a full backup of the configuration. It omits remotes, notification targets, tiers, access logs, ACLs,
+    This is not a full backup of the configuration. It includes remotes, tiers and notification targets, but omits ACLs,
     admin tokens, the material of encryption keys, and the settings of nodes.
     """
     from cli.declared.files import format_yaml

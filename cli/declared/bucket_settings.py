@@ -7,6 +7,7 @@ from typing import Any
 import attrs
 
 from cli.declared.model import DeclaredEncryption, DeclaredLock, JsonObject
+from ext.access_log.target import logging_xml, parse_logging
 from ext.notifications.rules import parse_notification_rules
 from ext.replication.documents import parse_replication, replication_xml
 from ext.website.rules import parse_website, website_xml
@@ -24,6 +25,7 @@ _NUMBERS = frozenset({
 })  # fmt: skip
 _WEBSITE = "WebsiteConfiguration"
 _REPLICATION = "ReplicationConfiguration"
+_LOGGING = "BucketLoggingStatus"
 _BLOCK = "PublicAccessBlockConfiguration"
 
 
@@ -108,6 +110,16 @@ def _parse_replication(body: bytes) -> JsonObject:
     normalized = document(_REPLICATION, replication_xml(parse_replication(body)))
     fields: JsonObject = _value_of(parse_document(normalized, _REPLICATION), SCHEMAS[_REPLICATION])
     return fields
+
+
+def _format_access_log(declared: JsonObject) -> bytes:
+    return document(_LOGGING, _content_of({"LoggingEnabled": declared}))
+
+
+def _parse_access_log(body: bytes) -> JsonObject | None:
+    root = parse_document(document(_LOGGING, logging_xml(parse_logging(body))), _LOGGING)
+    fields: JsonObject = _value_of(root, SCHEMAS[_LOGGING])
+    return fields.get("LoggingEnabled")
 
 
 def _format_notifications(rules: Sequence[JsonObject]) -> bytes:
@@ -209,4 +221,7 @@ BUCKET_SETTINGS: Mapping[str, BucketSetting] = {
         "publicAccessBlock", lambda block: document(_BLOCK, _content_of(block)), _parse_block
     ),
     "policy": BucketSetting("policy", lambda policy: json.dumps(policy).encode(), json.loads),
+    "access_log": BucketSetting(
+        "logging", _format_access_log, _parse_access_log, removal=("PUT", document(_LOGGING, ""))
+    ),
 }

@@ -21,6 +21,7 @@ from s3.protocol.names import check_bucket_name
 def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | None]) -> None:
     """Plans the buckets. Only an empty one can be deleted. Raises ConfigError, and the errors of `current`."""
     found = current.read_buckets(plan.state)
+    access_logs: list[PlanStep] = []  # they come last, because they name other buckets
     for name, entry in declared.items():
         subject, old, new = f"bucket {name}", found.get(name), entry or DeclaredBucket()
         wanted = _wanted_settings(name, new)
@@ -46,7 +47,9 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
                     send_s3, plan.state, method, name, query={setting.query: ""}, body=body
                 )
                 details = tuple(diff(field, settings.get(field), value))
-                plan.changes.append(PlanStep("change", subject, details, write))
+                steps = access_logs if field == "access_log" else plan.changes
+                steps.append(PlanStep("change", subject, details, write))
+    plan.changes += access_logs
     for name in plan.pruned(found, declared):
         delete = partial(send_s3, plan.state, "DELETE", name)
         plan.deletions.append(PlanStep("delete", f"bucket {name}", (), delete))

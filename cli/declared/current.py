@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from cli.client import send_request
 from cli.declared.bucket_settings import BUCKET_SETTINGS
@@ -20,11 +21,14 @@ from cli.declared.model import (
     DeclaredKey,
     DeclaredProvider,
     DeclaredQuota,
+    DeclaredRemote,
+    DeclaredTarget,
     DeclaredUser,
     JsonObject,
 )
 from cli.s3_client import S3Refusal, send_s3
-from cluster.admin.api import buckets, groups, iam, providers
+from cluster.admin.api import buckets, groups, iam, providers, remotes, tiers
+from ext.notifications.api import ListTargets
 
 
 def read_encryption_keys(state: Path | None) -> tuple[str, ...]:
@@ -79,6 +83,31 @@ def read_providers(state: Path | None) -> dict[str, DeclaredProvider]:
     """Returns the OpenID Connect providers."""
     found = send_request(state, providers.ListProviders())
     return {one.provider: DeclaredProvider(settings=one.settings) for one in found}
+
+
+def read_remotes(state: Path | None) -> dict[str, DeclaredRemote]:
+    """Returns the remotes."""
+    return {
+        one.remote: DeclaredRemote(
+            replace(one.settings, accounts=tuple(sorted(one.settings.accounts)))
+        )
+        for one in send_request(state, remotes.ListRemotes())
+    }
+
+
+def read_tiers(state: Path | None) -> dict[str, tiers.TierLocation]:
+    """Returns the tiers."""
+    return {one.tier: one.location for one in send_request(state, tiers.ListTiers())}
+
+
+def read_targets(state: Path | None) -> dict[str, DeclaredTarget]:
+    """Returns the notification targets. Their URLs lack the query, which may hold a secret."""
+    return {
+        one.name: DeclaredTarget(
+            replace(one.settings, accounts=tuple(sorted(one.settings.accounts)))
+        )
+        for one in send_request(state, ListTargets())
+    }
 
 
 def read_buckets(state: Path | None) -> dict[str, DeclaredBucket]:

@@ -10,6 +10,9 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from cluster.admin.api.providers import ProviderSettings
+from cluster.admin.api.remotes import RemoteSettings
+from cluster.admin.api.tiers import TierLocation
+from ext.notifications.api import TargetSettings
 
 JsonObject = dict[str, Any]  # a policy, or a rule in the JSON form of the AWS CLI
 
@@ -79,6 +82,21 @@ class DeclaredProvider(_Declared, frozen=True):
     client_secret: SecretSource | UnsetType = UNSET
 
 
+class DeclaredRemote(_Declared, frozen=True):
+    """A remote. It is always replaced as a whole."""
+
+    settings: RemoteSettings
+    secret_key: SecretSource | UnsetType = UNSET
+
+
+class DeclaredTarget(_Declared, frozen=True):
+    """A notification target. It is always replaced as a whole, but keeps its signing secret if that is omitted."""
+
+    settings: TargetSettings
+    token: SecretSource | UnsetType = UNSET
+    signing_secret: SecretSource | UnsetType = UNSET
+
+
 class DeclaredLock(_Declared, frozen=True):
     """Object Lock, with the default retention if it has a mode."""
 
@@ -114,6 +132,7 @@ class DeclaredBucket(_Declared, frozen=True):
     notifications: tuple[JsonObject, ...] | UnsetType | None = UNSET
     public_access_block: dict[str, bool] | UnsetType | None = UNSET
     policy: JsonObject | UnsetType | None = UNSET
+    access_log: JsonObject | UnsetType | None = UNSET
 
 
 class Declaration(_Declared, frozen=True):
@@ -125,4 +144,7 @@ class Declaration(_Declared, frozen=True):
     groups: dict[str, DeclaredGroup | None] | UnsetType = UNSET
     users: dict[str, DeclaredUser | None] | UnsetType = UNSET
     oidc_providers: dict[str, DeclaredProvider] | UnsetType = UNSET
+    remotes: dict[str, DeclaredRemote] | UnsetType = UNSET
+    tiers: dict[str, TierLocation] | UnsetType = UNSET
+    targets: dict[str, DeclaredTarget] | UnsetType = UNSET
     buckets: dict[str, DeclaredBucket | None] | UnsetType = UNSET

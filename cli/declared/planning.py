@@ -5,15 +5,15 @@ block, and raise AdminError, S3Refusal or OSError if a request fails.
 """
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from cli.client import send_request
-from cli.declared import current, identities
+from cli.declared import current, destinations, identities
 from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.buckets import plan_buckets
 from cli.declared.model import Declaration
@@ -32,6 +32,9 @@ _PLANNERS: dict[str, Any] = {
     "groups": identities.plan_groups,
     "users": identities.plan_users,
     "oidc_providers": identities.plan_providers,
+    "remotes": destinations.plan_remotes,
+    "tiers": destinations.plan_tiers,
+    "targets": destinations.plan_targets,
     "buckets": plan_buckets,
 }
 
@@ -92,8 +95,23 @@ def export_declaration(state: Path | None) -> Declaration:
         groups=_without_defaults(current.read_groups(state)),
         users=_without_defaults(current.read_users(state)),
         oidc_providers=current.read_providers(state),
+        remotes=_if_served(current.read_remotes, state),
+        tiers=_if_served(current.read_tiers, state),
+        targets=_if_served(current.read_targets, state),
         buckets=_without_defaults(buckets),
     )
+
+
+def _if_served(
+    read: Callable[[Path | None], dict[str, Any]], state: Path | None
+) -> dict[str, Any] | UnsetType:
+    """Returns a section, or UNSET if the node has disabled the extension that serves it."""
+    try:
+        return read(state)
+    except AdminError as error:
+        if error.status == 404:
+            return UNSET
+        raise
 
 
 def _without_defaults(entries: dict[str, Any]) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from cluster.admin.api.iam import CompareSecret
 from cluster.base.errors import ConfigError
 
 _T = TypeVar("_T")
-_MAY_HOLD_DATA = ("bucket ", "account ")
+_DELETED_LAST = ("bucket ", "target ", "tier ", "remote ", "account ")
 Verb = Literal["create", "change", "delete"]
 
 
@@ -66,10 +66,10 @@ class DeclarationPlan:
     def steps(self) -> list[PlanStep]:
         """All steps in the order in which they must run.
 
-        Buckets and their accounts are deleted last, so that one that is not empty does not keep a user or a key alive.
+        Buckets and what they refer to are deleted last, so that one that is not empty keeps no user or key alive.
         """
         deletions = self.deletions[::-1]
-        deletions.sort(key=lambda step: step.subject.startswith(_MAY_HOLD_DATA))
+        deletions.sort(key=lambda step: step.subject.startswith(_DELETED_LAST))
         return [*self.changes, *deletions]
 
     def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:

@@ -64,6 +64,22 @@ class AddTarget(AdminRequest[AddedTarget], frozen=True):
     replace: bool = False
 
 
+class CompareTargetSecrets(AdminRequest[list[str]], frozen=True):
+    """Returns the names of the fields that differ from a target's secrets. `query` is that of a webhook's URL.
+
+    See CompareSecret, whose advice applies here too.
+    """
+
+    route = "POST /target/compare"
+    is_read_only = True
+    unlogged = frozenset({"token", "signing_secret", "query"})
+
+    target: Name
+    token: str = ""
+    signing_secret: str = ""
+    query: str = ""
+
+
 class TargetInfo(AdminResponse, frozen=True, kw_only=True):
     """A target and the state of its deliveries in the whole cluster.
 

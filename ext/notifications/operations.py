@@ -1,6 +1,7 @@
 """Handles the admin operations on targets and their dead letters, and reads the gauges of their queues."""
 
 import base64
+import hmac
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -57,6 +58,7 @@ def target_operations(states: TargetStates) -> list[AdminOperation[Any]]:
     """Returns the operations."""
     return [
         AdminOperation(api.AddTarget, _add),
+        AdminOperation(api.CompareTargetSecrets, _compare),
         AdminOperation(api.ListTargets, partial(_list, states)),
         AdminOperation(api.RemoveTarget, _remove),
         AdminOperation(api.ProbeTarget, _probe),
@@ -103,6 +105,18 @@ async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget
         may_replace=request.replace,
     )
     return api.AddedTarget(api.target_arn(name, settings.kind), generated)
+
+
+async def _compare(context: AdminContext, request: api.CompareTargetSecrets) -> list[str]:
+    core, stored = context.node.core, TargetSecrets()
+    if entry := (await core.registries.of(TARGETS).read()).get(request.target):
+        with suppress(SealedError):  # the master key has been replaced
+            stored = secrets_of(core, entry)
+    return [
+        field
+        for field, secret in msgspec.structs.asdict(stored).items()
+        if not hmac.compare_digest(secret.encode(), getattr(request, field).encode())
+    ]
 
 
 async def _check_replacement(

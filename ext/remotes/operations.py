@@ -1,5 +1,6 @@
 """The built-in extension `remotes`, which handles the admin operations on remotes."""
 
+import hmac
 import re
 from contextlib import aclosing
 from typing import TYPE_CHECKING
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 from cluster.access.records import is_key_id
 from cluster.admin.api import remotes as api
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import ConfigError, NotEmptyError
+from cluster.base.errors import ConfigError, NotEmptyError, SealedError
 from cluster.base.ids import principal_name
 from ext.api import Extension
 from ext.remotes.registry import REMOTES, make_client
@@ -30,6 +31,7 @@ def setup_remotes() -> Extension:
         admin_operations=[
             AdminOperation(api.ListRemotes, _list),
             AdminOperation(api.AddRemote, _add),
+            AdminOperation(api.CompareRemoteSecret, _compare),
             AdminOperation(api.RemoveRemote, _remove),
         ]
     )
@@ -70,6 +72,16 @@ async def _add(context: AdminContext, request: api.AddRemote) -> api.RemoteCheck
             request.remote, settings, request.secret_key, may_replace=request.replace
         )
         return api.RemoteCheck(await _find_problem(client))
+
+
+async def _compare(context: AdminContext, request: api.CompareRemoteSecret) -> bool:
+    registry = context.node.core.registries.of(REMOTES)
+    entry = (await registry.read()).get(request.remote)
+    try:
+        stored = "" if entry is None else registry.secret_of(entry)
+    except SealedError:  # the master key has been replaced
+        return False
+    return hmac.compare_digest(stored.encode(), request.secret_key.encode())
 
 
 async def _remove(context: AdminContext, request: api.RemoveRemote) -> None:

@@ -150,6 +150,11 @@ def test_every_field_is_applied_exported_changed_and_pruned(node):
     exported = export(node)
     assert apply(node, exported, "--prune") == []
     assert exported.pop("oidc_providers")["sso"]["settings"].items() >= settings.items()
+    assert (exported.pop("remotes"), exported.pop("tiers"), [*exported.pop("targets")]) == (
+        {},
+        {},
+        ["hook"],
+    )
     assert exported == EVERY_FIELD
 
     (node.root / "secret").write_text("hush-the-second")
@@ -170,7 +175,53 @@ def test_every_field_is_applied_exported_changed_and_pruned(node):
     assert [name for name, found in export(node).items() if found] == [
         "encryption_keys",
         "accounts",
+        "targets",
         "buckets",
+    ]
+
+
+def test_remotes_tiers_targets_and_access_logs_are_declared(node):
+    (node.root / "secret").write_text("hush-the-first")
+    (node.root / "far").write_text(node.secret_key)
+    apply(node, {"buckets": {"cold": None}})
+    url = node.endpoint if "://" in node.endpoint else f"http://{node.endpoint}"
+    remote = {
+        "settings": {"url": url, "access_key": node.access_key},
+        "secret_key": {"file": "far"},
+    }
+    hook = {"settings": {"kind": "webhook", "url": "http://127.0.0.1:1/?hush"}, "token": SECRET}
+    log = {"TargetBucket": "logs", "TargetPrefix": "data/"}
+    declared = {
+        "remotes": {"west": remote},
+        "tiers": {"COLD": {"remote": "west", "bucket": "cold", "prefix": "a/"}},
+        "targets": {"hook": hook},
+        "buckets": {"data": {"access_log": log}, "logs": None},
+    }
+    assert apply(node, declared)[:3] == [
+        "create remote west",
+        "create tier COLD",
+        "create target hook",
+    ]
+    exported = export(node)
+    assert apply(node, declared) == apply(node, exported, "--prune") == []
+    assert exported["tiers"] == declared["tiers"]
+    assert exported["buckets"]["data"]["access_log"].items() >= log.items()
+    assert "hush" not in str(exported)
+    assert node.secret_key not in str(exported)
+
+    exported["targets"]["hook"]["settings"]["url"] += "moved"
+    assert "changing it needs its `token`" in apply(node, exported, status=3)
+    exported["remotes"]["west"]["settings"]["bandwidth"] = 1
+    assert "needs its `secret_key`" in apply(node, exported, status=3)
+    declared["buckets"]["data"]["access_log"] = None
+    (node.root / "secret").write_text("hush-the-second")
+    assert apply(node, declared) == ["change target hook", "change bucket data"]
+    (node.root / "far").write_text("hush-the-third")
+    assert apply(node, declared) == ["change remote west"]
+    assert apply(node, {"remotes": {}, "tiers": {}, "targets": {}}, "--prune", "--yes") == [
+        "delete target hook",
+        "delete tier COLD",
+        "delete remote west",
     ]
 
 

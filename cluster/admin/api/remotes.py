@@ -60,6 +60,16 @@ class AddRemote(AdminRequest[RemoteCheck], frozen=True):
     replace: bool = False
 
 
+class CompareRemoteSecret(AdminRequest[bool], frozen=True):
+    """Returns whether a remote has this secret key. See CompareSecret, whose advice applies here too."""
+
+    route = "POST /remote/compare"
+    is_read_only = True
+    unlogged = frozenset({"secret_key"})
+    remote: Name
+    secret_key: Name
+
+
 class RemoveRemote(AdminRequest[None], frozen=True):
     """Removes a remote. One that is in use is removed only with `force`."""
 
