@@ -33,6 +33,7 @@ class Extension:
         s3_paths: For the beginning of a path on the S3 port, the function that answers all path-style requests to it,
             in every process. It must authenticate them itself. Such a path no longer reaches a bucket.
         s3_hosts: Takes over host names of the S3 port. It is called once in every process, and returns a HostClaim.
+        ignores_public_acls: Every new bucket starts with the Block Public Access setting IgnorePublicAcls.
         admin_operations: Served by the storage process.
         routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
             Starlette inside it. The routes of admin operations take precedence.
@@ -52,6 +53,7 @@ class Extension:
     s3_operations: Sequence[S3Operation[Any]] = ()
     s3_paths: Mapping[bytes, S3PathHandler] = attrs.field(factory=dict)
     s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
+    ignores_public_acls: bool = False
     admin_operations: Sequence[AdminOperation[Any]] = ()
     routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
     listener: Callable[[ListenerSite], Awaitable[None]] | None = None

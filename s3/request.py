@@ -159,6 +159,7 @@ class Context:
     # Maps (account, user) to an id, or to None if unknown. User "" is the account itself. Raises UnavailableError.
     find_id: Callable[[str, str], Awaitable[str | None]] = _name_as_id
     find_registered: FindRegistered = _nothing_registered
+    ignores_public_acls: bool = False  # new buckets start with IgnorePublicAcls
     large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))
     # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
     long_parses: trio.CapacityLimiter = attrs.field(factory=_slots(1))

@@ -18,6 +18,7 @@ class Migration:
         is_quick: Versions that the target already has are not examined.
         verifies: The data of all versions is read from both sides and compared.
         is_dry_run: Nothing is changed.
+        is_from_minio: The source is MinIO, where ACLs have no effect and policies have another meaning.
     """
 
     source: RemoteS3
@@ -28,6 +29,7 @@ class Migration:
     is_quick: bool = False
     verifies: bool = False
     is_dry_run: bool = False
+    is_from_minio: bool = False
     transfers: trio.Semaphore = attrs.field(
         init=False,
         default=attrs.Factory(lambda self: trio.Semaphore(self.parallel), takes_self=True),

@@ -15,6 +15,7 @@ from cli.client import call_node, describe_silence
 from cli.exits import fail
 from cli.migrate.buckets import list_bucket_names, migrate_bucket
 from cli.migrate.context import Migration
+from cli.migrate.minio.detection import is_minio
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
@@ -94,8 +95,10 @@ async def _migrate(
             if buckets:
                 await _check_credentials(run.source)
             names = buckets or await list_bucket_names(run.source)
+            is_from_minio = minio is not None or await is_minio(run.source, names)
         except RemoteError as error:
             fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
+        run = attrs.evolve(run, is_from_minio=is_from_minio)
         if minio is not None:  # first, because the policies of buckets may name users
             try:
                 import_identities(run, minio.export, minio.state)

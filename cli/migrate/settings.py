@@ -5,8 +5,10 @@ from functools import partial
 from cli.migrate.attributes import portable_key_id
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.report import Finding
+from ext.minio.bucket_policies import translate_bucket_policy
 from ext.remotes.steps import with_retries
 from s3.objects.imports import TAKES_IMPORTS
+from s3.policies.conditions import PolicyError
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
@@ -65,6 +67,8 @@ async def copy_settings(run: Migration, name: str) -> None:
         "acl": partial(_check_acl, run, name),
     }
     steps |= {setting: partial(_copy_setting, run, name, setting) for setting in _SETTINGS}
+    if run.is_from_minio:
+        steps["publicAccessBlock"] = partial(_ignore_public_acls, run, name)
     for setting, step in steps.items():
         try:
             await step()
@@ -99,12 +103,38 @@ async def _copy_setting(run: Migration, name: str, setting: str) -> None:
             await _remove(run, name, setting)
     elif setting in _NOT_PORTABLE:
         _report(run, name, setting, "This setting names other systems, and is not copied.")
+    elif setting == "policy" and run.is_from_minio:
+        await _translate_policy(run, name, found.text)
     elif setting == "policy":
         await _write(run, name, setting, found.text.encode())
     elif setting == "lifecycle":
         await _copy_lifecycle(run, name, found)
     else:
         await _write(run, name, setting, document(found.name, _content_of(found)))
+
+
+async def _ignore_public_acls(run: Migration, name: str) -> None:
+    """Keeps an upload with a public ACL private, as it is on MinIO. The target's other blocks stay."""
+    found = await _read(run.target, name, "publicAccessBlock") or Element("")
+    if found.get("IgnorePublicAcls") != "true":
+        others = [child for child in found.children if child.name != "IgnorePublicAcls"]
+        content = _content_of(Element("", children=others)) + element("IgnorePublicAcls", "true")
+        body = document("PublicAccessBlockConfiguration", content)
+        await _write(run, name, "publicAccessBlock", body)
+
+
+async def _translate_policy(run: Migration, name: str, text: str) -> None:
+    has_versions = bool(await _versioning(run.source, name))
+    try:
+        policy = translate_bucket_policy(text, name, has_versions=has_versions)
+    except PolicyError as error:
+        _report(run, name, "policy", f"This setting was not copied. It cannot be read: {error}")
+        return
+    await _write(run, name, "policy", policy.text.encode())
+    for reason in policy.losses:
+        _report(run, name, "policy", reason)
+    for reason in policy.notes:
+        _report(run, name, "policy", reason, is_loss=False)
 
 
 async def _remove(run: Migration, name: str, setting: str) -> None:

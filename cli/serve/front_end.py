@@ -58,6 +58,7 @@ class FrontEnd:
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
         self._max_connections = files_for_clients(own_drives)
         context = Context(
+            ignores_public_acls=any(one.ignores_public_acls for one in extensions),
             objects=core.store,
             region=config.region,
             now=machine.now,

@@ -31,7 +31,9 @@ def setup_minio() -> Extension:
     os.environ.update(root_key_variables(os.environ))
     admin = dict.fromkeys(MINIO_PATHS, MinioAdminServer().answer)
     return Extension(
-        s3_paths={**admin, MINIO_HEALTH_PREFIX: answer_minio_health}, task=_warn_of_bucket
+        s3_paths={**admin, MINIO_HEALTH_PREFIX: answer_minio_health},
+        ignores_public_acls=True,  # as MinIO does, whose clients may send them without meaning to publish
+        task=_warn_of_bucket,
     )
 
 

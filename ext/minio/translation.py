@@ -21,7 +21,7 @@ from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy
 
 _Json = dict[str, Any]
 _VERSION = "2012-10-17"
-_OF_VERSIONS = {
+ACTIONS_OF_VERSIONS = {
     "s3:GetObject": "s3:GetObjectVersion",
     "s3:DeleteObject": "s3:DeleteObjectVersion",
     "s3:ListBucket": "s3:ListBucketVersions",
@@ -29,6 +29,8 @@ _OF_VERSIONS = {
     "s3:PutObjectTagging": "s3:PutObjectVersionTagging",
     "s3:DeleteObjectTagging": "s3:DeleteObjectVersionTagging",
 }
+# On MinIO, only a policy can open a bucket. Whoever must not write one must not use these ways, either.
+_OPENING = ("s3:PutBucketAcl", "s3:PutBucketOwnershipControls", "s3:PutBucketPublicAccessBlock")
 _LISTING = (
     "s3:GetBucketLocation",
     "s3:ListBucket",
@@ -51,21 +53,23 @@ _DENY_ALL: _Json = {"Effect": "Deny", "Action": ["*"], "Resource": ["*"]}
 _NO_EFFECT: _Json = {"Effect": "Deny", "Action": ["s3:NoAction"], "Resource": ["*"]}
 
 
-class _Statement(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
+class MinioStatement(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
+    """A statement as MinIO writes it."""
+
     effect: str
     sid: str = ""
     action: list[str] | str | None = None
     not_action: list[str] | str | None = None
     resource: list[str] | str | None = None
     not_resource: list[str] | str | None = None
-    condition: _Json | None = None
+    condition: dict[str, _Json] | None = None
 
 
 class _Policy(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
     version: str = ""
     id: str = ""
     minio_id: str = msgspec.field(default="", name="ID")
-    statement: list[_Statement] | _Statement | None = None
+    statement: list[MinioStatement] | MinioStatement | None = None
 
 
 @attrs.frozen
@@ -102,7 +106,7 @@ def inherits_policy(policy: _Json | None) -> bool:
     return not any(value for name, value in (policy or {}).items() if name not in {"ID", "Id"})
 
 
-def _split(statement: _Statement, losses: list[str]) -> Iterator[_Json]:
+def _split(statement: MinioStatement, losses: list[str]) -> Iterator[_Json]:
     """Yields a statement for the admin actions, and one for the others."""
     if statement.effect not in {"Allow", "Deny"}:
         raise PolicyError('Effect must be "Allow" or "Deny"')
@@ -110,26 +114,29 @@ def _split(statement: _Statement, losses: list[str]) -> Iterator[_Json]:
         raise PolicyError("a statement needs either Action or NotAction")
     head = ({"Sid": statement.sid} if statement.sid else {}) | {"Effect": statement.effect}
     tail = {"Condition": statement.condition} if statement.condition else {}
-    named = _as_list(statement.action or statement.not_action)
+    named = as_sorted_list(statement.action or statement.not_action)
     admin = [action for action in named if action.startswith(ADMIN_SERVICE)]
     if statement.action and (ours := _admin_actions(admin, statement.effect, losses)):
         yield head | {"Action": ours, "Resource": ["*"]} | tail
-    actions = _with_implied_actions(
+    actions = with_implied_actions(
         [one for one in named if not one.startswith((ADMIN_SERVICE, *_OTHER_SERVICES))],
         are_exempt=statement.effect == "Deny" and bool(statement.not_action),
     )
+    withholds = (statement.effect == "Deny") == bool(statement.action)
+    if withholds and _matches(actions, "s3:PutBucketPolicy"):
+        actions += [one for one in _OPENING if not _matches(actions, one)]
     if actions or statement.not_action:
         for fields in _with_buckets(statement, actions):
             yield head | fields | tail
 
 
-def _with_implied_actions(actions: list[str], *, are_exempt: bool) -> list[str]:
+def with_implied_actions(actions: list[str], *, are_exempt: bool) -> list[str]:
     """Adds the actions that MinIO takes these to include. `are_exempt` means that a Deny covers all others."""
     if "s3:GetObjectVersion" in actions and not _matches(actions, "s3:GetObject"):
         actions = [*actions, "s3:GetObject"]
     return actions + [
         of_version
-        for action, of_version in _OF_VERSIONS.items()
+        for action, of_version in ACTIONS_OF_VERSIONS.items()
         if _matches(actions, action)
         and not _matches(actions, of_version)
         # This is the only action on versions of which MinIO looks for a Deny.
@@ -137,7 +144,7 @@ def _with_implied_actions(actions: list[str], *, are_exempt: bool) -> list[str]:
     ]
 
 
-def _with_buckets(statement: _Statement, actions: list[str]) -> Iterator[_Json]:
+def _with_buckets(statement: MinioStatement, actions: list[str]) -> Iterator[_Json]:
     """Yields the actions and resources of statements in which BUCKET/* covers the bucket.
 
     A pattern such as *-logs also matches objects of other buckets, so it gets no action on objects.
@@ -146,7 +153,7 @@ def _with_buckets(statement: _Statement, actions: list[str]) -> Iterator[_Json]:
     fields = {"NotAction" if is_negated else "Action": actions or ["s3:*"]}
     listing = [one for one in _LISTING if _matches(actions or ["s3:*"], one) != is_negated]
     for name, given in (("Resource", statement.resource), ("NotResource", statement.not_resource)):
-        if resources := _as_list(given):
+        if resources := as_sorted_list(given):
             buckets = {one.rpartition("/")[0] for one in resources if _ALL_OBJECTS.fullmatch(one)}
             permits = is_allow == (name == "Resource")
             loose = {one for one in buckets if permits and {"*", "?"} & {*one.rstrip("*")}}
@@ -198,5 +205,6 @@ def _matches(patterns: list[str], action: str) -> bool:
     return any(fnmatchcase(action, pattern) for pattern in patterns)
 
 
-def _as_list(value: list[str] | str | None) -> list[str]:
+def as_sorted_list(value: list[str] | str | None) -> list[str]:
+    """Returns the values of a field that may hold one, several or none."""
     return [value] if isinstance(value, str) else sorted(value or ())

@@ -11,7 +11,7 @@ from cluster.base.errors import BucketDeletedError, ExistsError
 from cluster.objects.model import Bucket, Versioning
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.ownership import ENFORCED, OWNERSHIPS, bucket_owner_id, find_grantees, private_acl
-from s3.buckets.settings import BucketSettings, encode_settings, settings_of
+from s3.buckets.settings import BucketSettings, PublicBlock, encode_settings, settings_of
 from s3.errors import S3Error, invalid_argument
 from s3.objects.imports import TAKES_IMPORTS
 from s3.objects.lock import LockDefaults
@@ -161,6 +161,8 @@ async def create_bucket(context: Context, request: S3Request, parsed: CreateBuck
 
 async def _create(context: Context, request: S3Request, settings: BucketSettings) -> bool:
     versioning = Versioning.ENABLED if settings.lock.enabled else Versioning.UNVERSIONED
+    if context.ignores_public_acls:
+        settings = replace(settings, block=PublicBlock(ignore_acls=True), has_block=True)
     owner, creator = request.identity.owner, request.identity.user
     quota = await context.objects.first_quota(owner, creator)
     try:

@@ -47,6 +47,16 @@ def test_the_admin_client_of_minio_manages_a_node_through_its_gateways(node, tmp
     assert httpx2.get(f"{node.endpoint}/minio/admin/v3/list-users").status_code == 403
     for bucket in ("data", "minio"):
         node.storectl("bucket", "create", bucket).check_returncode()
+    with closing(connect(node)) as s3:  # as on MinIO, public ACLs are accepted and open nothing
+        s3.create_bucket(Bucket="with-acl", ACL="public-read-write")
+        for bucket in ("data", "with-acl"):
+            s3.put_object(Bucket=bucket, Key="private", ACL="public-read")
+            for method in ("GET", "PUT"):
+                assert (
+                    httpx2.request(method, f"{node.endpoint}/{bucket}/private").status_code == 403
+                )
+            s3.delete_object(Bucket=bucket, Key="private")
+        s3.delete_bucket(Bucket="with-acl")
 
     session = str(Path(__file__).with_name("admin_session.py"))
     run(

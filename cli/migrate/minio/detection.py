@@ -1,0 +1,27 @@
+"""Finds out whether a server is MinIO."""
+
+from collections.abc import Sequence
+from functools import partial
+
+from ext.remotes.steps import with_retries
+from s3.remote import RemoteError, RemoteRequest, RemoteS3
+
+# MinIO names this owner in every listing, which still shows behind a proxy that replaces the header Server.
+_OWNER = b"<ID>02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4</ID>"
+
+
+async def is_minio(server: RemoteS3, buckets: Sequence[str]) -> bool:
+    """Judges by the list of buckets, or if the key may not read it, by those of objects. Raises RemoteError."""
+    listings = [RemoteRequest("GET", name, query={"max-keys": "1"}) for name in buckets]
+    for request in (RemoteRequest("GET"), *listings):
+        try:
+            headers, body = await with_retries(partial(server.call, request))
+        except RemoteError as error:
+            if error.is_transient:
+                raise
+            continue
+        if headers.get("server", "").startswith("MinIO") or _OWNER in body:
+            return True
+        if b"<Owner>" in body:
+            break
+    return False
