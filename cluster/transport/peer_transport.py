@@ -38,6 +38,7 @@ from cluster.transport.mux.frames import STREAM_WINDOW
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.stream import PeerStream
 from cluster.transport.quic.listener import QuicListener
+from cluster.transport.quic.self_test import check_quic
 from cluster.transport.sockets import NetworkSockets, open_sockets
 from cluster.transport.tls.identity import PeerCredentials
 from cluster.transport.tls.keyring import Keyring
@@ -395,8 +396,10 @@ async def open_peer_transport(
         timeout_seconds: The timeout of the failure detector, from which the keepalive intervals are derived.
 
     Raises:
-        ConfigError: The port cannot be opened.
+        ConfigError: The port cannot be opened, or the installed aioquic does not authenticate peers.
     """
+    if not is_gateway:  # the storage process has checked the same installation
+        check_quic(credentials)
     keyring = Keyring(credentials, runtime.wall_ms, peers)
     with closing(await open_sockets(listen) if listen else NetworkSockets([], [])) as sockets:
         async with trio.open_nursery() as nursery:

@@ -116,6 +116,10 @@ def test_the_commands_of_the_readme_are_steps_of_the_tutorial():
     assert [command for command in commands if command not in remaining] == []
 
 
+def test_the_readme_says_how_to_run_the_tests():
+    assert "`make test`" in (ROOT / "README.md").read_text()
+
+
 def test_the_story_of_one_node_is_true(clone):
     start, *others = TUTORIAL[:CLUSTER_BEGINS]
     environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")

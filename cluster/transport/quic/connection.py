@@ -1,16 +1,17 @@
 """Configures aioquic for connections between nodes, on which both sides present a certificate.
 
-aioquic has no public interface for client certificates or for the length of its send queue. This module is the only
-one that uses its private names, and the tests of the transport cover each of them.
+aioquic has no public interface for requesting a client certificate, for the length of its send queue, or for the reason
+why a connection is closing. This module is the only one that uses its private names. pyproject.toml therefore bounds
+its version, and cluster.transport.quic.self_test checks at each start that they still work.
 """
 
+import logging
 import ssl
 from typing import Final
 
-from aioquic import tls
-from aioquic._buffer import Buffer
 from aioquic.quic.configuration import QuicConfiguration
-from aioquic.quic.connection import END_STATES, QuicConnection
+from aioquic.quic.connection import QuicConnection
+from aioquic.quic.events import HandshakeCompleted, QuicEvent
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
@@ -19,6 +20,9 @@ from cluster.transport.tls.identity import PeerCredentials
 
 _IDLE_SECONDS: Final = 30.0  # cluster.transport.links closes a silent connection sooner
 _WINDOW_BYTES: Final = 256 << 10  # may grow sixteenfold, and must still fit the socket buffer
+
+# Without a handler, Python prints aioquic's warning about each failed handshake into the node's log, in another format.
+logging.getLogger("quic").addHandler(logging.NullHandler())
 
 
 class MutualTlsConnection(QuicConnection):
@@ -45,6 +49,18 @@ class MutualTlsConnection(QuicConnection):
         super().__init__(
             configuration=configuration, original_destination_connection_id=destination
         )
+        self.peer_certificate: bytes | None = None  # as DER, once the handshake is complete
+
+    def next_event(self) -> QuicEvent | None:
+        """See QuicConnection. If the peer has no certificate, the connection closes without HandshakeCompleted."""
+        event = super().next_event()
+        if isinstance(event, HandshakeCompleted):
+            if not event.peer_certificates:
+                self.close(reason_phrase="a certificate is required")
+                return None
+            leaf = event.peer_certificates[0]
+            self.peer_certificate = leaf.public_bytes(serialization.Encoding.DER)
+        return event
 
     @property
     def end_reason(self) -> str | None:
@@ -52,7 +68,7 @@ class MutualTlsConnection(QuicConnection):
 
         aioquic's own event arrives only after three probe timeouts (RFC 9000, section 10.2).
         """
-        if not self._close_pending and self._state not in END_STATES:
+        if not self.is_closing():
             return None
         return (self._close_event and self._close_event.reason_phrase) or ""
 
@@ -61,23 +77,7 @@ class MutualTlsConnection(QuicConnection):
         """The number of stream bytes that the peer has not acknowledged."""
         return sum(len(stream.sender._buffer) for stream in self._streams.values())  # noqa: SLF001
 
-    @property
-    def peer_certificate(self) -> bytes | None:
-        """The peer's certificate as DER, once the handshake is complete."""
-        certificate = self.tls._peer_certificate  # noqa: SLF001
-        return None if certificate is None else certificate.public_bytes(serialization.Encoding.DER)
-
     def _initialize(self, peer_cid: bytes) -> None:
         super()._initialize(peer_cid)
-        if not self._is_client:
-            self.tls.__class__ = _ServerContext
+        if not self.configuration.is_client:
             self.tls._request_client_certificate = True  # noqa: SLF001
-
-
-class _ServerContext(tls.Context):
-    """A server TLS context that requires a client certificate."""
-
-    def _server_handle_certificate(self, input_buf: Buffer) -> None:
-        super()._server_handle_certificate(input_buf)
-        if self._peer_certificate is None:
-            raise tls.AlertBadCertificate("a client certificate is required")
