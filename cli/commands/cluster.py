@@ -13,6 +13,7 @@ import click
 from cli import exits
 from cli.client import call_node
 from cli.commands.backup import BACKUP_COMMANDS
+from cli.commands.fork import fork, promote
 from cli.commands.options import CONFIG_FILE, JSON, STATE, YES, confirm
 from cli.commands.recovery import recover, resume_collection
 from cli.exits import fail
@@ -30,9 +31,9 @@ from cluster.state.locations import is_url, parse_location
 _WATCH_SECONDS = 2.0
 
 
-@click.group("cluster", commands=[*BACKUP_COMMANDS, recover, resume_collection])
+@click.group("cluster", commands=[*BACKUP_COMMANDS, recover, resume_collection, fork, promote])
 def cluster_group() -> None:
-    """Show the state of the cluster, back it up, restore it, and finish an upgrade."""
+    """Show the state of the cluster, back it up, restore or fork it, and finish an upgrade."""
 
 
 @cluster_group.command("status")

@@ -5,6 +5,7 @@ from cli.output.drives import print_drives
 from cli.output.healing import describe_scrub_age
 from cli.output.text import format_count, format_size, plural
 from cli.output.topology import names_machines, print_nodes
+from cluster.admin.api.forks import ForkState
 from cluster.admin.api.status import ClusterStatus, FaultTolerance, ObjectPlacement, SetHealth
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
@@ -13,6 +14,8 @@ _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts ev
 def print_cluster_status(status: ClusterStatus) -> None:
     """Prints the output of `cluster status`."""
     paragraph(f"cluster {status.cluster}   layout epoch {status.epoch}   code {status.code}")
+    if status.fork is not None:
+        paragraph(format_fork(status.fork))
     paragraph("ready" if status.ready else f"NOT READY: {status.reason}")
     paragraph(f"reads: {_describe_reads(status)}")
     paragraph(f"writes: {_describe_writes(status)}")
@@ -45,6 +48,11 @@ def print_cluster_status(status: ClusterStatus) -> None:
     paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)
+
+
+def format_fork(fork: ForkState) -> str:
+    """Returns a line that names the parent of a fork, and what is turned off in it."""
+    return f"fork of cluster {fork.parent}   turned off: {', '.join(fork.turned_off) or 'nothing'}"
 
 
 def _describe_versions(status: ClusterStatus) -> str:

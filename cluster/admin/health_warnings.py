@@ -32,6 +32,11 @@ def list_warnings(
         for one in sets
         if one.is_full
     ]
+    if layout.turned_off:
+        warnings.append(
+            f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "
+            f"{', '.join(layout.turned_off)}. If it has taken the place of that cluster, run `storectl cluster promote`"
+        )
     warnings += list_space_warnings(layout, drives)
     settings = core.background.switch.settings
     if settings is not None and settings.is_paused:

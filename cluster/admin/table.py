@@ -2,6 +2,7 @@
 
 from cluster.admin.handlers.buckets import BUCKET_OPERATIONS
 from cluster.admin.handlers.drives import DRIVE_OPERATIONS
+from cluster.admin.handlers.forks import FORK_OPERATIONS
 from cluster.admin.handlers.groups import GROUP_OPERATIONS
 from cluster.admin.handlers.healing import HEALING_OPERATIONS
 from cluster.admin.handlers.iam import IAM_OPERATIONS, PolicyHandlers
@@ -19,5 +20,5 @@ def built_in_operations(policies: PolicyHandlers) -> OperationTable:
     return OperationTable([
         *STATUS_OPERATIONS, *DRIVE_OPERATIONS, *NODE_OPERATIONS, *LAYOUT_OPERATIONS, *HEALING_OPERATIONS,
         *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *GROUP_OPERATIONS, *policies.operations(),
-        *UPGRADE_OPERATIONS, VitalsHandler().operation(),
+        *UPGRADE_OPERATIONS, *FORK_OPERATIONS, VitalsHandler().operation(),
     ])  # fmt: skip

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import cached_property
 from operator import attrgetter
-from typing import Literal
+from typing import Literal, TypeAlias
 
 import msgspec
 
@@ -51,6 +51,9 @@ EXCLUDED = (
     "the node was excluded by a forced recovery (`storectl cluster recover`), and its data is outdated. Stop it. It "
     "can only join again as a new node, with empty drives and a new state directory"
 )
+
+# The kinds of work with which a store changes other systems; see cluster.layout.forks.
+Outbound: TypeAlias = Literal["replication", "tiers", "notifications"]
 
 
 class LayoutError(ClusterError):
@@ -214,6 +217,14 @@ class Layout(_Document, frozen=True, dict=True):
     # An input to the key of join tokens. It is regenerated when a node is removed, so that node never learns it.
     token_salt: bytes = b""
     feature_level: int = FIRST_LEVEL  # see cluster.layout.levels
+    # Level 2. Only a fork has these; see cluster.layout.forks.
+    ancestors: tuple[ClusterId, ...] = ()  # the clusters from which it descends, oldest first
+    turned_off: tuple[Outbound, ...] = ()
+
+    @property
+    def origin(self) -> ClusterId:
+        """The id in the headers of shards and the names of copies on tiers. A fork keeps that of its parent."""
+        return (*self.ancestors, self.cluster)[0]
 
     @property
     def n(self) -> int:
@@ -363,6 +374,7 @@ def check_layout(layout: Layout) -> None:
     _check(1 <= layout.epoch <= MAX_EPOCH, f"epoch {layout.epoch}")
     _check(layout.feature_level >= FIRST_LEVEL, f"feature level {layout.feature_level}")
     _check(len(layout.cluster) == 16, "the cluster's id is not 16 bytes long")
+    _check(bool(layout.ancestors) or not layout.turned_off, "only a fork has work turned off")
     _check(layout.k >= 1 and 0 <= layout.m <= layout.k, f"no code {layout.k}+{layout.m}")
     _check(0 < len(layout.codec) <= _MAX_TEXT, "the codec's name")
     _check(layout.block >= MIN_BLOCK_BYTES, f"blocks of {layout.block} bytes")

@@ -34,14 +34,14 @@ from cluster.drives.slots.start_plan import (
     refuse_used_directories,
 )
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import NodeRecord, StateDirectory
+from cluster.state.directory import FORK_FILE, NodeRecord, StateDirectory
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation
 from cluster.topology.formation import assign_positions
 
 
 def open_state_directory(path: Path) -> StateDirectory:
-    """Opens the state directory, creating it if necessary. Raises ConfigError if it is not writable."""
+    """Opens the state directory, creating it if necessary. Raises ConfigError if no node can use it."""
     advice = "Make this user its owner (chown -R), or choose another one with --state"
     try:
         create_directory(path, 0o700)
@@ -52,6 +52,10 @@ def open_state_directory(path: Path) -> StateDirectory:
         ) from error
     if not os.access(path, os.W_OK | os.X_OK):
         raise ConfigError(f"cannot write to the state directory {path}. {advice}")
+    if (path / FORK_FILE).exists():
+        raise ConfigError(
+            f"`storectl cluster fork` has not finished with {path}: run it again, with the same options"
+        )
     # A directory with subdirectories may be shared with other users, so its permissions are left alone.
     if not any(entry.is_dir() for entry in entries):
         make_private(path)

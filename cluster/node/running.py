@@ -32,6 +32,7 @@ from cluster.erasure.profile import parse_profile
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout, NodeEntry as LayoutNode
+from cluster.layout.forks import inherit_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
@@ -450,7 +451,8 @@ def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, nam
     copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
     held = [found for copy in copies if (found := agreement.read_copy(copy)) is not None]
     if held:
-        return max(held, key=lambda layout: layout.epoch)
+        newest = max(held, key=lambda layout: layout.epoch)
+        return inherit_layout(newest, plan.cluster, plan.ancestors)
     if admission is not None:
         return admission.layout
     if (

@@ -98,7 +98,7 @@ class OfflineShards:
             for drive in self._holders(part, position):
                 with suppress(DriveError, OSError):
                     footer = read_footer(
-                        drive.path, self._layout.cluster, header, stripes, self._files
+                        drive.path, self._layout.origin, header, stripes, self._files
                     )
                     if digest_root(footer.digests) == part.digest_root:
                         return footer.digests

@@ -100,8 +100,8 @@ class OfflineStore:
 
     def __init__(self, found: OfflineDrives, tier_copies: Sequence[Path] = ()) -> None:
         """Raises ConfigError if no drive has a readable layout. See OfflineCopies for `tier_copies`."""
-        self._found, self._copies = found, OfflineCopies(found.cluster, tier_copies)
         self.layout = layout = _find_layout(found)
+        self._found, self._copies = found, OfflineCopies(layout.origin, tier_copies)
         self._system = OfflineRegisters(layout, SYSTEM, found.drives)
         self._sets = {
             one.set_id: OfflineRegisters(layout, one.set_id, found.drives) for one in layout.sets

@@ -21,6 +21,7 @@ from cluster.base.errors import (
 from cluster.drives.drive import DriveError
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.layout.document import Layout, LayoutError, decode_layout, encode_layout
+from cluster.layout.forks import inherit_layout
 from cluster.layout.levels import FeatureLevelError
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
@@ -72,7 +73,8 @@ class LayoutAgreement:
             LayoutConflictError: The copies contradict each other.
         """
         async with self._lock:
-            layouts = [found for copy in self._copies() if (found := read_copy(copy.data))]
+            copies = (read_copy(copy.data) for copy in self._copies())
+            layouts = [self._inherit(found) for found in copies if found is not None]
             if layouts:
                 self._check_cluster(layouts[0])
                 self._put_in_force(layouts[0])
@@ -188,8 +190,12 @@ class LayoutAgreement:
         found = await table.read_document(LAYOUT_DOCUMENT)
         if found is None:
             return None
-        await self.adopt(found[0])
-        stored, recovery = decode_layout(found[0]).epoch, self.current.recovery
+        data = found[0]
+        if self.current.ancestors:  # the register holds the parent's layout until the first change
+            with suppress(FeatureLevelError):  # `adopt` reports it
+                data = encode_layout(self._inherit(decode_layout(data)))
+        await self.adopt(data)
+        stored, recovery = decode_layout(data).epoch, self.current.recovery
         if recovery is not None and stored < recovery.epoch:
             # A forced layout takes effect before it is in the register. The first node that is able to stores it there.
             with suppress(PreconditionError):
@@ -202,6 +208,9 @@ class LayoutAgreement:
                 f"the layout's register is behind epoch {epoch} of this node's drives"
             )
         return found[1]
+
+    def _inherit(self, layout: Layout) -> Layout:
+        return inherit_layout(layout, self.current.cluster, self.current.ancestors)
 
     def _check_cluster(self, layout: Layout) -> None:
         if layout.cluster != self.current.cluster:

@@ -38,7 +38,8 @@ _IDLE_SECONDS = 60.0  # after which the connections to a target are closed
 _PROBLEM_SECONDS = 120.0  # a failure without another attempt in this time is no longer reported
 _MESSAGES = CounterMeter(
     "notification_messages_total",
-    "Attempts to send an event notification, by result: delivered, failed (and retried later), or dead_letter.",
+    "Attempts to send an event notification, by result: delivered, failed (and retried later), dead_letter, or "
+    "turned_off (dropped by a fork).",
     "target",
     "result",
 )
@@ -135,6 +136,9 @@ class Deliveries:
         self, background: Background, queue: str, changes: Sequence[ObjectChange]
     ) -> Collection[ObjectChange]:
         """See cluster.feed.model.Deliver."""
+        if "notifications" in self._core.layout.turned_off:
+            _MESSAGES.add(len(changes), (queue.removeprefix(PENDING), "turned_off"))
+            return ()
         name, registry = queue.removeprefix(PENDING), self._core.registries.of(TARGETS)
         # The cache may not know a new target yet, and only a quorum can say that its events are not needed.
         entry = (await registry.all()).get(name) or (await registry.read()).get(name)

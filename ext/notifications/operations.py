@@ -21,6 +21,7 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import principal_name
 from cluster.base.meters import GaugeMeter
+from cluster.layout.forks import require_turned_on
 from cluster.node.core import Core
 from cluster.objects.model import Bucket
 from ext.metrics.status import Sample
@@ -233,6 +234,7 @@ async def _probe(context: AdminContext, request: api.ProbeTarget) -> None:
     """Sends the message of "Event message structure" in the Amazon S3 User Guide, which names no bucket here."""
     core = context.node.core
     entry, now_ms = await core.registries.of(TARGETS).find(request.target), core.runtime.wall_ms()
+    require_turned_on(core.layout, "notifications")
     message_id = core.runtime.rng.randbytes(16).hex()
     document = {
         "Service": "Amazon S3",

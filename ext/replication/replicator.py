@@ -10,6 +10,7 @@ from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.supervision import Background, Emit, run_for_each
 from cluster.feed.model import ObjectChange, SubscriberUnavailableError
+from cluster.layout.forks import explain_turned_off
 from cluster.node.running import Node
 from cluster.objects.model import Bucket, VersionPosition
 from cluster.register.records import ChangeKind
@@ -47,6 +48,7 @@ class Replicator:
         self._core, self._context, self._emit = node.core, context, emit
         self.links = DestinationLinks(node.core, lambda: node.core.feed.led_share, emit)
         self.attempts: Attempts[tuple[str, bytes]] = Attempts(background)  # by queue and key
+        self._postponed: set[str] = set()  # the queues for which `_postpone` has added a scan
 
     def routes_of(self, bucket: Bucket) -> list[ReplicationRoute]:
         """Returns a route for each destination of a bucket."""
@@ -68,6 +70,9 @@ class Replicator:
         route = await self._find_route(subscriber, changes[0]) if by_key else None
         if route is None:
             return ()
+        if reason := explain_turned_off(self._core.layout, "replication"):
+            await self._postpone(route, subscriber, reason)
+            return ()
         destination = await self.links.open(route)
         scans, undone = by_key.pop(b"", ()), set[bytes]()
 
@@ -82,6 +87,14 @@ class Replicator:
         for scan in {decode_scan(change.details) for change in scans if change.cause == SCAN}:
             await self._continue_scan(route, subscriber, scan)
         return [change for change in changes if change.sequencer in undone]
+
+    async def _postpone(self, route: ReplicationRoute, subscriber: str, reason: str) -> None:
+        """Replaces the writes to a fork with one scan, which finds them when replication is turned on."""
+        if subscriber != route.queue:
+            raise SubscriberUnavailableError(reason)
+        if route.queue not in self._postponed:
+            await enqueue_scan(self._core, route.bucket, scan_queue(route.queue), ReplicationScan())
+            self._postponed.add(route.queue)
 
     async def _find_route(self, subscriber: str, change: ObjectChange) -> ReplicationRoute | None:
         """Returns the route of a queue, or None if its bucket or its rules are gone."""

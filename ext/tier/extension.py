@@ -14,6 +14,7 @@ from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.supervision import Background, Emit, keep_all_running
 from cluster.healing.tiering.restore import Restorer, request_restore
 from cluster.healing.tiering.worker import TaskSettings, TierWorker
+from cluster.layout.forks import require_turned_on
 from cluster.node.running import Node
 from cluster.register.age_rule import MAX_PUT_MS
 from ext.api import Extension
@@ -163,6 +164,7 @@ class _Process:
         """Handles RunTransitions."""
         node = context.node
         await node.store.get_bucket(request.bucket)
+        require_turned_on(node.layout, "tiers")
         if node.core.background.switch.is_paused or node.layout.is_gc_paused:
             raise UnavailableError(
                 "background work or garbage collection is paused, and with it all transitions"

@@ -10,6 +10,7 @@ import trio
 from cluster.admin.api.tiers import TierLocation
 from cluster.base.errors import ConfigError, CorruptError, NotFoundError
 from cluster.base.ids import DataId
+from cluster.layout.forks import explain_turned_off, require_turned_on
 from cluster.node.coordinator import Coordinator
 from cluster.objects.tier_format import copy_name
 from cluster.objects.tier_storage import CopyContent, TierUnavailableError
@@ -37,6 +38,7 @@ class RemoteTiers:
 
     async def write(self, tier: str, copy_id: DataId, content: CopyContent) -> None:
         """See TierStorage."""
+        self._require_ownership(tier)
         entry = (await self._registry.read()).get(tier)
         if entry is None or entry.settings.removal:
             raise TierUnavailableError(tier, "it is removed, or being removed")
@@ -53,6 +55,7 @@ class RemoteTiers:
 
     async def delete(self, tier: str, copy_id: DataId, *, may_be_partial: bool) -> None:
         """See TierStorage."""
+        self._require_ownership(tier)
         with trio.move_on_after(_DELETE_SECONDS):
             async with self._open(tier, copy_id) as copy:
                 if may_be_partial:
@@ -63,6 +66,7 @@ class RemoteTiers:
 
     async def test(self, tier: str, location: TierLocation) -> None:
         """Makes each kind of request that a tier needs at a location. Raises ConfigError if one fails."""
+        require_turned_on(self._core.layout, "tiers")
         problem = f"no answer within {_TEST_SECONDS:.0f} seconds"
         try:
             with trio.move_on_after(_TEST_SECONDS):
@@ -83,6 +87,11 @@ class RemoteTiers:
             problem = "the remote does not return what was written"
         raise ConfigError(f"a test object could not be written, read and deleted: {problem}")
 
+    def _require_ownership(self, tier: str) -> None:
+        """Keeps a fork from changing the tiers of its parent, whoever the caller is."""
+        if reason := explain_turned_off(self._core.layout, "tiers"):
+            raise TierUnavailableError(tier, reason)
+
     @asynccontextmanager
     async def _open(
         self, tier: str, copy_id: DataId, location: TierLocation | None = None
@@ -96,7 +105,7 @@ class RemoteTiers:
             client = await self._clients.find(location.remote)
         except (NotFoundError, ConfigError) as error:
             raise TierUnavailableError(tier, str(error)) from error
-        key = location.prefix + copy_name(self._core.layout.cluster, copy_id)
+        key = location.prefix + copy_name(self._core.layout.origin, copy_id)
         try:
             yield RemoteCopy(client, location.bucket, key)
         except RemoteError as error:

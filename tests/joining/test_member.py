@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
+from cluster.drives.slots.start_plan import Plan
 from cluster.layout.document import encode_layout
 from cluster.node.join.address import check_address
 from cluster.node.join.messages import JoinError
@@ -25,7 +26,8 @@ def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():
     copies = [b"SCLY", b"", encode_layout(old), encode_layout(new)]
     drives = [SimpleNamespace(layout=SimpleNamespace(data=copy)) for copy in copies]
     slots = SimpleNamespace(drives=[SimpleNamespace(layout=None), *drives])
-    assert _find_layout(None, slots, None, "name") == new
+    plan = Plan(cluster=old.cluster, node=1, code="4+2", slots=(), forming=False, directories=())
+    assert _find_layout(plan, slots, None, "name") == new
 
 
 @pytest.mark.parametrize("address", ["node7", "node7:port", "a..b:1", "a" * 200 + ":1"])

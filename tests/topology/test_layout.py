@@ -54,13 +54,15 @@ def test_what_is_written_is_read_back(layout):
 
 def test_the_stored_bytes_are_pinned():
     layout = make_layout(1, 1, 1, 0)
-    assert encode_layout(layout) == (
-        b"SCLY\x01\xdc\x00\x16\x01\xc4\x10" + b"c" * 16
+    fields = (
+        b"\x01\xc4\x10" + b"c" * 16
         + b"\x91\x99\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00\xa0\x01"
         + b"\x91\x94\x00\x91\x99\xc4\x10" + drive(1000) + b"\x01\xc3\xc3\x01\xc0\xc0\x01\xa0\xc0\xc3"
         + b"\x00\x01\x00\xb1isa_l_rs_cauchy/8\xce\x00\x01\x00\x00\xce\x00\x40\x00\x00"
         + b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00\x01"
     )  # fmt: skip
+    assert encode_layout(layout) == b"SCLY\x01\xdc\x00\x18" + fields + b"\x90\x90"
+    assert decode_layout(b"SCLY\x01\xdc\x00\x16" + fields) == layout  # as version 1.0 wrote it
 
 
 @given(st.data())

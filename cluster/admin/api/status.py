@@ -2,6 +2,7 @@
 
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.drives import DriveInfo
+from cluster.admin.api.forks import ForkState
 from cluster.admin.api.healing import BackgroundState, ScrubSummary
 from cluster.admin.api.nodes import NodeInfo
 
@@ -65,6 +66,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     scrub: ScrubSummary
     background: BackgroundState
     warnings: list[str]
+    fork: ForkState | None = None  # null unless the store began as a copy of another one
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

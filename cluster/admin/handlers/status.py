@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import asdict, astuple, replace
 
 from cluster.admin.api import status as api
+from cluster.admin.handlers.forks import describe_fork
 from cluster.admin.handlers.healing import describe_background, find_unreadable, summarize_scrubs
 from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
@@ -64,6 +65,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
         background=describe_background(node.core.background.switch.settings),
         warnings=list_warnings(node, statuses, sets),
+        fork=describe_fork(layout),
     )
 
 
@@ -170,7 +172,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
             tier=None if live.tiered is None else live.tiered.tier,
             copy=None
             if live.tiered is None
-            else copy_name(node.layout.cluster, live.tiered.copy_id),
+            else copy_name(node.layout.origin, live.tiered.copy_id),
         ),
         parts=[await _describe_part(node, part) for part in parts],
     )

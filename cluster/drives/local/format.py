@@ -20,6 +20,7 @@ from cluster.drives.os_errors import is_shortage
 from cluster.state.locations import DriveLocation, DriveUrl
 
 _VERSION = 1
+_FORK_VERSION = 2  # adds `ancestors`, and keeps out the releases that would ignore them
 COPIES = ("format.json", "format.json.1", "format.json.2")
 # Entries that file systems and NAS appliances put on an empty volume. They are neither read nor changed.
 SYSTEM_ENTRIES = frozenset({
@@ -61,6 +62,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True):
     forming: bool
     members: tuple[NodeDrive, ...]
     revision: int = 0  # revision of `members`; lower on a drive that missed a change to the list
+    ancestors: tuple[ClusterId, ...] = ()  # see Layout
 
     @property
     def me(self) -> NodeDrive:
@@ -116,6 +118,8 @@ def encode_format(form: Format) -> bytes:
             for member in form.members
         ],
     }
+    if form.ancestors:
+        inner |= {"version": _FORK_VERSION, "ancestors": [one.hex() for one in form.ancestors]}
     text = json.dumps(inner, sort_keys=True)
     return json.dumps({"crc32c": f"{crc32c.crc32c(text.encode()):08x}", "format": text}).encode()
 
@@ -128,7 +132,7 @@ def decode_format(data: bytes) -> Format:
         if f"{crc32c.crc32c(text.encode()):08x}" != outer["crc32c"]:
             raise FormatError("checksum mismatch")
         inner = json.loads(text)
-        if inner["version"] != _VERSION:
+        if inner["version"] not in {_VERSION, _FORK_VERSION}:
             raise FormatError(f"version {inner['version']} is not one that this program knows")
         form = Format(
             cluster=ClusterId(bytes.fromhex(inner["cluster"])),
@@ -137,6 +141,7 @@ def decode_format(data: bytes) -> Format:
             code=inner["code"],
             forming=inner["forming"],
             revision=inner["revision"],
+            ancestors=tuple(ClusterId(bytes.fromhex(one)) for one in inner.get("ancestors", ())),
             members=tuple(
                 NodeDrive(
                     drive=DriveId(bytes.fromhex(entry["drive"])),

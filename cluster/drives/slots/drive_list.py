@@ -104,7 +104,7 @@ def format_added_drive(
     )
     form = Format(
         cluster=plan.cluster, node=plan.node, drive=drive, code=plan.code, forming=False,
-        members=_members(changed), revision=changed.revision,
+        members=_members(changed), revision=changed.revision, ancestors=plan.ancestors,
     )  # fmt: skip
     try:
         if former is not None:

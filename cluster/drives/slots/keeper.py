@@ -251,7 +251,7 @@ class SlotKeeper:
             return find_drive_kind(slot.path).open_drive(slot.path, opening)
         return open_local_drive(
             slot.path,
-            owner.plan.cluster,
+            owner.plan.origin,
             member,
             owner.runtime,
             settings=owner.settings,

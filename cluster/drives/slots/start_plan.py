@@ -60,6 +60,12 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     revision: int = 0  # revision of the drive list; see Format
     # Directories that hold a copy of a drive.
     copies: Mapping[DriveLocation, DriveId] = msgspec.field(default_factory=dict)
+    ancestors: tuple[ClusterId, ...] = ()  # see Layout
+
+    @property
+    def origin(self) -> ClusterId:
+        """The id in the headers of shards; see Layout."""
+        return (*self.ancestors, self.cluster)[0]
 
     @property
     def is_new(self) -> bool:
@@ -74,6 +80,7 @@ class AssignedNames(msgspec.Struct, frozen=True, kw_only=True):
     node: NodeId
     code: str
     drives: tuple[DriveId, ...]  # in the order of the directories
+    ancestors: tuple[ClusterId, ...] = ()  # see Layout
 
 
 def inspect_directories(paths: Sequence[DriveLocation]) -> list[FoundDirectory]:
@@ -160,6 +167,7 @@ def plan_known_drives(
     left_out = tuple(_explain_unused(found) for found in founds if found.path not in in_use)
     return Plan(
         cluster=reference.cluster,
+        ancestors=reference.ancestors,
         node=reference.node,
         code=reference.code,
         slots=slots,
@@ -340,6 +348,7 @@ def _plan_first_start(
     )
     return Plan(
         cluster=names.cluster,
+        ancestors=names.ancestors,
         node=names.node,
         code=names.code,
         slots=tuple(
@@ -422,6 +431,7 @@ def format_drives(plan: Plan, files: FileOps) -> None:
             create_directory(slot.path, sync=files.sync_directory)
         form = Format(
             cluster=plan.cluster,
+            ancestors=plan.ancestors,
             node=plan.node,
             drive=slot.member.drive,
             code=plan.code,

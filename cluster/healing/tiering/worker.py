@@ -85,6 +85,8 @@ class TierWorker:
             while True:
                 jitter = 0.75 + self.context.runtime.rng.random() / 2
                 await trio.sleep(self.settings.poll_seconds * jitter)
+                if queue is TaskQueue.CLEANUP and "tiers" in self.context.layout().turned_off:
+                    continue  # a fork makes no copies, so those that it has inherited bound the queue
                 with suppress(ClusterError):  # no quorum now
                     for tier in await self.list_tiers():
                         await self._start_due(tier, queue, slots, nursery)

@@ -153,7 +153,7 @@ class GatewayCore(Coordinator):
             self._cached[drive, path] = Path(os.fsdecode(path)), CachedFileOps()
         root, cached = self._cached[drive, path]
         return LocalShardFile(
-            root, self.layout.cluster, header, self._files, cached, self._file_calls
+            root, self.layout.origin, header, self._files, cached, self._file_calls
         )
 
 

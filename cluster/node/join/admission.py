@@ -42,7 +42,7 @@ class Admission(msgspec.Struct, frozen=True, array_like=True):
         layout = self.layout
         return AssignedNames(
             cluster=layout.cluster, node=NodeId(self.node), code=f"{layout.k}+{layout.m}",
-            drives=tuple(map(DriveId, self.drives)),
+            drives=tuple(map(DriveId, self.drives)), ancestors=layout.ancestors,
         )  # fmt: skip
 
 

@@ -58,6 +58,8 @@ def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
     yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
     if new.feature_level != old.feature_level:
         yield f"the feature level was raised to {new.feature_level}"
+    if kinds := [kind for kind in old.turned_off if kind not in new.turned_off]:
+        yield f"outbound work was turned on: {', '.join(kinds)}"
 
 
 def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:

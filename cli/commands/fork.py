@@ -1,0 +1,241 @@
+"""`storectl cluster fork` and `promote`: start a copy as a separate store, and let it take the original's place."""
+
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from cli import exits
+from cli.client import call_node
+from cli.commands.backup import PASSPHRASE, read_backup
+from cli.commands.options import JSON, STATE, YES, confirm
+from cli.exits import fail
+from cli.output.console import paragraph, print_warning, show
+from cli.output.status import format_fork
+from cli.target import refuse_remote
+from cluster.admin.api.forks import PromoteFork
+from cluster.admin.api.status import GetClusterStatus
+from cluster.base.errors import ConfigError, SealedError
+from cluster.layout.document import Outbound
+from cluster.layout.forks import OUTBOUND_WORK
+from cluster.layout.names import name_of
+from cluster.state.config import expand_drives
+from cluster.state.directory import StateDirectory
+from cluster.state.locations import DriveUrl, only_directories
+
+if TYPE_CHECKING:
+    from cluster.offline.fork import CopiedNode
+    from cluster.state.fork_identity import ForkIdentity
+
+_ID_DIGITS = 8  # of a cluster's id, which confirm a fork
+_PATH = click.Path(path_type=Path)
+
+
+@click.command("fork")
+@click.option(
+    "--drives",
+    multiple=True,
+    required=True,
+    metavar="'DIR{1...6}'",
+    help="The copies of all drives of one node. May be repeated.",
+)
+# The variable STORECTL_STATE is not read, because it usually names the state directory of the original.
+@click.option(
+    "--state",
+    "state_path",
+    required=True,
+    type=_PATH,
+    help="A copy of that node's state directory, or a new directory if --backup is given.",
+)
+@click.option("--backup", type=_PATH, help="A file from `cluster backup`, for the master key.")
+@PASSPHRASE
+@click.option(
+    "--write-identity",
+    type=_PATH,
+    help="For the first node of a cluster: a new file, to which the fork's identity is written.",
+)
+@click.option("--identity", type=_PATH, help="For the other nodes: the file of --write-identity.")
+@click.option(
+    "--same-paths",
+    is_flag=True,
+    help="Accept drives at the paths of the originals, because this is another machine, such as a clone.",
+)
+@click.option(
+    "--confirm",
+    "confirmation",
+    default="",
+    metavar="CLUSTER",
+    help=f"Do not ask for confirmation. CLUSTER is the original's id, or its first {_ID_DIGITS} digits.",
+)
+def fork(
+    *,
+    drives: tuple[str, ...],
+    state_path: Path,
+    backup: Path | None,
+    passphrase_file: Path | None,
+    write_identity: Path | None,
+    identity: Path | None,
+    same_paths: bool,
+    confirmation: str,
+) -> None:
+    """Turn the copied drives of a node into a separate store, for example to rehearse a restore.
+
+    The fork gets its own cluster id and certificate authority, so it cannot connect to the original. It keeps the
+    objects, users and keys. Replication, notifications, and all changes on tiers are off until `cluster promote`.
+
+    Run the command once for each node, before the copy is first started. NEVER run it on the drives of the original,
+    because a fork cannot be undone. If the command is interrupted, run it again.
+    """
+    from cluster.offline.fork import open_copied_node  # noqa: PLC0415 - slow to load
+
+    refuse_remote("it changes the drives of a stopped node")
+    if identity and write_identity:
+        fail("give --write-identity for the first node, and --identity for the others", exits.USAGE)
+    os.umask(0o077)
+    state = StateDirectory(state_path.absolute())
+    try:
+        with open_copied_node(_find_directories(drives, state), state) as node:
+            chosen = _choose_identity(node, identity, write_identity, confirmation)
+            keys = read_backup(backup, passphrase_file) if backup is not None else None
+            node.check(chosen, keys)
+            if node.is_forked(chosen) and (write_identity is None or write_identity.exists()):
+                paragraph(f"These drives belong to {_name(chosen)} already: nothing was changed.")
+                return
+            _refuse_originals(node, chosen, same_paths=same_paths)
+            _confirm_fork(node, chosen, confirmation)
+            node.fork(chosen, keys, write_identity)
+    except (ConfigError, SealedError) as error:
+        fail(str(error), exits.CONFIG)
+    except OSError as error:
+        fail(f"{error}. Correct that, and run the command again", exits.FAILED)
+    _print_next_steps(node, chosen, write_identity)
+
+
+def _find_directories(patterns: tuple[str, ...], state: StateDirectory) -> list[Path]:
+    locations = expand_drives(patterns)
+    for url in (location for location in locations if isinstance(location, DriveUrl)):
+        raise ConfigError(
+            f"only directories can be forked, and {url} is not one. Copy the objects to another store instead"
+        )
+    if set(locations) & {state.path, *state.path.parents}:
+        raise ConfigError(f"{state.path} is on a drive: choose another state directory")
+    return only_directories(locations)
+
+
+def _choose_identity(
+    node: "CopiedNode", given: Path | None, to_write: Path | None, confirmation: str
+) -> "ForkIdentity":
+    """Returns the identity from a file, or that of an earlier run of this command, or a new one."""
+    from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
+    from cluster.state.fork_identity import make_fork_identity, read_fork_identity  # noqa: PLC0415 - slow to load
+
+    begun, own, form = node.find_interrupted(), node.find_own_identity(), node.newest
+    if given is not None:
+        return read_fork_identity(given)
+    if to_write is not None and to_write.exists():
+        written = read_fork_identity(to_write)
+        if written not in {begun, own}:
+            raise ConfigError(
+                f"{to_write} exists. To add this node to that fork, name the file with --identity. For a new fork, "
+                "name a new file"
+            )
+        return written
+    if begun is not None:
+        return begun
+    # The drives of a fork can be forked again, unless the operator evidently means the earlier step.
+    if own is not None and (
+        _names(confirmation, own.parent)
+        or any(f.cluster == own.parent for f in node.formats.values())
+    ):
+        return own
+    if to_write is None and len(node.layout.members) > 1:
+        raise ConfigError(
+            f"the cluster has {len(node.layout.members)} nodes, which all need the same new identity. Give "
+            "--write-identity FILE for the first node that you fork, and that file as --identity for the others"
+        )
+    return make_fork_identity((*form.ancestors, form.cluster), system_ms())
+
+
+def _refuse_originals(node: "CopiedNode", identity: "ForkIdentity", *, same_paths: bool) -> None:
+    if not same_paths and (unmoved := node.find_unmoved(identity)):
+        raise ConfigError(
+            f"{unmoved[0]} is where the original node has this drive, so it may be the original itself. Nothing was "
+            "changed. If this is another machine, such as a clone, and the drives are copies, add --same-paths"
+        )
+
+
+def _confirm_fork(node: "CopiedNode", identity: "ForkIdentity", confirmation: str) -> None:
+    parent = identity.parent.hex()[:_ID_DIGITS]
+    paragraph(
+        f"These directories will leave cluster {parent} for ever, so they must be copies of those of its node "
+        f"{name_of(node.layout, node.newest.node)}:"
+    )
+    for path in (*node.formats, node.state.path):
+        print(f"  {path}")
+    for member in node.left_out:
+        print_warning(
+            f"no copy of drive {member.drive.hex()[:8]} ({member.path}) was named, so the fork will lack it"
+        )
+    if not confirmation:
+        if not sys.stdin.isatty():
+            fail("nothing was changed; confirm with --confirm and the cluster's id", exits.USAGE)
+        confirmation = click.prompt("To continue, type the id of that cluster", err=True)
+    if not _names(confirmation, identity.parent):
+        fail(f"nothing was changed, because {confirmation} is not the id {parent}", exits.FAILED)
+
+
+def _names(text: str, cluster: bytes) -> bool:
+    return len(text) >= _ID_DIGITS and cluster.hex().startswith(text.lower())
+
+
+def _name(identity: "ForkIdentity") -> str:
+    return f"cluster {identity.cluster.hex()[:8]}, a fork of cluster {identity.parent.hex()[:8]},"
+
+
+def _print_next_steps(node: "CopiedNode", identity: "ForkIdentity", written: Path | None) -> None:
+    paragraph(
+        f"They now belong to {_name(identity)} in which replication, notifications and all changes on tiers are off."
+    )
+    if written is not None:
+        paragraph(f"Fork the other nodes with --identity {written}. That file is a secret.")
+    if len(node.layout.members) > 1:
+        paragraph(
+            "The fork knows no addresses yet. Start its nodes without a token, and give the peer address of one as "
+            "--seed to the others."
+        )
+    paragraph(
+        "If you reuse the configuration of the original, first change its audit webhook, its OpenTelemetry endpoint "
+        "and its cluster secret, if it has them."
+    )
+
+
+@click.command("promote")
+@click.argument("kinds", nargs=-1, type=click.Choice(list(OUTBOUND_WORK)))
+@click.option("--all", "everything", is_flag=True, help="Turn on all three.")
+@YES
+@STATE
+@JSON
+def promote(
+    *, kinds: tuple[Outbound, ...], everything: bool, yes: bool, state: Path | None, as_json: bool
+) -> None:
+    """Turn on replication, changes on tiers, or notifications in a fork that takes the place of the original.
+
+    The fork then uses the original's remotes and targets. Never do this for tiers while the original is still needed,
+    because the fork deletes copies that the original refers to. It cannot be undone.
+    """
+    if bool(kinds) == everything:
+        fail("name what to turn on, or give --all", exits.USAGE)
+    kinds, found = kinds or tuple(OUTBOUND_WORK), call_node(state, GetClusterStatus()).fork
+    work = [OUTBOUND_WORK[kind] for kind in (found.turned_off if found else ()) if kind in kinds]
+    if found is not None and work and not yes:
+        click.echo(
+            f"From now on, this store acts in the place of cluster {found.parent[:8]}:", err=True
+        )
+        for text in work:
+            click.echo(f"  It {text}.", err=True)
+        click.echo("That cluster must not be running, now or later.", err=True)
+        confirm(yes=False)
+    promoted = call_node(state, PromoteFork(kinds))
+    show(promoted, lambda one: paragraph(format_fork(one)), as_json=as_json)

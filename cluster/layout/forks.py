@@ -1,0 +1,72 @@
+"""Forks, which are stores that began as a copy of another one, and the outbound work that is off in them.
+
+`storectl cluster fork` changes no index, so the drives of a new fork still hold the layouts of its parent, in their
+copies and in the register. Every node converts these in the same way when it reads them. Pure.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId
+from cluster.layout.document import Layout, Outbound
+from cluster.layout.levels import SECOND_LEVEL
+
+# What each kind of outbound work does when it is on.
+OUTBOUND_WORK: Final[Mapping[Outbound, str]] = {
+    "replication": "sends versions and delete markers to the destinations of replication",
+    "tiers": "moves data to the tiers, and deletes copies there",
+    "notifications": "sends events to the targets of notifications",
+}
+
+
+def inherit_layout(layout: Layout, cluster: ClusterId, ancestors: tuple[ClusterId, ...]) -> Layout:
+    """Returns a layout of one of the `ancestors` as the layout of the fork `cluster`, and any other one unchanged.
+
+    The epoch stays. The result has neither the addresses nor the keys of the ancestor's nodes, and all outbound work is
+    off in it.
+    """
+    if layout.cluster not in ancestors:
+        return layout
+    nodes = tuple(
+        replace(
+            one,
+            address="",
+            fingerprint=b"",
+            authority=b"",
+            supported_level=max(one.supported_level, SECOND_LEVEL),
+        )
+        for one in layout.nodes
+    )
+    return replace(
+        layout,
+        cluster=cluster,
+        nodes=nodes,
+        feature_level=max(layout.feature_level, SECOND_LEVEL),
+        ancestors=ancestors,
+        turned_off=tuple(OUTBOUND_WORK),
+    )
+
+
+def turn_on(layout: Layout, kinds: Collection[Outbound]) -> Layout:
+    """Returns the next layout, in which these kinds of outbound work are on."""
+    left = tuple(kind for kind in layout.turned_off if kind not in kinds)
+    return replace(layout, epoch=layout.epoch + 1, turned_off=left)
+
+
+def explain_turned_off(layout: Layout, kind: Outbound) -> str:
+    """Returns why a kind of outbound work is not done, or an empty string if it is on."""
+    if kind not in layout.turned_off:
+        return ""
+    return (
+        f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, so it no longer {OUTBOUND_WORK[kind]}. If "
+        f"it has taken the place of that cluster, run `storectl cluster promote {kind}`"
+    )
+
+
+def require_turned_on(layout: Layout, kind: Outbound) -> None:
+    """Raises ConfigError if a kind of outbound work is off."""
+    if reason := explain_turned_off(layout, kind):
+        raise ConfigError(reason)

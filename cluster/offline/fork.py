@@ -1,0 +1,258 @@
+"""Turns the copied drives and the state directory of one node into a node of a fork. All I/O blocks.
+
+Only format.json and the state directory change. The fork's identity is first stored in FORK_FILE, which keeps the node
+from starting, and lets a repeated command finish the same fork. That file is removed last.
+"""
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import attrs
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, DriveId
+from cluster.drives.index.sqlite import INDEX_FILE
+from cluster.drives.local.directory_lock import DriveLock
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.format import Format, NodeDrive, write_format
+from cluster.drives.slots.fault_marks import MARKS_FILE
+from cluster.drives.slots.start_plan import inspect_directories
+from cluster.layout.document import Layout
+from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+from cluster.state.backup import Backup
+from cluster.state.directory import (
+    ADMISSION_FILE,
+    AUTHORITY_FILE,
+    CERTIFICATE_FILE,
+    CERTIFICATE_KEY_FILE,
+    ENDPOINT_FILE,
+    FORK_FILE,
+    LAST_BACKUP_FILE,
+    NodeRecord,
+    StateDirectory,
+)
+from cluster.state.durable_files import create_directory, sync_directory, write_private
+from cluster.state.fork_identity import ForkIdentity, read_fork_identity, write_fork_identity
+from cluster.topology.agreement import read_copy
+from cluster.transport.tls.identity import Authority
+
+# The watermarks in MARKS_FILE may be newer than the copies of the drives, which would then count as rolled back.
+_FILES_OF_THE_PARENT = (
+    CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE, ENDPOINT_FILE, LAST_BACKUP_FILE, MARKS_FILE,
+)  # fmt: skip
+
+
+@attrs.frozen(kw_only=True)
+class CopiedNode:
+    """The drives and the state directory of one node, as found. Some of them may belong to a fork already.
+
+    Attributes:
+        formats: The format.json of each drive.
+        layout: The newest layout on the drives.
+        state: The state directory, which need not exist.
+        record: The content of its node.json.
+    """
+
+    formats: Mapping[Path, Format]
+    layout: Layout
+    state: StateDirectory
+    record: NodeRecord | None
+
+    @property
+    def newest(self) -> Format:
+        """The format with the most ancestors, and among those with the latest list of drives."""
+        return max(self.formats.values(), key=lambda form: (len(form.ancestors), form.revision))
+
+    @property
+    def left_out(self) -> list[NodeDrive]:
+        """The drives of the node that were not named."""
+        named = {form.drive for form in self.formats.values()}
+        return [member for member in self.newest.members if member.drive not in named]
+
+    def find_unmoved(self, identity: ForkIdentity) -> list[Path]:
+        """Returns the drives that have yet to be forked, and are at a path at which the original node has had them."""
+        record = self.record
+        recorded = record.drives if record and record.cluster != identity.cluster else {}
+        return [
+            path
+            for path, form in self.formats.items()
+            if form.cluster != identity.cluster
+            for known in {form.me.path, str(recorded.get(form.drive, form.me.path))}
+            if os.path.realpath(known) == os.path.realpath(path)
+        ]
+
+    def find_interrupted(self) -> ForkIdentity | None:
+        """Returns the identity with which an interrupted command has begun, if any. Raises ConfigError."""
+        path = self.state.path / FORK_FILE
+        return read_fork_identity(path) if path.exists() else None
+
+    def find_own_identity(self) -> ForkIdentity | None:
+        """Returns the identity of the fork to which the state directory and some of the drives belong, if any."""
+        form, authority = self.newest, self.state.read_authority()
+        if not (form.ancestors and authority and self.record):
+            return None
+        if self.record.cluster != form.cluster:
+            return None
+        return ForkIdentity(
+            cluster=form.cluster, ancestors=form.ancestors, authority=Authority(*authority)
+        )
+
+    def is_forked(self, identity: ForkIdentity) -> bool:
+        """Returns whether nothing is left to do for this identity."""
+        clusters = {form.cluster for form in self.formats.values()}
+        is_whole = clusters == {identity.cluster} and self.find_own_identity() == identity
+        return is_whole and self.state.has_key and self.find_interrupted() is None
+
+    def check(self, identity: ForkIdentity, backup: Backup | None) -> None:
+        """Raises ConfigError unless all parts belong to the fork or to its parent, and the master key is at hand."""
+        related, state = {identity.parent, identity.cluster}, self.state
+        fork = f"the fork is one of cluster {identity.parent.hex()[:8]}"
+        for path, form in self.formats.items():
+            if form.cluster not in related:
+                raise ConfigError(
+                    f"{path} belongs to cluster {form.cluster.hex()[:8]}, but {fork}: name only its copies"
+                )
+        if not self._has_state_of(related):
+            raise ConfigError(
+                f"{state.path} is the state directory of another node or cluster: name a copy of this node's, or a "
+                "new directory together with --backup"
+            )
+        if backup is not None and backup.cluster not in {*identity.ancestors, identity.cluster}:
+            raise ConfigError(f"the backup is of cluster {backup.cluster.hex()[:8]}, but {fork}")
+        if backup is None and not state.has_key:
+            raise ConfigError(
+                f"{state.path} does not hold the master key: name a copy of the node's state directory, or the file "
+                "of `storectl cluster backup` with --backup"
+            )
+        if state.has_key and backup is not None and state.read_key() != backup.master_key:
+            raise ConfigError(
+                f"{state.key_path} holds a different master key than the backup: leave out --backup, or name a new "
+                "state directory"
+            )
+
+    def _has_state_of(self, clusters: set[ClusterId]) -> bool:
+        if self.record is not None:
+            return self.record.cluster in clusters and self.record.node == self.newest.node
+        stored = self.state.read_authority()
+        authority = None if stored is None else Authority(*stored)
+        return not (authority and authority.is_intact) or any(map(authority.is_of, clusters))
+
+    def fork(
+        self, identity: ForkIdentity, backup: Backup | None, identity_file: Path | None
+    ) -> None:
+        """Gives the node an identity that `check` has accepted, and writes it to `identity_file`. Raises OSError.
+
+        Raises ConfigError if a node has started with a new state directory meanwhile.
+        """
+        state, files = self.state, FileOps()
+        if not state.path.exists():
+            create_directory(state.path, 0o700)
+        write_fork_identity(state.path / FORK_FILE, identity)
+        if identity_file is not None:
+            write_fork_identity(identity_file, identity)
+        if backup is not None and not state.has_key:
+            state.write_key(backup.master_key)
+        paths = {form.drive: path for path, form in self.formats.items()}
+        self._fork_state(identity, paths)
+        for path, form in self.formats.items():
+            members = tuple(
+                replace(one, path=str(paths.get(one.drive, one.path))) for one in form.members
+            )
+            forked = replace(
+                form, cluster=identity.cluster, ancestors=identity.ancestors, members=members
+            )
+            write_format(path, forked, files)
+        (state.path / FORK_FILE).unlink()
+        sync_directory(state.path)
+
+    def _fork_state(self, identity: ForkIdentity, paths: Mapping[DriveId, Path]) -> None:
+        state, old, authority = self.state, self.record, identity.authority
+        write_private(state.path / AUTHORITY_FILE, authority.certificate + authority.key)
+        if old is not None and old.cluster == identity.cluster:
+            return  # the node may have started since, and its peers then know its key
+        for name in _FILES_OF_THE_PARENT:
+            (state.path / name).unlink(missing_ok=True)
+        sync_directory(state.path)
+        # A start opens the added drives without being told, so no path of the original may remain among them.
+        added = (
+            path for drive, path in paths.items() if old and old.drives.get(drive) in old.added
+        )
+        record = NodeRecord(
+            cluster=identity.cluster,
+            node=self.newest.node,
+            drives=paths,
+            bootstrapped=old is not None and old.bootstrapped,
+            added=tuple(added),
+        )
+        state.write_record(record)
+
+
+@contextmanager
+def open_copied_node(paths: Sequence[Path], state: StateDirectory) -> Iterator[CopiedNode]:
+    """Inspects the drives of one node, and locks them and the state directory against nodes.
+
+    Raises:
+        ConfigError: A directory is not a drive, belongs to another user or another node, or is in use.
+        OSError: A directory cannot be read.
+    """
+    formats = _read_formats(paths)
+    for path in (*paths, *([state.path] if state.path.exists() else [])):
+        if (owner := path.stat().st_uid) != os.geteuid():
+            raise ConfigError(
+                f"{path} belongs to user {owner}, who could not use the files that this command writes: run it as "
+                "that user"
+            )
+    with ExitStack() as stack:
+        for path in paths:
+            if (path / INDEX_FILE).exists() and (path / INDEX_FILE).stat().st_nlink > 1:
+                raise ConfigError(
+                    f"{path / INDEX_FILE} has a hard link in another directory, so the fork would change that one "
+                    "too: copy the drive without hard links"
+                )
+            try:
+                stack.callback(DriveLock(path).release)
+            except ConfigError:
+                raise ConfigError(
+                    f"{path} is in use by a running node, so it is probably not a copy. Nothing was changed"
+                ) from None
+        if state.path.exists():
+            state.lock()
+        yield CopiedNode(
+            formats=formats, layout=_read_layout(paths), state=state, record=state.read_record()
+        )
+
+
+def _read_formats(paths: Sequence[Path]) -> dict[Path, Format]:
+    formats: dict[Path, Format] = {}
+    for path, found in zip(paths, inspect_directories(paths), strict=True):
+        if found.format is None:
+            raise ConfigError(f"{path} is not a drive: it {found.detail or 'is empty'}")
+        for other, form in formats.items():
+            if form.drive == found.format.drive:
+                raise ConfigError(f"{other} and {path} hold the same drive: name only the copy")
+            if form.node != found.format.node:
+                raise ConfigError(
+                    f"{other} and {path} belong to different nodes: run the command once for each node"
+                )
+        formats[path] = found.format
+    return formats
+
+
+def _read_layout(paths: Sequence[Path]) -> Layout:
+    copies = []
+    for path in paths:
+        try:
+            index = ReadOnlyIndex(path)
+        except UnreadableIndexError:
+            continue  # the node rebuilds this drive from the others
+        copies.append(read_copy(index.value("layout") or b""))
+        index.close()
+    if not any(copies):
+        raise ConfigError(
+            "none of these drives has a readable index, so no node could start with them. Copy the drives of a stopped "
+            "node, or snapshots of their file systems"
+        )
+    return max(filter(None, copies), key=lambda layout: layout.epoch)
