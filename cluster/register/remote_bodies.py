@@ -40,7 +40,7 @@ class ReferenceCheck(Wire, frozen=True):
     owner: _Row
     ballot: Bytes16  # packed ballot of the state that added or dropped the body
     upload: _Upload  # the upload that the body is a part of; empty for a plain PUT
-    seen: bool  # a chosen state referred to the body
+    seen: bool  # a chosen state referred to the body, or its writer knows that none ever will
     dead: bool  # the bucket is deleted
     positions: _Bits
     shared: _Row = b""  # for a reference, the row of its shared body, whose register is in `set_id`

@@ -27,6 +27,7 @@ from cluster.objects.write.imported import (
     imported_as,
     insertion_of,
 )
+from cluster.objects.write.refused import CommitWatch, give_up_body
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.counts import counted_bytes
 from cluster.register.keys import part_row
@@ -73,6 +74,7 @@ async def put_body(
         objects = 1 if upload_id is None else 0
         async with context.quotas.meter(bucket, request.source, objects=objects) as source:
             version, imported, bodies, begun, early = await receive(replace(request, source=source))
+    watch = CommitWatch()
 
     async def commit(current: Bucket) -> Version:
         nonlocal early
@@ -81,7 +83,7 @@ async def put_body(
         named = insertion is not None or (current.names_versions and upload_id is None)
         mutation = PutVersion(version=version, named=named, insertion=insertion)
         current_ref = RegisterRef(ref.row, ref.set_id, current.epoch)
-        write = partial(
+        propose = partial(
             commit_version,
             context.table,
             current_ref,
@@ -92,6 +94,7 @@ async def put_body(
             revise=partial(_revise, mutation, begun, context) if version.parts else None,
             announce=None if upload_id else context.announce(current, key, request.cause),
         )
+        write = partial(watch.run, propose)
         if upload_id is None:
             done = await context.quotas.commit(current, key, mutation, write)
         else:
@@ -99,7 +102,12 @@ async def put_body(
         start_move(context, current_ref.validated(), done)
         return committed_version(done, mutation)
 
-    return await context.buckets.retry_after_fence(bucket, commit)
+    try:
+        return await context.buckets.retry_after_fence(bucket, commit)
+    finally:
+        if not watch.may_have_written:
+            for part in version.parts:
+                give_up_body(context, ref, part)
 
 
 async def _commit_part(

@@ -1,0 +1,73 @@
+"""Gives up a stored body whose commit has certainly written nothing, and can write nothing later (I7).
+
+Such a body counts towards no quota, and the drives by themselves would keep it until the age rule excludes it, which
+takes a day. That remains the case if the outcome of a commit is unknown, and on a drive that misses the message.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import attrs
+import trio
+
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import (
+    NotFoundError,
+    PreconditionError,
+    ReplicaDeletedError,
+    StaleBucketError,
+    TooManyVersionsError,
+)
+from cluster.drives.drive import Drive, DriveError
+from cluster.metadata.table import RegisterRef
+from cluster.objects.context import StoreContext
+from cluster.register.keys import owner_row
+from cluster.register.proposer import Committed
+from cluster.register.records import Part
+from cluster.register.remote_bodies import ReferenceCheck, make_check
+
+# After these errors of a commit, no proposal of it can be chosen any more.
+_REFUSALS = (
+    NotFoundError,
+    PreconditionError,
+    ReplicaDeletedError,
+    StaleBucketError,
+    TooManyVersionsError,
+)
+
+
+@attrs.define
+class CommitWatch:
+    """Follows the commits of one body. `may_have_written` is False only while none of them can have any effect."""
+
+    may_have_written: bool = False
+
+    async def run(self, commit: Callable[[], Awaitable[Committed]]) -> Committed:
+        """Runs a commit, and passes on its result or its error."""
+        before, self.may_have_written = self.may_have_written, True
+        try:
+            done = await commit()
+        except _REFUSALS:
+            self.may_have_written = before
+            raise
+        self.may_have_written = before or done.wrote
+        return done
+
+
+def give_up_body(context: StoreContext, ref: RegisterRef, part: Part) -> None:
+    """Tells the drives, in the background, to treat a body that was meant for `ref` like one that was dropped.
+
+    They still read the register of the key first, and keep the shards for the grace period.
+    """
+    drives = context.drives_of(part.set_id if part.shared is None else part.shared.set_id)
+    everywhere = (1 << len(drives)) - 1
+    check = make_check(
+        owner_row(ref.row), ref.set_id, part, BALLOT_ZERO, None, positions=everywhere, seen=True
+    )
+    for drive in drives:
+        context.nursery.start_soon(_send_check, drive, check, context.settings.stage_seconds)
+
+
+async def _send_check(drive: Drive, check: ReferenceCheck, seconds: float) -> None:
+    with suppress(DriveError), trio.move_on_after(seconds):
+        await drive.check_references([check])

@@ -1,0 +1,62 @@
+"""A body whose commit has written nothing leaves the drives soon, and one whose commit is uncertain stays (I7)."""
+
+from functools import partial
+
+import attrs
+import pytest
+import trio
+from msgspec.structs import replace
+
+from cluster.base.clock import Ballot
+from cluster.base.errors import OutcomeUnknownError, PreconditionError, QuorumError
+from cluster.objects.model import Absent, Imported, Seal, Versioning
+from cluster.objects.write.refused import CommitWatch
+from tests.sim.content import put_request, tag_of
+from tests.sim.run import simulate
+from tests.sim.test_sharing import LIMITS, SIZE, scene
+
+pytestmark = pytest.mark.sim
+KEPT, REFUSED = (1, SIZE), (2, SIZE)
+A_DAY = attrs.evolve(LIMITS, max_put_ms=86_400_000)
+
+
+async def refusals(rng, trace, *, is_shared, sets):
+    async with scene(rng, trace, sets=sets, limits=A_DAY) as world:
+        store = world.store
+        if not is_shared:
+            world.bucket = await store.create_bucket("plain", "root", b"", Versioning.ENABLED)
+        imported = Imported(1000, b"" if is_shared else Ballot(1000, 0, 1).pack())
+
+        def request(value):
+            seal = Seal(etag=tag_of(value), attributes=b"", imported=imported)
+            return replace(put_request(value, rng), seal=lambda _: seal)
+
+        await store.put(world.bucket, b"key", request(KEPT))
+        await trio.sleep(1)
+        before = world.shards()
+        for value in KEPT, REFUSED:
+            with pytest.raises(PreconditionError):
+                await store.put(world.bucket, b"key", put_request(value, rng, (Absent(),)))
+        if not is_shared:
+            await store.put(world.bucket, b"key", request(REFUSED))  # the version exists
+        assert world.shards() > before
+        await trio.sleep(30)
+        assert world.shards() == before
+        assert await world.read(b"key") == KEPT
+
+
+@pytest.mark.parametrize(("is_shared", "sets"), [(False, 1), (False, 2), (True, 1)])
+def test_the_shards_of_an_upload_that_stored_nothing_are_collected(is_shared, sets):
+    simulate(partial(refusals, is_shared=is_shared, sets=sets), seed=1)
+
+
+@pytest.mark.parametrize("error", [OutcomeUnknownError("lost"), QuorumError(2, 1), TimeoutError()])
+async def test_a_refusal_does_not_make_an_earlier_commit_certain(error):
+    async def fail(raised):
+        raise raised
+
+    watch = CommitWatch()
+    for raised in error, PreconditionError("exists", absent=False):
+        with pytest.raises(type(raised)):
+            await watch.run(partial(fail, raised))
+        assert watch.may_have_written
