@@ -39,7 +39,7 @@ _ERRORS = frozenset({
     "storage_process_ended", "AccessLogRecordsLost",
 })  # fmt: skip
 _WARNINGS = frozenset({
-    "DestinationUnavailable", "KeyNotReplicated",
+    "CopyRefused", "DestinationUnavailable", "KeyNotReplicated",
     "CallMalformed", "CertificateExpires", "ClockInDoubt", "ConnectionsRefused", "DirectoryLeftOut", "ExpiryFailed",
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",

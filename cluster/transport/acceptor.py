@@ -4,11 +4,12 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 
+import msgspec
 import trio
 from trio.abc import Stream
 
 from cluster.base.ids import NodeId
-from cluster.base.supervision import Background
+from cluster.base.supervision import Background, Emit
 from cluster.transport.base import Medium, PeerDirectory, TransportError
 from cluster.transport.dedicated.pool import MAX_ACCEPTED
 from cluster.transport.dedicated.stream import DedicatedStream
@@ -37,6 +38,12 @@ _CLIENT_ERRORS = (
 )
 
 
+class CopyRefused(msgspec.Struct, frozen=True):
+    """Event: a copy of this node was started, from copied drives or in a cloned machine, and has been refused."""
+
+    host: str  # from which it connected
+
+
 class PeerAcceptor:
     """The server side of the TLS handshake and the greeting."""
 
@@ -44,6 +51,7 @@ class PeerAcceptor:
         self,
         keyring: Keyring,
         background: Background,
+        emit: Emit,
         *,
         peers: PeerDirectory,
         on_stream: Callable[[NodeId], OnStream],
@@ -55,7 +63,7 @@ class PeerAcceptor:
         `run_link` and `run_dedicated` run an accepted connection until it ends. `on_stream` returns the callback for
         the streams that a given peer opens.
         """
-        self._keyring, self._background = keyring, background
+        self._keyring, self._background, self._emit = keyring, background, emit
         self._peers, self._on_stream, self._run_link = peers, on_stream, run_link
         self._run_dedicated, self._dedicated = run_dedicated, 0
         self._handshakes = FairSlots(MAX_HANDSHAKES, trio.CancelScope.cancel)
@@ -74,7 +82,7 @@ class PeerAcceptor:
             with trio.move_on_after(GREETING_SECONDS):
                 await link.wait_established()
                 hello = await self._answer_greeting(
-                    link, self._identify(link.core.peer_certificate)
+                    link, self._identify(link.core.peer_certificate), link.address[0]
                 )
         except _CLIENT_ERRORS as error:
             link.close(str(error))
@@ -102,7 +110,9 @@ class PeerAcceptor:
             await stream.do_handshake()
             protocol = stream.protocol
             if protocol == PEER_ALPN:
-                hello = await self._answer_greeting(stream, self._identify(stream.peer_certificate))
+                hello = await self._answer_greeting(
+                    stream, self._identify(stream.peer_certificate), host
+                )
         if hello is not None and hello.is_dedicated:
             self._dedicated += 1
             try:
@@ -133,11 +143,11 @@ class PeerAcceptor:
         except ValidityError as error:
             return error
 
-    async def _answer_greeting(self, stream: Stream, verified: _Verified) -> Hello:
+    async def _answer_greeting(self, stream: Stream, verified: _Verified, host: str) -> Hello:
         """Receives and answers the Hello. If the client is refused, sends it the reason and raises GreetingError."""
         try:
             hello = await read_hello(stream)
-            self._check_caller(hello, verified)
+            self._check_caller(hello, verified, host)
         except GreetingError as error:
             await answer(stream, self._keyring.wall_ms(), str(error))
             with trio.move_on_after(_REFUSAL_SECONDS):
@@ -148,7 +158,7 @@ class PeerAcceptor:
         await answer(stream, self._keyring.wall_ms())
         return hello
 
-    def _check_caller(self, hello: Hello, verified: _Verified) -> None:
+    def _check_caller(self, hello: Hello, verified: _Verified, host: str) -> None:
         me, caller = self._keyring.name, hello.caller
         if caller.cluster != me.cluster:
             raise GreetingError(
@@ -162,6 +172,9 @@ class PeerAcceptor:
             )
         if hello.called != me.node:
             raise GreetingError(f"this is node {me.node}")
+        if caller == me and not hello.gateway:
+            self._emit(CopyRefused(host))
+            raise GreetingError("it is a copy of this node")
         if refusal := self._peers.why_refused(caller.node):
             raise GreetingError(refusal)
         if hello.is_dedicated and self._dedicated >= MAX_ACCEPTED:

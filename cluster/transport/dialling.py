@@ -27,6 +27,7 @@ from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
 
 DIAL_SECONDS = 2.0  # until the first answer; the handshake may then take longer
+_PROBE_SECONDS = 5.0
 _INVALID_NODE = NodeId(0)  # never assigned to a node
 Preference = Literal["auto", "quic", "tcp"]
 _T = TypeVar("_T")
@@ -132,6 +133,25 @@ class Dialler:
         if answer.refusal:
             reason = f"node {hello.called} refuses this node: {answer.refusal}"
             raise PeerRefusedError(reason, answer.wall_ms)
+
+
+async def is_running_at(keyring: Keyring, address: str) -> bool:
+    """Returns whether another process with this node's identity answers at the address, within five seconds.
+
+    Call it before this process listens. It uses TCP, on which every peer port listens, because a closed port is then
+    known at once. The other process is greeted, so that it can report the copy.
+    """
+    is_found = False
+    with trio.move_on_after(_PROBE_SECONDS), suppress(PeerDownError, IdentityError, OSError):
+        tcp = await _reach(trio.open_tcp_stream, *split_address(address))
+        stream = TlsStream(tcp, keyring.client_context)
+        async with _closing_on_error(stream):
+            await stream.do_handshake()
+            is_found = keyring.verify(stream.peer_certificate) == keyring.name
+            if is_found:
+                await send_hello(stream, Hello(keyring.name, keyring.name.node, Traffic.CALLS))
+        await trio.aclose_forcefully(stream)
+    return is_found
 
 
 async def _reach(connect: Callable[[str, int], Awaitable[_T]], host: str, port: int) -> _T:

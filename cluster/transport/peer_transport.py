@@ -97,6 +97,7 @@ class PeerTransport:
         self._acceptor = PeerAcceptor(
             keyring,
             self._background,
+            emit,
             peers=peers,
             on_stream=self._stream_callback,
             run_link=self._run_accepted,

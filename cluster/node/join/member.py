@@ -33,9 +33,10 @@ from cluster.state.config import Config
 from cluster.state.directory import StateDirectory
 from cluster.topology.changes.members import add_node
 from cluster.transport.acceptor import join_address
-from cluster.transport.dialling import split_address
+from cluster.transport.dialling import is_running_at, split_address
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerName, fingerprint, key_fingerprint
+from cluster.transport.tls.keyring import Keyring
 
 
 class NodeAdmitted(msgspec.Struct, frozen=True):
@@ -155,6 +156,7 @@ async def open_peer_port(
     peer_address(config)  # fails early for an address that other nodes could not dial
     await restore_node_key(state, layout, me, drive_roots, runtime)
     identity = await runtime.offload(partial(_find_identity, state, layout, me, runtime))
+    await _refuse_copy(identity, book, runtime)
     await copy_node_key(identity, drive_roots, runtime)
     listen = _listen_address(config, book.address_of(me))
     async with open_peer_transport(
@@ -167,6 +169,22 @@ async def open_peer_port(
     ) as transport:
         book.own = peer_address(config, split_address(transport.address)[1])
         yield PeerPort(transport, identity)
+
+
+async def _refuse_copy(identity: PeerIdentity, book: AddressBook, runtime: Runtime) -> None:
+    """Raises ConfigError if this node is already running at its address in the layout.
+
+    The drives are then copies. The peers would take the copy for the node itself, and condemn the original's drives.
+    """
+    me = identity.name.node
+    address = book.address_of(me)
+    keyring = Keyring(identity.credentials, runtime.wall_ms, book)
+    if address and await is_running_at(keyring, address):
+        raise ConfigError(
+            f"node {name_of(book.layout(), me)} is already running at {address}, so these drives are copies of its "
+            "drives, and starting them would damage its cluster. If they are to replace the original, stop that for "
+            "good first. To use them as a separate store, run `storectl cluster fork`"
+        )
 
 
 def _find_identity(
