@@ -83,6 +83,15 @@ class RecordingFiles(FileOps):
         self.log.add("write", self.paths[fd], offset, b"".join(buffers))
         return count
 
+    def open_update(self, path):
+        fd = super().open_update(path)
+        self.paths[fd] = str(path)
+        return fd
+
+    def punch_hole(self, fd, offset, length):
+        super().punch_hole(fd, offset, length)
+        self.log.add("write", self.paths[fd], offset, bytes(length))
+
     def sync_file(self, fd):
         if not self.log.sync(self.paths[fd]):
             raise OSError(errno.EIO, os.strerror(errno.EIO))

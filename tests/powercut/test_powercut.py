@@ -32,6 +32,12 @@ def test_an_engine_without_a_sync_is_caught(tmp_path, mutant):
     assert "cut " in done.stdout, done.stderr
 
 
+def test_a_power_cut_while_free_pages_become_holes_damages_nothing(tmp_path):
+    done = cut(tmp_path, module="holes")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert " 0 broken" in done.stdout
+
+
 def test_a_drive_that_returns_after_a_failed_sync_keeps_what_it_acknowledges(tmp_path):
     done = cut(tmp_path, module="failed_sync")
     assert done.returncode == 0, done.stdout + done.stderr

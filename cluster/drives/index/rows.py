@@ -267,7 +267,7 @@ class IndexReads(Protocol):
         ...
 
     def spare_bytes(self) -> int:
-        """Returns the bytes on the database's free list, which SQLite reuses but does not return to the file system."""
+        """Returns the bytes on the database's free list, whether or not they still take space on the disk."""
         ...
 
     def count(self, table: str) -> int:

@@ -7,7 +7,7 @@ import ctypes
 import errno
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -151,14 +151,40 @@ class Index(SqlIndex[apsw.Connection]):
             apsw.BusyError: A reader did not finish in time.
         """
         with self._quota_as_full():
-            self._checkpoint(truncate=truncate)
+            self._copy_most_of_log()
+            self._copy_rest_of_log(truncate=truncate)
 
-    def _checkpoint(self, *, truncate: bool) -> None:
+    @contextmanager
+    def frozen_file(self, without_commits: AbstractContextManager[object]) -> Iterator[int]:
+        """Keeps the database file at one committed state for the block, and yields the bytes of its free list.
+
+        No reader uses an older state. Commits wait only for the end of a checkpoint, for which `without_commits` is
+        entered. They then go on in the log, and SQLite copies nothing into the file that is newer than the snapshot of
+        this connection.
+
+        Raises:
+            apsw.BusyError: A reader did not finish in time.
+        """
+        try:
+            with self._quota_as_full():
+                self._copy_most_of_log()
+                with without_commits:
+                    self._copy_rest_of_log(truncate=False)
+                    self._db.execute("BEGIN")
+                    free_list_bytes = self.spare_bytes()  # the first read takes the snapshot
+            yield free_list_bytes
+        finally:
+            if self._db.in_transaction:
+                self._db.execute("ROLLBACK")
+
+    def _copy_most_of_log(self) -> None:
         moved = 0
         for _ in range(_CHECKPOINT_PASSES):
             before, (_, moved) = moved, self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
             if moved - before <= _LAST_PAGES:
                 break
+
+    def _copy_rest_of_log(self, *, truncate: bool) -> None:
         self._db.set_busy_timeout(_RESTART_MS)
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
         self._db.wal_checkpoint(mode=mode)

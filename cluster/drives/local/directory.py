@@ -17,6 +17,7 @@ from cluster.drives.local.ballast import Ballast
 from cluster.drives.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.drives.local.file_ops import FileOps, make_private
 from cluster.drives.local.format import SYSTEM_ENTRIES
+from cluster.drives.local.free_pages import FreePages
 from cluster.drives.local.kinds.storage import SCRUB, resume_commits
 from cluster.drives.local.shards.files import make_directories, skip_empty_directories
 from cluster.drives.os_errors import ErrorClass, classify_error
@@ -75,6 +76,9 @@ class DriveDirectory:
             self.writer.limit_log(int(files.free_bytes(root)[0] * _MAX_LOG_SHARE))
             self.checkpointer, self._checkpointing = Index(root, vfs=vfs), threading.Lock()
             on_error.callback(self.checkpointer.close, checkpoint=False)
+            self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
+            self.free_pages = FreePages(root / INDEX_FILE, files)
+            on_error.callback(self.free_pages.close)
             self._ballast = Ballast(root, files, ballast_bytes)
             if check_index:
                 self._check_pages()
@@ -131,19 +135,28 @@ class DriveDirectory:
             apsw.Error, OSError: The disk has failed.
         """
         try:
-            self.writer.apply(batch)
+            self._commit(batch)
         except apsw.FullError:
             with self._checkpointing, suppress(apsw.FullError, apsw.BusyError):
                 self._ballast.release()
                 self.checkpointer.checkpoint(truncate=True)
             try:
-                self.writer.apply(batch)  # the failed transaction was rolled back as a whole
+                self._commit(batch)  # the failed transaction was rolled back as a whole
             except apsw.FullError:
                 self.is_out_of_space = True
                 raise
         except Exception as error:
             self.may_retry = classify_error(error) is ErrorClass.TRANSIENT
             raise
+
+    def _commit(self, batch: Batch) -> None:
+        with self._committing:
+            self.writer.apply(batch)
+
+    def reclaim(self, slack: int) -> bool:
+        """Returns some free pages of the index to the file system. See FreePages.step. Raises apsw.Error or OSError."""
+        with self._checkpointing, self.checkpointer.frozen_file(self._committing) as free_list:
+            return self.free_pages.step(free_list, slack)
 
     def checkpoint(self, limit: int, file_limit: int) -> bool:
         """Checkpoints the log if more than `limit` bytes are in use, and returns whether it did. Raises apsw.Error.
@@ -169,6 +182,7 @@ class DriveDirectory:
         """Closes the index, which no thread may be using. After an I/O error, `checkpoint` must be false."""
         self.checkpointer.close(checkpoint=checkpoint)
         self.writer.close(checkpoint=checkpoint)
+        self.free_pages.close()
 
     def release(self) -> None:
         """Unlocks the directory without blocking."""

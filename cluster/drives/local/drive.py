@@ -71,6 +71,8 @@ class LocalDrive(IndexedDrive):
             space=self._space,
             settings=settings,
             writing=self._writing,
+            throttle=self._throttle,
+            emit=opening.runtime.emit,
         )
 
     def _list_jobs(self) -> list[tuple[float, Job]]:
@@ -80,6 +82,7 @@ class LocalDrive(IndexedDrive):
             (seconds, self.tasks.follow_discards),
             (self._settings.guard_seconds, self.check_location),
             (seconds, self._reconcile),
+            (self._settings.collect_seconds, self.tasks.reclaim),
         ]
 
     async def check_location(self) -> None:

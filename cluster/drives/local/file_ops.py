@@ -1,5 +1,6 @@
 """Wraps the operating system's file functions in one object, so that tests can record each call or make it fail."""
 
+import ctypes
 import errno
 import fcntl
 import functools
@@ -11,6 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from cluster.state.durable_files import sync_directory
+
+_PUNCH_HOLE = 0x01 | 0x02  # FALLOC_FL_KEEP_SIZE and FALLOC_FL_PUNCH_HOLE, see fallocate(2)
+_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class FileOps:
@@ -25,6 +29,10 @@ class FileOps:
     def open_read(self, path: Path) -> int:
         """Opens a file for reading."""
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+
+    def open_update(self, path: Path) -> int:
+        """Opens an existing file for reading and for `punch_hole`."""
+        return os.open(path, os.O_RDWR | os.O_CLOEXEC)
 
     def open_direct(self, path: Path) -> int:
         """Opens a file for direct I/O if possible, so that reading it does not displace clients' data from the cache.
@@ -83,6 +91,14 @@ class FileOps:
                 break
         return total
 
+    def punch_hole(self, fd: int, offset: int, length: int) -> None:
+        """Frees the blocks of a range, which reads as zeros afterwards. Not every file system supports that."""
+        # On a 32-bit glibc, only the first of these takes offsets of 64 bits.
+        fallocate = getattr(_libc, "fallocate64", None) or _libc.fallocate
+        if fallocate(fd, _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)):
+            code = ctypes.get_errno()
+            raise OSError(code, os.strerror(code))
+
     def sync_file(self, fd: int) -> None:
         """Makes the file's content and size durable."""
         os.fdatasync(fd)
@@ -139,6 +155,11 @@ def _kernel_id() -> int:
         return uuid.UUID(Path("/proc/sys/kernel/random/boot_id").read_text().strip()).int
     except (OSError, ValueError):
         return 0
+
+
+def allocated_bytes(status: os.stat_result) -> int:
+    """Returns the space that a file takes on its file system, which is less than its size if it has holes."""
+    return status.st_blocks * 512
 
 
 def make_private(path: Path) -> None:

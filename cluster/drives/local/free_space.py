@@ -10,9 +10,8 @@ _RESERVED_INODES = 4096  # capped at a tenth of the file system's inodes
 class FreeSpace:
     """Compares a drive's free space with its reserve. Nothing is refused before the first measurement.
 
-    The index file never shrinks, so the space of deleted rows can be reused only for new rows. A drive that was filled
-    with small objects therefore accepts records again after deletions, although its file system shows no more free
-    space.
+    Until the free pages of the index have been returned to the file system, only new rows can reuse them. A drive that
+    was filled with small objects therefore accepts records again before its file system shows more free space.
 
     Inodes have a reserve too. A drive that is out of inodes is READONLY and never OUT_OF_SPACE, because records need no
     inodes. A file system that reports no size (ramfs, some FUSE mounts) counts as full only when a write fails with
