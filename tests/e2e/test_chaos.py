@@ -289,10 +289,10 @@ def _flip(path, rng):
         file.write(bytes([byte ^ 1 << rng.randrange(8)]))
 
 
-def fill_small_drives(node, client, size):
-    """Puts /full/0, /full/1, … until drives of 24 MiB refuse, also once their logs have given space back."""
+def fill_small_drives(node, client, size, count=0):
+    """Puts /full/N from N = `count` until drives of 24 MiB refuse, also once their logs have given space back."""
     logs = list(node.root.rglob(f"{INDEX_FILE}-wal"))
-    count, deadline = 0, time.monotonic() + 120
+    deadline = time.monotonic() + 120
     while True:
         before = count
         while (answer := client.ask("PUT", f"/full/{count}", body_of(str(count), size)))[0] == 200:
@@ -321,11 +321,14 @@ def test_full_drives_refuse_cleanly_and_deletes_make_room(tmp_path):
         node.start()
         stack.callback(lambda: node.process and node.kill())
         client = Client(node.endpoint, node.access_key, node.secret_key)
+        stack.callback(client.close)
         assert client.ask("PUT", "/full")[0] == 200
         stored = fill_small_drives(node, client, 1_000_000)
+        # Background jobs may return space after the last refusal. What the status then promises must really fit.
+        while node.status()["sets"][0]["largest_object_bytes"] >= 1_000_000:
+            before, stored = stored, fill_small_drives(node, client, 1_000_000, len(stored))
+            assert len(stored) > len(before), "the status promises space that is not there"
         assert 10 < len(stored) < 200
-        (one_set,) = json.loads(node.storectl("cluster", "status", "--json").stdout)["sets"]
-        assert one_set["largest_object_bytes"] < 1_000_000
         assert "writes: yes" not in node.storectl("cluster", "status").stdout
         for n in stored:
             assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 1_000_000)
@@ -335,7 +338,6 @@ def test_full_drives_refuse_cleanly_and_deletes_make_room(tmp_path):
         while client.ask("PUT", "/full/again", body_of("again", 1_000_000))[0] != 200:
             assert time.monotonic() < deadline, "deleting made no room"
             time.sleep(0.5)
-        client.close()
 
 
 def test_a_graceful_stop_finishes_what_is_under_way(tmp_path):
