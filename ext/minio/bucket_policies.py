@@ -55,8 +55,14 @@ _NO_VERSIONS = (
     "The policy allows no unsigned requests for versions here, as it did on MinIO. If they are needed, add actions "
     "such as s3:GetObjectVersion."
 )
-_DENIES_VERSIONS = "A Deny of an action such as s3:DeleteObjectVersion had no effect on MinIO, but applies to versions here."
-_NAMES_USERS = "A statement for named principals was left out, because it had no effect on MinIO. If it should apply, add it."
+_DENIES_VERSIONS = (
+    "A Deny of an action such as s3:DeleteObjectVersion had no effect on MinIO, but applies "
+    "to versions here."
+)
+_NAMES_USERS = (
+    "A statement for named principals was left out, because it had no effect on MinIO. If it "
+    "should apply, add it."
+)
 
 
 class _Statement(MinioStatement, rename="pascal", forbid_unknown_fields=True):

@@ -29,7 +29,7 @@ ACTIONS_OF_VERSIONS = {
     "s3:PutObjectTagging": "s3:PutObjectVersionTagging",
     "s3:DeleteObjectTagging": "s3:DeleteObjectVersionTagging",
 }
-# On MinIO, only a policy can open a bucket. Whoever must not write one must not use these ways, either.
+# On MinIO, only a policy can open a bucket. A user who must not write one must not use these ways, either.
 _OPENING = ("s3:PutBucketAcl", "s3:PutBucketOwnershipControls", "s3:PutBucketPublicAccessBlock")
 _LISTING = (
     "s3:GetBucketLocation",

@@ -88,7 +88,7 @@ class RemoteTiers:
         raise ConfigError(f"a test object could not be written, read and deleted: {problem}")
 
     def _require_ownership(self, tier: str) -> None:
-        """Keeps a fork from changing the tiers of its parent, whoever the caller is."""
+        """Keeps a fork from changing the tiers of its parent, for every caller."""
         if reason := explain_turned_off(self._core.layout, "tiers"):
             raise TierUnavailableError(tier, reason)
 
