@@ -21,7 +21,6 @@ from cli.demo.local_cluster import start_cluster, stop_cluster
 from cluster.admin.api.buckets import SetBucketDedup
 
 _CLIENTS = (ChaosClient,) * 4 + (SharingClient,) * 2
-_LOADED_SECONDS = 10.0
 _QUIET_SECONDS = 3.0  # before the first fault, and after each
 
 
@@ -90,7 +89,6 @@ class ChaosRun:
                         SCENARIOS[kind],
                         self._cluster.choose_drive(),
                         stats=self._fault_stats,
-                        version_clients=version_clients,
                         say=self._say,
                     )
                     verdict.faults.append(fault)
@@ -151,7 +149,6 @@ def run_fault(
     drive: ChaosDrive,
     *,
     stats: ClientStats,
-    version_clients: VersionClients,
     say: Callable[[str], None],
 ) -> Fault:
     """Injects one fault, clears it, and waits until the store has recovered. Resets `stats` first."""
@@ -161,9 +158,7 @@ def run_fault(
     begun = time.monotonic()
     scenario.inject(cluster, drive)
     ended = time.monotonic()
-    # Scrubbing and repair yield to clients. On a small machine, both kinds of clients together starve them.
-    with version_clients.pausing_after(_LOADED_SECONDS):
-        whole = cluster.wait_recovered()
+    whole = cluster.wait_recovered()
     say(f"  recovered after {whole - ended:.0f} s" if whole else "  did not recover")
     recovery = None if whole is None else whole - ended
     return Fault(kind, target, ended - begun, recovery, stats.copy(), scenario.is_planned)

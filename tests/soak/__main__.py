@@ -97,7 +97,6 @@ class Soak:
                 self._stores.scenarios[kind],
                 self._cluster.rng.choice(drives),
                 stats=self._fault_stats,
-                version_clients=self._versions,
                 say=say,
             )
             self._verdict.faults.append(fault)

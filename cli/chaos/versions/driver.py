@@ -1,12 +1,11 @@
 """Runs the versioning workload against real nodes, in a background thread."""
 
 import http.client
-import math
 import random
 import threading
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 import trio
@@ -38,7 +37,6 @@ class VersionClients:
         self._rng = random.Random(f"{seed}-versions")  # noqa: S311 - no secret
         self.workload = Workload(self._rng, depth=3 * MOST_VERSIONS)
         self._ending = threading.Event()
-        self._pause_at = math.inf
         self._thread = threading.Thread(target=self._run, name="chaos-versions", daemon=True)
         self._error: BaseException | None = None
 
@@ -48,15 +46,6 @@ class VersionClients:
         if reply.status != 200 and b"BucketAlreadyOwnedByYou" not in reply.body:
             raise StartError(f"cannot create a bucket with object lock: status {reply.status}")
         self._thread.start()
-
-    @contextmanager
-    def pausing_after(self, seconds: float) -> Iterator[None]:
-        """Pauses the clients for the rest of the block once it has run for `seconds`."""
-        self._pause_at = time.monotonic() + seconds
-        try:
-            yield
-        finally:
-            self._pause_at = math.inf
 
     def end(self) -> None:
         """Stops the clients and waits for their last requests. Raises the error that stopped them early, if any."""
@@ -78,8 +67,7 @@ class VersionClients:
     def _run(self) -> None:
         async def client() -> None:
             while not self._ending.is_set():
-                now = time.monotonic()
-                if now < self._pause_at and now / _CYCLE_SECONDS % 1 < self._duty_cycle:
+                if time.monotonic() / _CYCLE_SECONDS % 1 < self._duty_cycle:
                     await self.workload.step(self._send)
                 await trio.sleep(self._rng.random() * _LONGEST_PAUSE)
 
