@@ -3,12 +3,13 @@
 from cli.output.console import paragraph, print_warning, short_id, table
 from cli.output.drives import print_drives
 from cli.output.healing import describe_scrub_age
-from cli.output.text import format_count, format_size, plural
+from cli.output.text import format_count, format_duration, format_size, plural
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
 from cluster.admin.api.status import ClusterStatus, FaultTolerance, ObjectPlacement, SetHealth
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
+_USUAL_FREE_PAGES = 8 << 20  # bytes on a drive
 
 
 def print_cluster_status(status: ClusterStatus) -> None:
@@ -43,11 +44,30 @@ def print_cluster_status(status: ClusterStatus) -> None:
             f"catching up: about {plural(status.catching_up, 'recent write')} on the way to a slow drive, with less "
             "redundancy until then"
         )
+    _print_other_space(status)
     scrubs = [drive.scrub for drive in status.drives if drive.set is not None]
     paragraph(describe_scrub_age(status.scrub, scrubs))
     paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)
+
+
+def _print_other_space(status: ClusterStatus) -> None:
+    """Prints what takes space on the drives apart from objects, if that is more than usual."""
+    pages = [drive.reclaimable_bytes or 0 for drive in status.drives]
+    if max(pages, default=0) > _USUAL_FREE_PAGES:
+        paragraph(f"free index pages: {format_size(sum(pages))} have yet to be returned")
+    if status.queues is None:
+        paragraph("backlogs of notifications and replication: unknown")
+        return
+    for one in status.queues.backlogs:
+        if one.changes:
+            paragraph(
+                f"backlog of {one.name}: {plural(one.changes, 'change')}, about {format_size(one.bytes)}, waiting for "
+                f"{format_duration(one.oldest_seconds)}"
+            )
+    if status.queues.unlisted:
+        paragraph(f"and {plural(status.queues.unlisted, 'more backlog')}")
 
 
 def format_fork(fork: ForkState) -> str:

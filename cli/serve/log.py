@@ -46,7 +46,7 @@ _WARNINGS = frozenset({
     "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
     "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
-    "SynchronousCommitForced", "ProviderUnreachable",
+    "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

@@ -5,8 +5,9 @@ from collections.abc import Iterator, Sequence
 
 import trio
 
-from cluster.admin.api.status import SetHealth
-from cluster.drives.drive import DriveState, DriveStatus
+from cluster.admin.api.status import QueueReport, SetHealth
+from cluster.admin.backlogs import list_queue_warnings
+from cluster.drives.drive import FULL, DriveState, DriveStatus
 from cluster.layout.document import EXCLUDED, REMOVED
 from cluster.layout.names import node_names
 from cluster.node.core import Core
@@ -16,7 +17,7 @@ from cluster.node.space_warnings import list_space_warnings
 
 
 def list_warnings(
-    node: Node, drives: Sequence[DriveStatus], sets: Sequence[SetHealth]
+    node: Node, drives: Sequence[DriveStatus], sets: Sequence[SetHealth], queues: QueueReport | None
 ) -> list[str]:
     """Returns everything that needs an operator's attention, as seen by this node."""
     core, layout = node.core, node.layout
@@ -38,6 +39,9 @@ def list_warnings(
             f"{', '.join(layout.turned_off)}. If it has taken the place of that cluster, run `storectl cluster promote`"
         )
     warnings += list_space_warnings(layout, drives)
+    if queues is not None:
+        is_space_short = any(drive.state in FULL for drive in drives)
+        warnings += list_queue_warnings(queues, is_space_short=is_space_short)
     settings = core.background.switch.settings
     if settings is not None and settings.is_paused:
         warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")

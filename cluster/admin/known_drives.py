@@ -1,12 +1,10 @@
 """Collects the drives of the whole cluster, describes them, and finds the one that an operator names."""
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import Literal, TypeAlias
 
 import msgspec
 import trio
-from msgspec.structs import replace
 
 from cluster.admin.api.drives import DriveInfo, ScrubProgress
 from cluster.base.errors import ConfigError, NotFoundError
@@ -121,6 +119,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         total_bytes=usage.total if usage is not None and usage.total else None,
         used_bytes=usage.total - usage.free if usage is not None else None,
         free_bytes=usage.free if usage is not None and usage.total else None,
+        reclaimable_bytes=usage.reclaimable if usage is not None else None,
         missing_shards=status.missing_shards,
         scrub=ScrubProgress()
         if scrub is None
@@ -165,23 +164,6 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
         listed = ", ".join(f"{one.ref.drive.hex()[:8]} of node {one.node_name}" for one in matches)
         raise ConfigError(f"{name} matches several drives ({listed}): name one by its id")
     return matches[0]
-
-
-def divide_shared_space(statuses: Sequence[DriveStatus]) -> list[DriveStatus]:
-    """Gives drives that share a file system equal parts of it, so that their sizes can be added up."""
-    sharers = Counter(one.usage.file_system for one in statuses if one.usage is not None)
-
-    def divide(status: DriveStatus) -> DriveStatus:
-        usage = status.usage
-        if usage is None or not usage.file_system:
-            return status
-        count = sharers[usage.file_system]
-        total, free, available = (
-            size // count for size in (usage.total, usage.free, usage.available)
-        )
-        return replace(status, usage=replace(usage, total=total, free=free, available=available))
-
-    return [divide(status) for status in statuses]
 
 
 def most_used(drives: Sequence[KnownDrive], set_id: int) -> int:

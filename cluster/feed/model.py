@@ -114,6 +114,8 @@ class FeedSettings:
         rescan_seconds: The interval at which a leader that has delivered changes looks for queues that it has missed.
         first_retry_seconds: The delay after a failed delivery. It doubles with each further failure.
         last_retry_seconds: The limit of that delay.
+        max_queue_ratio: The fraction of a drive that all queues on it may take.
+        max_queue_bytes: What the queues of a set may take on each of its drives, however large those are.
     """
 
     batch_seconds: float = 0.25
@@ -124,3 +126,5 @@ class FeedSettings:
     rescan_seconds: float = 60.0
     first_retry_seconds: float = 0.5
     last_retry_seconds: float = 30.0
+    max_queue_ratio: float = 0.05
+    max_queue_bytes: int = 16 << 30

@@ -11,6 +11,7 @@ from functools import partial
 
 import msgspec
 
+from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import CorruptError, PreconditionError
 from cluster.base.ids import RowKey
 from cluster.base.supervision import run_together
@@ -73,9 +74,9 @@ class ChangeQueue:
             )
 
     async def read(
-        self, start: RowKey, *, skips_deferred: bool = False
+        self, start: RowKey, *, skips_deferred: bool = False, least: int = SEGMENT_CHANGES
     ) -> tuple[list[QueueSegment], RowKey | None]:
-        """Returns the next segments with about SEGMENT_CHANGES changes, and where to continue, or None at the end.
+        """Returns up to 32 segments, ending once they have `least` changes, and where to continue, or None at the end.
 
         With `skips_deferred`, the result may be empty before the end.
         """
@@ -83,7 +84,7 @@ class ChangeQueue:
         found, following = await Scanner(self._table).scan([self._set_id], span, _SEGMENTS_AT_ONCE)
         segments, count = list[QueueSegment](), 0
         for item in found:
-            if count >= SEGMENT_CHANGES:
+            if count >= least:
                 return segments, item.row
             state = item.state
             assert state is not None
@@ -93,6 +94,13 @@ class ChangeQueue:
                 segments.append(QueueSegment(item.row, is_deferred(segment), changes))
                 count += len(changes)
         return segments, following
+
+    async def list_segments(self, since_ms: int, limit: int) -> list[Version]:
+        """Returns the first segments that have no change before `since_ms`, without reading their changes."""
+        start = segment_row(self.subscriber, since_ms, BALLOT_ZERO)
+        span = Span(start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH)
+        found, _ = await Scanner(self._table).scan([self._set_id], span, limit)
+        return [state.versions[0] for item in found if (state := item.state) is not None]
 
     async def _read_changes(self, row: RowKey, segment: Version) -> Sequence[ObjectChange]:
         assert segment.body is not None

@@ -1,6 +1,6 @@
 """The change feed of a storage process, and its interface for extensions. See docs/extending.md."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 import attrs
@@ -8,11 +8,12 @@ import trio
 
 from cluster.base.ids import DriveId, RowKey
 from cluster.base.supervision import Emit, keep_running
-from cluster.drives.drive import VOTING
+from cluster.drives.drive import VOTING, DriveStatus
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.feed.collector import ChangeCollector
 from cluster.feed.delivery import FeedConsumer, SetDelivery
+from cluster.feed.limit import QueueLimiter, QueueOwner, queue_limits
 from cluster.feed.model import Deliver, FeedSettings
 from cluster.feed.queues import is_deferred
 from cluster.feed.subscribers import SubscriberQueues
@@ -43,15 +44,18 @@ class ChangeFeed(SubscriberQueues):
         table: Table,
         layout: Callable[[], Layout],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
+        drive_statuses: Callable[[], Awaitable[Sequence[DriveStatus]]],
         emit: Emit,
         settings: FeedSettings | None = None,
     ) -> None:
         super().__init__(table, layout)
-        self._own, self._emit = own, emit
+        self._own, self._drive_statuses, self._emit = own, drive_statuses, emit
         self._settings = settings if settings is not None else FeedSettings()
         self._collectors: dict[int, ChangeCollector] = {}
         self._leading: dict[int, Outbox] = {}  # of the first voting drive, if this node has it
         self._serving: list[_Serving] = []
+        self._owners: dict[str, QueueOwner] = {}
+        self._limiters: dict[int, tuple[QueueLimiter, trio.CancelScope]] = {}  # of the led sets
 
     async def serve(self, prefix: str, deliver: Deliver) -> None:
         """Delivers the changes of the subscribers whose names start with `prefix`, until cancelled.
@@ -69,6 +73,23 @@ class ChangeFeed(SubscriberQueues):
                 await trio.sleep_forever()
             finally:
                 self._serving.remove(serving)
+
+    def add_owners(self, owners: Mapping[str, QueueOwner]) -> None:
+        """Adds or replaces the owners of kinds of queues, under any unique names. Every node must call it.
+
+        A queue without an owner has no limit.
+        """
+        self._owners.update(owners)
+        for limiter, _ in self._limiters.values():
+            limiter.check_soon()
+
+    def find_owner(self, subscriber: str) -> QueueOwner | None:
+        """Returns the owner of a subscriber's queue, if it has one."""
+        return next((one for one in self._owners.values() if one.owns(subscriber)), None)
+
+    def limits(self, drives: Sequence[DriveStatus]) -> dict[int, int]:
+        """See queue_limits."""
+        return queue_limits(self._layout(), drives, self._settings)
 
     @property
     def led_share(self) -> float:
@@ -117,6 +138,7 @@ class ChangeFeed(SubscriberQueues):
             self._resign(set_id)
             if 0 in outboxes:
                 self._lead(set_id, outboxes[0])
+                self._start_limiter(set_id, nursery)
         now = trio.current_time()
         for rank, outbox in outboxes.items():
             seconds = settings.overdue_seconds + rank * settings.standby_seconds
@@ -137,8 +159,31 @@ class ChangeFeed(SubscriberQueues):
     def _resign(self, set_id: int) -> None:
         if set_id in self._leading:
             self._leading.pop(set_id).on_chosen = None
+            self._limiters.pop(set_id)[1].cancel()
             for serving in self._serving:
                 serving.deliveries.pop(set_id).stop()
+
+    def _start_limiter(self, set_id: int, nursery: trio.Nursery) -> None:
+        async def find_limit() -> int:
+            return self.limits(await self._drive_statuses())[set_id]
+
+        async def run() -> None:
+            with scope:
+                await keep_running(limiter.run, task="limit of the queues", emit=self._emit)
+
+        limiter = QueueLimiter(
+            table=self._table,
+            set_id=set_id,
+            layout=self._layout,
+            find_limit=find_limit,
+            find_owner=self.find_owner,
+            emit=self._emit,
+        )
+        scope = trio.CancelScope()
+        self._limiters[set_id] = limiter, scope
+        if self._owners:
+            limiter.check_soon()
+        nursery.start_soon(run)
 
     def _start_delivery(self, serving: _Serving, set_id: int) -> None:
         delivery = serving.deliveries[set_id] = SetDelivery(
@@ -155,6 +200,8 @@ class ChangeFeed(SubscriberQueues):
         if chosen.state.changes:
             self._collectors[set_id].add_chosen(row, chosen)
         elif is_segment(row) and chosen.state.live is not None:
+            body = chosen.state.live.body
+            self._limiters[set_id][0].add_segment(body.size if body is not None else 0)
             for serving in self._serving:
                 serving.deliveries[set_id].add_segment(
                     row, is_deferred=is_deferred(chosen.state.live)

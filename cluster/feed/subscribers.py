@@ -55,14 +55,19 @@ class SubscriberQueues:
         return sorted(found, key=lambda change: (change.time_ms, change.sequencer))[:limit]
 
     async def drain(self, subscriber: str, deliver: Deliver) -> None:
-        """Offers each change in a queue that nobody serves to `deliver` once. Raises its errors, and ClusterError."""
+        """Offers each change in a queue to `deliver` once, even if it is served.
+
+        Raises the errors of `deliver`, and ClusterError.
+        """
         for set_id in self._set_ids():
             queue = ChangeQueue(self._table, set_id, subscriber)
             cursor: RowKey | None = queue.start
             while cursor is not None:
                 segments, cursor = await queue.read(cursor)
                 if changes := in_order(segments):
-                    await queue.settle(segments, await deliver(subscriber, changes))
+                    left = set(await deliver(subscriber, changes))
+                    changed = [one for one in segments if not left.issuperset(one.changes)]
+                    await queue.settle(changed, left)
 
     def _set_ids(self) -> tuple[int, ...]:
         """Returns the sets that can have changes. An unused set may be removed, so it must get no queue."""

@@ -126,7 +126,9 @@ class Core(Coordinator):
         self.full_sets = FullSets(
             me, self.store, lambda: self.layout, settings.healing, self.background.switch
         )
-        self._feed = ChangeFeed(self.table, lambda: self.layout, own, runtime.emit, settings.feed)
+        self._feed = ChangeFeed(
+            self.table, lambda: self.layout, own, self.drive_statuses, runtime.emit, settings.feed
+        )
         self.stop_gate = StopGate(
             self.store.context, self.peers, self.layout_drives, own, settings.healing, self.gateways
         )

@@ -29,6 +29,7 @@ from cluster.drives.slots.start_plan import Plan, mark_formed
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.profile import parse_profile
+from cluster.feed.model import FeedSettings
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout, NodeEntry as LayoutNode
@@ -439,6 +440,10 @@ def core_settings(
         ),
         access=LeaseSettings(outage=config.outage_seconds),
         healing=HealingSettings(auto_replace=config.auto_replace),
+        feed=FeedSettings(
+            max_queue_ratio=config.max_queue_ratio,
+            max_queue_bytes=int(config.max_queue_mib * (1 << 20)),
+        ),
         peers=PeerSettings().with_timeout(config.peer_timeout_seconds),
     )
 

@@ -1,4 +1,4 @@
-"""Warns about drives of unequal size, full drives that cannot be repaired, and unused sets that lack drives."""
+"""Warns about drives of unequal size, full drives, space that has yet to return, and unused sets that lack drives."""
 
 from collections.abc import Iterator, Sequence
 
@@ -12,6 +12,7 @@ from cluster.layout.document import ErasureSet, Layout
 from cluster.node.core import Core, ask_status
 
 _EQUAL_ENOUGH = 0.9  # disks of one nominal size differ by less than this ratio
+_NOTABLE_RATIO = 0.02  # of a drive; an index keeps a fifth of that as free pages on purpose
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 1.0, 600.0  # while a drive does not report its size
 
 
@@ -39,6 +40,14 @@ def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
                     f"{drive.path} has no space for the shards that it lacks. Objects that were written while "
                     "it was full have all their parity on other drives; others may have less until it has space"
                 )
+    for drive in drives:
+        usage = drive.usage
+        if usage is not None and usage.reclaimable > usage.total * _NOTABLE_RATIO > 0:
+            yield (
+                f"{drive.path} has {usage.reclaimable / (1 << 20):,.1f} MiB of free pages in its index, which only "
+                "small objects can use. They return to the file system in the background, unless the node has logged "
+                "HolesUnsupported"
+            )
 
 
 def describe_unequal(drives: Sequence[DriveStatus]) -> str:

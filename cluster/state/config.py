@@ -285,6 +285,20 @@ class Config:
         least=0.01,
         most=365,
     )
+    max_queue_ratio: float = _setting(
+        "feed.max_queue_ratio",
+        0.05,
+        "The fraction of a drive that the queues of notifications and replication may take. Above it, the oldest "
+        "notifications are dropped, and replication catches up by a scan. Use the same value on all nodes.",
+        least=1e-6,
+        most=1,
+    )
+    max_queue_mib: float = _setting(
+        "feed.max_queue_mib",
+        16_384.0,
+        "The same limit as a size, for the queues of each erasure set. The smaller one applies.",
+        least=0.01,
+    )
     extensions: tuple[str, ...] = _setting(
         "node.extensions", (), "The names of the installed extensions that this node loads."
     )

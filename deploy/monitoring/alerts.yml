@@ -229,8 +229,19 @@ groups:
           summary: >-
             Events have waited for the target {{ $labels.target }} for {{ $value | humanizeDuration }}.
           description: >-
-            They are not lost. `storectl target list` shows why deliveries fail.
+            They are kept up to the limit of the queues. `storectl target list` shows why deliveries fail.
           runbook_url: docs/how-to/alerts.md#storectlnotificationsdelayed
+
+      - alert: StorectlQueuesNearLimit
+        expr: max by (job) (storectl_feed_queue_limit_ratio) > 0.75
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The queues of {{ $labels.job }} are at {{ $value | humanizePercentage }} of their limit.
+          description: >-
+            At the limit, the oldest notifications are dropped. `storectl cluster status` names the backlogs.
+          runbook_url: docs/how-to/alerts.md#storectlqueuesnearlimit
 
       - alert: StorectlNotificationsRefused
         expr: max without (instance, node) (storectl_notification_dead_letters) > 0

@@ -12,9 +12,9 @@ import trio
 from msgspec.structs import asdict, replace
 
 from cluster.admin.api.traffic import MAX_GROWTH_DAYS, GetGrowth, GrowthPoint
-from cluster.admin.known_drives import divide_shared_space
 from cluster.admin.service import AdminContext
 from cluster.base.errors import ClusterError
+from cluster.drives.shared_space import divide_shared_space
 from cluster.metadata.document import Document
 from cluster.node.running import Node
 from ext.metrics.usage import BucketCounts, count_buckets

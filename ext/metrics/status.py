@@ -91,6 +91,14 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
         "cluster_usable_free_bytes",
         "How much more object data fits, allowing for parity, the reserve and unequal drives.",
     ): lambda status: sum(one.free_bytes for one in status.sets),
+    GaugeMeter(
+        "feed_queue_bytes",
+        "The estimated size of all queues of notifications and replication, counted once and not for each drive.",
+    ): lambda status: None if status.queues is None else status.queues.bytes,
+    GaugeMeter(
+        "feed_queue_limit_ratio",
+        "The fraction of their limit that the queues of the fullest erasure set use.",
+    ): lambda status: None if status.queues is None else status.queues.limit_ratio,
 }
 _OF_SET: Measures[SetHealth] = {
     GaugeMeter(
@@ -116,6 +124,11 @@ _OF_DRIVE: Measures[DriveInfo] = {
     GaugeMeter(
         "drive_free_bytes", "The free space of a drive's file system.", *_DRIVE
     ): lambda drive: drive.free_bytes,
+    GaugeMeter(
+        "drive_reclaimable_bytes",
+        "The free pages of a drive's index that have yet to be returned to the file system.",
+        *_DRIVE,
+    ): lambda drive: drive.reclaimable_bytes,
     GaugeMeter(
         "drive_missing_shards", "The length of a drive's repair queue.", *_DRIVE
     ): lambda drive: drive.missing_shards,

@@ -92,6 +92,7 @@ class TargetInfo(AdminResponse, frozen=True, kw_only=True):
         oldest_seconds: The age of the oldest of them, or 0 if there is none.
         dead_letters: The messages that it has refused.
         problem: Why deliveries fail now, or None if they do not.
+        dropped: The pending events and dead letters that were lost at the limit of the queues, since it was added.
     """
 
     name: str
@@ -102,6 +103,7 @@ class TargetInfo(AdminResponse, frozen=True, kw_only=True):
     oldest_seconds: float
     dead_letters: int
     problem: str | None
+    dropped: int = 0
 
 
 class ListTargets(AdminRequest[list[TargetInfo]], frozen=True):

@@ -11,6 +11,7 @@ from ext.notifications.api import WatchBucket
 from ext.notifications.delivery import Deliveries, TargetStates
 from ext.notifications.listening import listen_operation
 from ext.notifications.operations import sample_targets, target_operations
+from ext.notifications.overflow import target_queue_owners
 from ext.notifications.s3_operations import NOTIFICATION_OPERATIONS
 from ext.notifications.watching import FindChanges, RecentChanges, answer_watch
 from ext.site import SiteOfProcess
@@ -23,6 +24,7 @@ def setup_notifications() -> Extension:
 
     async def deliver(node: Node, _emit: Emit) -> None:
         collector_of(node).add_source("notifications", partial(sample_targets, node.core))
+        node.core.feed.add_owners(target_queue_owners(node.core))
         region = (await site.find()).context.region or DEFAULT_S3_REGION
         await Deliveries(node.core, region, states).run()
 

@@ -21,6 +21,7 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import principal_name
 from cluster.base.meters import GaugeMeter
+from cluster.feed.limit import overflow_counts
 from cluster.layout.forks import require_turned_on
 from cluster.node.core import Core
 from cluster.objects.model import Bucket
@@ -28,6 +29,7 @@ from ext.metrics.status import Sample
 from ext.notifications import api
 from ext.notifications.dead_letters import DEAD, DeadLetters, drain_queue
 from ext.notifications.delivery import TargetStates
+from ext.notifications.overflow import count_dropped, forget_dropped
 from ext.notifications.rules import PENDING, rules_of
 from ext.notifications.s3_operations import write_notification_rules
 from ext.notifications.senders.base import DeliveryError, Notification, send_in_time
@@ -184,12 +186,14 @@ async def _describe_queues(
     if not entries:
         return []
     pending, dead = await core.feed.backlog(PENDING), await core.feed.backlog(DEAD)
+    overflows = await overflow_counts(core.table).read()
     return [
         replace(
             _describe(one),
             pending=pending.of(PENDING + one.name).changes,
             oldest_seconds=(pending.as_of_ms - pending.high_water_ms(PENDING + one.name)) / 1000,
             dead_letters=dead.of(DEAD + one.name).changes,
+            dropped=count_dropped(overflows, one.name),
         )
         for one in entries
     ]
@@ -216,6 +220,7 @@ async def _remove(context: AdminContext, request: api.RemoveTarget) -> None:
                 f"target {name} has undelivered events ({queues.pending} pending, {queues.dead_letters} dead "
                 "letters): deliver them, or use --force"
             )
+    await forget_dropped(core, name)
     await core.registries.of(TARGETS).remove(name)
 
 

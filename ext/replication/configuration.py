@@ -10,13 +10,14 @@ from cluster.objects.model import Bucket, Versioning
 from cluster.register.changes import Resubscribe
 from ext.remotes.registry import REMOTES, may_replicate
 from ext.replication.documents import REMOTE_ARN, parse_replication, replication_xml
-from ext.replication.queues import scan_queue, subscribe_to_writes
+from ext.replication.queues import subscribe_to_writes
 from s3.buckets.replication import (
     QUEUE_PREFIX,
     REPLICATION,
     USE_REMOTE,
     Replication,
     ReplicationRule,
+    scan_queue,
     write_queue,
 )
 from s3.buckets.settings import BucketSettings, change_settings

@@ -20,6 +20,7 @@ from cluster.objects.model import Bucket
 from ext.api import Extension
 from ext.metrics.collector import collector_of
 from ext.replication.configuration import replication_operations
+from ext.replication.overflow import replication_queue_owners
 from ext.replication.queues import ReplicationScan, enqueue_scan
 from ext.site import SiteOfProcess
 from s3.buckets.replication import QUEUE_PREFIX
@@ -62,6 +63,7 @@ class _Process:
         try:
             async with trio.open_nursery() as nursery:
                 self._running = node, Background(nursery, emit)
+                node.core.feed.add_owners(replication_queue_owners(node.core))
                 await self.site.find()
                 await node.core.feed.serve(QUEUE_PREFIX, self._deliver)
         finally:

@@ -10,8 +10,9 @@ from contextlib import suppress
 
 import attrs
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
+from cluster.base.clock import MAX_SKEW_MS
 from cluster.base.errors import CorruptError, NotFoundError
 from cluster.objects.model import Bucket, Version
 from cluster.objects.store import ObjectStore
@@ -41,6 +42,7 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
         is_whole: Whether to look at all versions.
         is_resync: Whether to ask the destination what it has, instead of trusting the recorded states.
         with_replicas: Whether to send versions that are replicas themselves.
+        since_ms: Unless it is 0, it stands for writes that have overflowed their queue, from this hybrid time on.
     """
 
     created: Collection[bytes | None] = ()
@@ -49,15 +51,26 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
     is_whole: bool = False
     is_resync: bool = False
     with_replicas: bool = False
+    since_ms: int = 0
 
     def has_announced(self, version: Version, rule: ReplicationRule) -> bool:
         """Returns whether it names a version as new, or as changed under the rules that preceded `rule`.
 
-        The latter may have been waiting because it had got matching tags.
+        The latter may have been waiting because it had got matching tags. If writes have overflowed under earlier
+        rules, every version counts that has been written or changed since.
         """
+        if self.since_ms and (rule.since is None or self.since_ms <= rule.since):
+            return version.version_ballot.hlc >= self.since_ms or self.may_have_updated(version)
         changed = self.updated.get(version.version_id)
         is_inherited = changed is not None and (rule.since is None or changed <= rule.since)
         return is_inherited or version.version_id in self.created
+
+    def may_have_updated(self, version: Version) -> bool:
+        """Returns whether a change of a version's tags or lock may be among the writes that have overflowed."""
+        if not self.since_ms:
+            return False
+        changed_ms: int = max(astuple(decode(version.attributes).changed))
+        return changed_ms >= self.since_ms - MAX_SKEW_MS
 
 
 @attrs.frozen
@@ -101,6 +114,17 @@ class ReplicationRoute:
         return SourceVersion(
             self.context, self.store, self.bucket, key, version, meta, rule, known_as
         )
+
+    def select_changed_replica(
+        self, key: bytes, version: Version, request: KeyRequest
+    ) -> SourceVersion | None:
+        """Returns a replica whose tags or lock a client has changed here, if a rule asks to send that change back."""
+        if not version.is_replica or not (
+            version.version_id in request.updated_here or request.may_have_updated(version)
+        ):
+            return None
+        source = self.select(key, version, KeyRequest(with_replicas=True))
+        return source if source is not None and source.rule.replica_changes else None
 
     def stored_id(self, version: Version) -> str | None:
         """Returns the recorded id of a version in the destination, or None if it is not known to be there."""
@@ -156,8 +180,8 @@ class KeyStep:
         if sources:
             await self._send_all(history, sources)
         for version in history:
-            if version.is_replica and version.version_id in request.updated_here:
-                await self._send_back(version)
+            if changed := route.select_changed_replica(self._key, version, request):
+                await self._destination.update(changed)
         return self._refusals
 
     async def _send_all(self, history: Sequence[Version], sources: Sequence[SourceVersion]) -> None:
@@ -227,9 +251,3 @@ class KeyStep:
         failed = replace(source.state, upload_id="", has_failed=True)
         with suppress(NotFoundError):
             await source.record(failed, caused_by(CauseName.REPLICATION_FAILED))
-
-    async def _send_back(self, version: Version) -> None:
-        """Sends the change that a client has made to the tags or the lock of a replica, if a rule asks for that."""
-        source = self._route.select(self._key, version, KeyRequest(with_replicas=True))
-        if source is not None and source.rule.replica_changes:
-            await self._destination.update(source)

@@ -19,11 +19,10 @@ from ext.replication.queues import (
     ReplicationScan,
     enqueue_scan,
     lag_seconds,
-    scan_queue,
 )
 from ext.replication.replicator import Replicator
 from ext.replication.verification import verify_key
-from s3.buckets.replication import QUEUE_PREFIX
+from s3.buckets.replication import read_replication_backlog, scan_queue
 from s3.protocol.version_ids import version_text
 from s3.remote import RemoteError
 
@@ -51,7 +50,7 @@ async def _get_status(
 
     if context.caller.via or not routes:
         return await seen_here()
-    backlog = await core.feed.backlog(QUEUE_PREFIX)
+    backlog = await read_replication_backlog(core.feed.backlog)
     answers, _ = await context.ask_nodes(request, seen_here)
     found = []
     for route in routes:

@@ -15,10 +15,9 @@ from cluster.node.coordinator import Coordinator
 from cluster.objects.model import Bucket
 from cluster.register.changes import Resubscribe, Subscription
 from cluster.register.records import ChangeKind
-from s3.buckets.replication import QUEUE_PREFIX, Replication, write_queue
+from s3.buckets.replication import QUEUE_PREFIX, Replication, scan_queue, write_queue
 from s3.objects.causes import CauseName
 
-SCAN_SUFFIX = ":scan"
 SCAN, SCANNED_KEY = "scan", "scanned-key"  # the causes of the entries in the second queue
 CLIENT_UPDATES = (
     CauseName.PUT_TAGS,
@@ -34,14 +33,10 @@ class ReplicationScan(msgspec.Struct, frozen=True, array_like=True):
     is_resync: bool = False
     with_replicas: bool = False
     start: bytes = b""
+    since_ms: int = 0
 
 
 decode_scan = msgspec.msgpack.Decoder(ReplicationScan).decode
-
-
-def scan_queue(queue: str) -> str:
-    """Returns the name of the queue of scans that belongs to a queue of writes."""
-    return queue + SCAN_SUFFIX
 
 
 def lag_seconds(backlog: FeedBacklog, queue: str) -> float:
@@ -81,7 +76,8 @@ async def enqueue_scan(
 ) -> None:
     """Adds a scan to a queue, or with `keys`, those keys that it has found. Raises ClusterError.
 
-    A key goes to the set that also has its writes, so that one node sends all of its versions.
+    A key goes to the set that also has its writes, so that one node sends all of its versions. The
+    entries of a scan that stands for overflowed writes are as old as those writes.
     """
     changes = [
         ObjectChange(
@@ -89,7 +85,7 @@ async def enqueue_scan(
             bucket_id=bucket.bucket_id,
             key=key,
             sequencer=core.clock.tick().pack(),
-            time_ms=core.runtime.wall_ms(),
+            time_ms=scan.since_ms or core.runtime.wall_ms(),
             kind=ChangeKind.UPDATED,
             cause=SCAN if keys is None else SCANNED_KEY,
             details=msgspec.msgpack.encode(scan),

@@ -22,17 +22,15 @@ from ext.replication.links import DestinationLinks
 from ext.replication.queues import (
     CLIENT_UPDATES,
     SCAN,
-    SCAN_SUFFIX,
     SCANNED_KEY,
     ReplicationScan,
     common_prefix,
     decode_scan,
     enqueue_scan,
     lag_seconds,
-    scan_queue,
 )
 from ext.replication.reports import REPLICATION_BACKLOG, REPLICATION_LAG, KeyNotReplicated
-from s3.buckets.replication import QUEUE_PREFIX, REPLICATION
+from s3.buckets.replication import QUEUE_PREFIX, REPLICATION, SCAN_SUFFIX, scan_queue
 from s3.objects.causes import CauseName
 from s3.remote import RemoteError
 from s3.request import Context
@@ -143,7 +141,7 @@ class Replicator:
         self, route: ReplicationRoute, queue: str, scan: ReplicationScan
     ) -> None:
         """Lists one page, and enqueues the keys that may need something, followed by the rest of the scan."""
-        request = KeyRequest(with_replicas=scan.with_replicas)
+        request = KeyRequest(with_replicas=scan.with_replicas, since_ms=scan.since_ms)
         try:
             page = await self._core.store.list_versions(
                 route.bucket,
@@ -154,8 +152,11 @@ class Replicator:
             )
             keys: dict[bytes, None] = {}
             for entry in page.entries:
-                source = route.select(entry.key, entry.version, request) if entry.version else None
-                if source and (scan.is_resync or not source.state.is_current(source.meta)):
+                if entry.version is None:
+                    continue
+                source = route.select(entry.key, entry.version, request)
+                is_due = source and (scan.is_resync or not source.state.is_current(source.meta))
+                if is_due or route.select_changed_replica(entry.key, entry.version, request):
                     keys[entry.key] = None
             if page.resume is not None:  # the last key may have more versions
                 keys[page.entries[-1].key] = None
@@ -187,6 +188,7 @@ def _request_of(changes: Sequence[ObjectChange]) -> KeyRequest:
             is_whole=True,
             is_resync=any(scan.is_resync for scan in scans),
             with_replicas=any(scan.with_replicas for scan in scans),
+            since_ms=min((scan.since_ms for scan in scans if scan.since_ms), default=0),
         )
     updates = [one for one in changes if one.kind is ChangeKind.UPDATED]
     return KeyRequest(

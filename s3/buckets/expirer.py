@@ -38,7 +38,12 @@ from s3.buckets.lifecycle import (
     expired_versions,
     facts_of,
 )
-from s3.buckets.replication import QUEUE_PREFIX, awaits_replication, may_wait_from_earlier_rules
+from s3.buckets.replication import (
+    QUEUE_PREFIX,
+    awaits_replication,
+    may_wait_from_earlier_rules,
+    read_replication_backlog,
+)
 from s3.buckets.settings import settings_of
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.lock import may_remove
@@ -236,13 +241,15 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     async def _without_waiting(
         self, bucket: Bucket, expired: Sequence[tuple[bytes, Version, bool]]
     ) -> list[tuple[bytes, Version, bool]]:
-        """Leaves out the versions that have yet to be replicated. It measures the queues at most once."""
+        """Leaves out the versions that have yet to be replicated. All share one measurement of the queues."""
         measured: FeedBacklog | None = None
 
         async def backlog() -> FeedBacklog:
             nonlocal measured
             if measured is None:
-                measured = await self.backlog(QUEUE_PREFIX + bucket.bucket_id.hex())
+                measured = await read_replication_backlog(
+                    self.backlog, QUEUE_PREFIX + bucket.bucket_id.hex()
+                )
             return measured
 
         return [

@@ -21,6 +21,7 @@ PENDING, COMPLETED, FAILED = "PENDING", "COMPLETED", "FAILED"
 # Rules write with the key of a remote, so setting them needs this action, as it needs iam:PassRole in AWS.
 USE_REMOTE = "admin:UseRemote"
 QUEUE_PREFIX = "replication:"  # of its queues in the change feed
+SCAN_SUFFIX = ":scan"
 
 
 class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -106,6 +107,11 @@ def write_queue(bucket: Bucket, replication: Replication, destination: str) -> s
     return f"{QUEUE_PREFIX}{bucket.bucket_id.hex()}:{replication.destination_id(destination).hex()}"
 
 
+def scan_queue(queue: str) -> str:
+    """Returns the name of the queue of scans that belongs to a queue of writes."""
+    return queue + SCAN_SUFFIX
+
+
 def replica_state(meta: ObjectMeta, destination_id: bytes) -> ReplicaState | None:
     """Returns what has been recorded about a version's replica in one destination bucket."""
     return next((one for one in meta.replicas if one.destination == destination_id), None)
@@ -146,7 +152,7 @@ async def may_wait_from_earlier_rules(
     """Returns whether a version that is older than its rule may still be in a queue, from which it will be sent.
 
     Such a version has no status, and the earlier rules are not kept. It therefore counts as waiting for as long as its
-    destination's queue holds any change from before the rule. Raises the errors of `backlog`.
+    destination's queues hold any entry from before the rule. Raises the errors of `backlog`.
     """
     replication = REPLICATION.of(bucket) if bucket.attributes else None
     if replication is None or version.is_replica:
@@ -157,10 +163,30 @@ async def may_wait_from_earlier_rules(
         state = replica_state(meta, replication.destination_id(destination))
         if rule is None or state is not None or rule.covers(version):
             continue
-        oldest_ms = (await backlog()).of(write_queue(bucket, replication, destination)).oldest_ms
-        if oldest_ms is not None and (rule.since is None or oldest_ms <= rule.since + MAX_SKEW_MS):
-            return meta.encryption.algorithm != CUSTOMER
+        queue, measured = write_queue(bucket, replication, destination), await backlog()
+        for oldest_ms in measured.of(queue).oldest_ms, measured.of(scan_queue(queue)).oldest_ms:
+            if oldest_ms is not None and (
+                rule.since is None or oldest_ms <= rule.since + MAX_SKEW_MS
+            ):
+                return meta.encryption.algorithm != CUSTOMER
     return False
+
+
+async def read_replication_backlog(
+    backlog: Callable[[str], Awaitable[FeedBacklog]], prefix: str = QUEUE_PREFIX
+) -> FeedBacklog:
+    """Returns the backlogs of the queues whose names start with `prefix`. Raises the errors of `backlog`.
+
+    Writes that overflow move to a queue of scans, and a scan moves its keys to other sets. One measurement can miss
+    both the old and the new place, so the queues of scans are measured twice, and the older entry counts (I24).
+    """
+    first, second = await backlog(prefix), await backlog(prefix)
+    scans = {name: one for name, one in second.subscribers.items() if name.endswith(SCAN_SUFFIX)}
+    for name, later in scans.items():
+        earlier = first.of(name)
+        if earlier.oldest_ms is not None and earlier.oldest_ms < (later.oldest_ms or 0):
+            scans[name] = earlier
+    return FeedBacklog(first.as_of_ms, {**first.subscribers, **scans})
 
 
 def _has_tags(meta: ObjectMeta, tags: Mapping[str, str]) -> bool:

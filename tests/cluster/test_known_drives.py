@@ -4,7 +4,6 @@ import pytest
 
 from cluster.admin.known_drives import (
     KnownDrive,
-    divide_shared_space,
     find_known_drive,
     large_enough_spares,
     most_used,
@@ -12,6 +11,7 @@ from cluster.admin.known_drives import (
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
+from cluster.drives.shared_space import divide_shared_space
 from cluster.topology.changes.members import set_node_state
 from cluster.topology.changes.positions import PositionRef
 from tests.topology.layouts import drive_ref, make_layout

@@ -9,7 +9,14 @@ import pytest
 from tests.e2e.client import Client
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.e2e.test_extensions import install
-from tests.metrics.scraping import ADMIN_LISTENER, FEED_FAMILIES, Scraper, eventually, rises
+from tests.metrics.scraping import (
+    ADMIN_LISTENER,
+    FEED_FAMILIES,
+    QUEUE_LIMIT_FAMILIES,
+    Scraper,
+    eventually,
+    rises,
+)
 
 # `PUT /BUCKET?follow` subscribes. Changes are appended to the file `changes`, once that exists.
 # Without the variable CHANGES, they are discarded.
@@ -129,4 +136,4 @@ def test_changes_outlive_their_bucket_and_a_kill(tmp_path):
         eventually(check)
     finally:
         node.kill()
-    assert metrics.checked == FEED_FAMILIES
+    assert metrics.checked == FEED_FAMILIES - QUEUE_LIMIT_FAMILIES

@@ -27,8 +27,13 @@ CLUSTER_FAMILIES = {
     if name.startswith(("cluster_", "set_", "drive_", "peer_", "repair_"))
     and name not in {"cluster_buckets", "cluster_objects", "cluster_stored_bytes"}
 }
-# These need a consumer of the change feed. See tests/e2e/test_change_feed.py.
+# These need a consumer of the change feed. See test_change_feed.py and test_queue_limit.py in tests/e2e.
 FEED_FAMILIES = {name for name in METERS if name.startswith("feed_")}
+QUEUE_LIMIT_FAMILIES = {
+    "feed_overflowed_changes_total",
+    "feed_queue_bytes",
+    "feed_queue_limit_ratio",
+}
 GRPC_FAMILIES = {name for name in METERS if name.startswith("grpc_")}  # see tests/grpc_api/
 
 

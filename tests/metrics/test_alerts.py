@@ -50,6 +50,7 @@ CASES = {
     "NotificationsDelayed": {
         'notification_oldest_pending_seconds{target="hook"}': ("30x420", "0+60x420")
     },
+    "QueuesNearLimit": {"feed_queue_limit_ratio{}": ("0.5x420", "0.8x420")},
     "NotificationsRefused": {'notification_dead_letters{target="hook"}': ("0x420", "1x420")},
     "ClockWrong": {"node_clock_trusted{}": ("1x420", "0x420")},
     "ReplicationLagging": {

@@ -190,6 +190,10 @@ def _print_targets(targets: Sequence[api.TargetInfo]) -> None:
     for one in targets:
         if one.problem:
             print_warning(f"deliveries to {one.name} fail: {one.problem}")
+        if one.dropped:
+            print_warning(
+                f"events for {one.name} that were dropped at the limit of the queues: {one.dropped:,}"
+            )
 
 
 def _print_dead_letters(letters: Sequence[api.DeadLetter]) -> None:

@@ -39,6 +39,8 @@ class DriveInfo(AdminResponse, frozen=True):
     free_bytes: int | None
     missing_shards: int | None  # the length of its repair queue; null if it is unknown
     scrub: ScrubProgress
+    # The part of `used_bytes` that is free pages of its index. They return to the file system in the background.
+    reclaimable_bytes: int | None = None
 
 
 class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):

@@ -42,6 +42,30 @@ class SetHealth(AdminResponse, frozen=True):
     tolerates: FaultTolerance
 
 
+class QueueInfo(AdminResponse, frozen=True, kw_only=True):
+    """The changes that wait for one subscriber of the change feed, such as a target or a replication destination."""
+
+    name: str
+    changes: int
+    bytes: int  # an estimate, counted once although every drive of a set has a copy
+    oldest_seconds: float
+    dropped: (
+        int  # all that were ever lost at the limit; 0 unless some were within the last seven days
+    )
+    advice: str  # the command that tells more
+
+
+class QueueReport(AdminResponse, frozen=True, kw_only=True):
+    """The space that the queues of the change feed take."""
+
+    bytes: int  # see QueueInfo
+    limit_ratio: float  # the fraction of its limit that the fullest set uses
+    is_limited: bool  # false below feature level 2
+    # The queues that have 1 MiB, are a minute old or have lost changes: at most 20, the largest first.
+    backlogs: list[QueueInfo]
+    unlisted: int
+
+
 class ClusterStatus(AdminResponse, frozen=True):
     """The health of the cluster, as seen by the node that answers."""
 
@@ -67,6 +91,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     background: BackgroundState
     warnings: list[str]
     fork: ForkState | None = None  # null unless the store began as a copy of another one
+    queues: QueueReport | None = None  # null if they cannot be measured now
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

@@ -5,15 +5,18 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import asdict, astuple, replace
 
 from cluster.admin.api import status as api
+from cluster.admin.backlogs import describe_queues
 from cluster.admin.handlers.forks import describe_fork
 from cluster.admin.handlers.healing import describe_background, find_unreadable, summarize_scrubs
 from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
-from cluster.admin.known_drives import describe_drives, divide_shared_space
+from cluster.admin.known_drives import describe_drives
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.base.ids import DriveId
+from cluster.base.supervision import run_together
 from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
+from cluster.drives.shared_space import divide_shared_space
 from cluster.layout.document import Code, ErasureSet
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import data_shards
@@ -45,6 +48,18 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     remaining = remaining_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
+    has_quorum = not node.core.describe_lost_quorum()
+    unreadable, queues = api.UnreadableCount(0, may_be_more=True), None
+
+    async def count_unreadable() -> None:
+        nonlocal unreadable
+        unreadable = await _count_unreadable(node, remaining)
+
+    async def measure_queues() -> None:
+        nonlocal queues
+        queues = await describe_queues(node.core, statuses)
+
+    await run_together(count_unreadable, *([measure_queues] if has_quorum else []))
     return api.ClusterStatus(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
@@ -54,9 +69,9 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         supported_level=layout.supported_level,
         ready=is_ready,
         reason=reason,
-        has_quorum=not node.core.describe_lost_quorum(),
+        has_quorum=has_quorum,
         tolerates=_describe_tolerance(remaining),
-        unreadable=await _count_unreadable(node, remaining),
+        unreadable=unreadable,
         nodes=describe_nodes(node),
         sets=sets,
         drives=drives,
@@ -64,8 +79,9 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         catching_up=catching_up,
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
         background=describe_background(node.core.background.switch.settings),
-        warnings=list_warnings(node, statuses, sets),
+        warnings=list_warnings(node, statuses, sets, queues),
         fork=describe_fork(layout),
+        queues=queues,
     )
 
 

@@ -40,7 +40,7 @@ class FreeSpace:
         self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
         available = max(0, free - self._reserve(total)) if total else UNLIMITED
         self.usage = DriveUsage(
-            total=total, free=free, available=available, file_system=file_system
+            total=total, free=free, available=available, file_system=file_system, reclaimable=spare
         )
         self._spare_bytes, self._reserved_bytes = spare, 0
 

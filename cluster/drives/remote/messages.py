@@ -320,12 +320,13 @@ class Status(Wire, frozen=True, tag=6):
     set_id: Uint32
     position: Uint16
     reason: Text
-    usage: tuple[Uint63, Uint63, Uint63, Uint63] | None  # the fields of DriveUsage
+    usage: tuple[Uint63, Uint63, Uint63, Uint63] | None  # the first fields of DriveUsage
     missing_shards: Uint63 | None
     holds_hints: bool
     scrub: ScrubStatus | None
     is_quarantined: bool
     backlog: Backlog
+    reclaimable: Uint63 = 0  # of DriveUsage
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
@@ -333,7 +334,13 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
     usage = None
     if status.usage is not None:
         total, free, available, file_system = status.usage
-        usage = DriveUsage(total=total, free=free, available=available, file_system=file_system)
+        usage = DriveUsage(
+            total=total,
+            free=free,
+            available=available,
+            file_system=file_system,
+            reclaimable=status.reclaimable,
+        )
     return DriveStatus(
         drive=drive,
         path=status.path,
@@ -365,6 +372,7 @@ def pack_status(status: DriveStatus) -> Status:
         status.scrub,
         status.is_quarantined,
         status.backlog,
+        0 if usage is None else usage.reclaimable,
     )
 
 

@@ -20,7 +20,13 @@ from s3.buckets.lifecycle import (
     lifecycle_xml,
     parse_lifecycle,
 )
-from s3.buckets.replication import REPLICATION, Replication, ReplicationRule, write_queue
+from s3.buckets.replication import (
+    REPLICATION,
+    SCAN_SUFFIX,
+    Replication,
+    ReplicationRule,
+    write_queue,
+)
 from s3.buckets.settings import change_settings
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
@@ -454,8 +460,9 @@ CHANGED_MS = START_MS + 3_600_000
     ],
     ids=["waiting", "rule is starting", "caught up", "only later changes wait"],
 )
+@pytest.mark.parametrize("suffix", ["", SCAN_SUFFIX], ids=["queued", "overflowed"])
 async def test_a_version_that_may_wait_from_before_a_change_of_the_rules_does_not_expire(
-    autojump_clock, since, oldest_ms, count
+    autojump_clock, since, oldest_ms, count, suffix
 ):
     client = Client()
     await client("PUT", "/bkt")
@@ -466,7 +473,7 @@ async def test_a_version_that_may_wait_from_before_a_change_of_the_rules_does_no
     changed = replace(TO_WEST, rules=(replace(SENDS, existing=None, since=since),))
     bucket = await client.objects.get_bucket("bkt")
     await client.objects.change_bucket(bucket, change_settings(REPLICATION.set_to(changed)))
-    queues = [(write_queue(bucket, changed, "there"), QueueBacklog(oldest_ms=oldest_ms))]
+    queues = [(write_queue(bucket, changed, "there") + suffix, QueueBacklog(oldest_ms=oldest_ms))]
     now = START_MS / 1000 + 99 * DAY_SECONDS
     await expirer(client.objects, now, [], queues=queues).run_once()
     kept = (await client("GET", "/bkt", "versions")).texts("Version/Key")

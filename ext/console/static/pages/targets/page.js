@@ -44,6 +44,7 @@ function drawTargets(targets) {
       { title: "Buckets", cell: ({ buckets }) => nameList(buckets) },
       { title: "Pending", numeric: true, cell: pending },
       { title: "Dead letters", numeric: true, cell: deadLetterCount },
+      { title: "Dropped", numeric: true, cell: ({ dropped }) => formatCount(dropped) },
       { title: "Actions", actions: true, cell: actions },
     ],
   });

@@ -1,0 +1,119 @@
+"""Describes the queues of the change feed that take space or have overflowed, for the status of the cluster."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+import trio
+
+from cluster.admin.api.status import QueueInfo, QueueReport
+from cluster.base.errors import ClusterError
+from cluster.base.supervision import run_together
+from cluster.drives.drive import DriveStatus
+from cluster.feed.limit import Overflow, QueueOwner, overflow_counts
+from cluster.feed.sizes import QueueSize, measure_queues
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.node.core import Core
+
+_MEASURE_SECONDS = 3.0
+_MOST_LISTED = 20
+# A queue is a backlog if it has this size or this age. Smaller ones come and go in a healthy store.
+_BACKLOG_BYTES, _BACKLOG_MS = 1 << 20, 60_000
+_STALE_SECONDS = 900.0  # a backlog of this age gets a warning
+_OVERFLOW_SHOWN_MS = 7 * 86_400_000
+
+
+async def describe_queues(core: Core, drives: Sequence[DriveStatus]) -> QueueReport | None:
+    """Returns the report, or None if there is no quorum, or if it cannot be made within three seconds."""
+    with trio.move_on_after(_MEASURE_SECONDS), suppress(ClusterError):
+        return await _describe(core, drives)
+    return None
+
+
+async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
+    limits, now_ms = core.feed.limits(drives), core.runtime.wall_ms()
+    sizes, totals = dict[str, QueueSize](), dict[int, int]()
+
+    async def measure(set_id: int) -> None:
+        found = await measure_queues(core.table, set_id)
+        totals[set_id] = sum(size.bytes for size in found.values())
+        for name, size in found.items():
+            sizes[name] = sizes[name] + size if name in sizes else size
+
+    await run_together(*(partial(measure, one.set_id) for one in core.layout.sets if one.is_used))
+    overflows = {
+        name: overflow
+        for name, overflow in (await overflow_counts(core.table).read()).items()
+        if now_ms < overflow.last_ms + _OVERFLOW_SHOWN_MS
+    }
+    backlogs = {
+        name: size
+        for name, size in sizes.items()
+        if size.bytes >= _BACKLOG_BYTES
+        or now_ms >= size.oldest_ms + _BACKLOG_MS
+        or name in overflows
+    }
+    listed = await _list_queues(core, backlogs, overflows, now_ms)
+    listed.sort(key=lambda one: (not one.dropped, -one.bytes, one.name))
+    return QueueReport(
+        bytes=sum(totals.values()),
+        limit_ratio=max(
+            (size / max(limits.get(one, size), 1) for one, size in totals.items()), default=0
+        ),
+        is_limited=core.layout.feature_level >= SECOND_LEVEL,
+        backlogs=listed[:_MOST_LISTED],
+        unlisted=len(listed[_MOST_LISTED:]),
+    )
+
+
+async def _list_queues(
+    core: Core, sizes: Mapping[str, QueueSize], overflows: Mapping[str, Overflow], now_ms: int
+) -> list[QueueInfo]:
+    by_owner = defaultdict[QueueOwner | None, list[str]](list)
+    for name in {**sizes, **overflows}:
+        by_owner[core.feed.find_owner(name)].append(name)
+    listed = []
+    for owner, subscribers in by_owner.items():
+        names = {} if owner is None else await owner.describe(subscribers)
+        for one in subscribers:
+            size, overflow = sizes.get(one), overflows.get(one, Overflow())
+            dropped = 0 if owner is not None and owner.is_lossless else overflow.changes
+            if size is not None or (dropped and one in names):
+                listed.append(
+                    QueueInfo(
+                        name=names.get(one, one),
+                        changes=size.changes if size else 0,
+                        bytes=size.bytes if size else 0,
+                        oldest_seconds=max(0, now_ms - size.oldest_ms) / 1000 if size else 0,
+                        dropped=dropped,
+                        advice=owner.advice if owner else "",
+                    )
+                )
+    return listed
+
+
+def list_queue_warnings(report: QueueReport, *, is_space_short: bool) -> Iterator[str]:
+    """Yields a warning for each backlog that is old, takes scarce space, or has lost changes. Pure."""
+    is_near_limit = report.limit_ratio >= 0.5
+    for one in report.backlogs:
+        advice = f": see `{one.advice}`" if one.advice else ""
+        is_large = one.bytes * _MOST_LISTED > report.bytes
+        if one.oldest_seconds > _STALE_SECONDS or (is_large and (is_near_limit or is_space_short)):
+            size = f"{max(one.bytes / (1 << 20), 0.1):,.1f} MiB"
+            yield f"the backlog of {one.name} takes about {size} (changes: {one.changes:,}){advice}"
+        if one.dropped:
+            yield (
+                f"{one.dropped:,} changes for {one.name} were dropped at the limit of the queues, and will never be "
+                "delivered"
+            )
+    if is_near_limit and report.backlogs:
+        effect = (
+            "At the limit, the oldest notifications are dropped, and replication catches up by a scan"
+            if report.is_limited
+            else "It applies after `storectl cluster upgrade`, which then drops the oldest notifications"
+        )
+        yield (
+            f"the queues are at {report.limit_ratio:.0%} of the limit that feed.max_queue_ratio and feed.max_queue_mib "
+            f"set. {effect}"
+        )

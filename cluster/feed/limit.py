@@ -1,0 +1,205 @@
+"""Keeps the queues of a set within a limit, so that a subscriber that is down cannot fill the drives (ADR 61).
+
+The queues of a set share one limit. Above it, the oldest changes of the largest queue *overflow*: they are passed to
+the owner of the queue, counted in a system document, and then removed (I23).
+"""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.errors import ClusterError
+from cluster.base.meters import CounterMeter
+from cluster.base.supervision import Emit
+from cluster.drives.drive import DriveStatus
+from cluster.drives.shared_space import divide_shared_space
+from cluster.feed.model import FeedSettings, ObjectChange
+from cluster.feed.queues import ChangeQueue, QueueSegment, in_order
+from cluster.feed.sizes import SEGMENT_BYTES, QueueSize, measure_queues
+from cluster.layout.document import Layout
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.metadata.document import Document
+from cluster.metadata.table import Table
+
+_TRIMMED_TO = 0.8  # of the limit, so that changes overflow in few, large batches
+_BATCH_CHANGES = 4096
+_LEAST_STEP, _MOST_STEP = 64 << 10, 16 << 20  # bytes that are queued between two measurements
+_RETRY_SECONDS = 10.0
+_REMEMBERED_QUEUES = 1000
+_OVERFLOWED = CounterMeter(
+    "feed_overflowed_changes_total",
+    "The changes that this node has removed from queues at their limit. Notifications are lost, replication catches up.",
+    "consumer",
+)
+
+
+@attrs.frozen(kw_only=True)
+class QueueOwner:
+    """What an extension says about one kind of queue.
+
+    Attributes:
+        owns: Returns whether a subscriber is of this kind.
+        describe: Returns a name for operators, such as "target hook", for each subscriber that is still in use. It may
+            raise ClusterError.
+        advice: The command that shows why such a queue is not emptied.
+        on_overflow: Gets the changes that are about to be removed. If it raises ClusterError, they stay for now. If it
+            is None, these queues have no limit.
+        is_lossless: Whether `on_overflow` makes up for the changes, so that the subscriber misses nothing.
+    """
+
+    owns: Callable[[str], bool]
+    describe: Callable[[Sequence[str]], Awaitable[Mapping[str, str]]]
+    advice: str
+    on_overflow: Callable[[str, Sequence[ObjectChange]], Awaitable[None]] | None = None
+    is_lossless: bool = False
+
+
+class Overflow(msgspec.Struct, frozen=True, array_like=True):
+    """How many changes of a queue have overflowed in all sets, and when that last happened.
+
+    A change may be counted twice after a failure, or although it was delivered at the same moment.
+    """
+
+    changes: int = 0
+    last_ms: int = 0
+
+
+class QueueOverflowed(msgspec.Struct, frozen=True, kw_only=True):
+    """Event: the oldest changes of a queue were removed, because the queues of a set had reached their limit."""
+
+    queue: str
+    set: int
+    changes: int
+    are_lost: bool
+
+
+_decoder = msgspec.msgpack.Decoder(dict[str, Overflow])
+
+
+def overflow_counts(table: Table) -> Document[dict[str, Overflow]]:
+    """Returns the system document that counts overflowed changes by subscriber."""
+    return Document(table, b"feed-overflow", _decoder, {})
+
+
+def queue_limits(
+    layout: Layout, drives: Sequence[DriveStatus], settings: FeedSettings
+) -> dict[int, int]:
+    """Returns for each set how many bytes its queues may take on each of its drives. Pure."""
+    set_counts = Counter(position.drive for one in layout.sets for position in one.positions)
+    limits = {
+        one.drive: int(one.usage.total * settings.max_queue_ratio) // set_counts[one.drive]
+        for one in divide_shared_space([one for one in drives if one.drive in set_counts])
+        if one.usage is not None and one.usage.total
+    }
+    most = settings.max_queue_bytes
+    return {
+        one.set_id: min(most, *(limits.get(position.drive, most) for position in one.positions))
+        for one in layout.sets
+    }
+
+
+@attrs.define(kw_only=True)
+class QueueLimiter:
+    """Enforces the limit of one set while `run` is running. It reads nothing unless the queues grow.
+
+    Attributes:
+        find_limit: Returns the limit in bytes.
+        find_owner: Returns the owner of a subscriber's queue, if it has one.
+    """
+
+    table: Table
+    set_id: int
+    layout: Callable[[], Layout]
+    find_limit: Callable[[], Awaitable[int]]
+    find_owner: Callable[[str], QueueOwner | None]
+    emit: Emit
+    _bytes_until_due: int = attrs.field(init=False, default=0)
+    _is_due: trio.Event = attrs.field(init=False, factory=trio.Event)
+
+    def add_segment(self, size: int) -> None:
+        """Takes note of a segment that has been written, whose changes have `size` bytes."""
+        self._bytes_until_due -= size + SEGMENT_BYTES
+        if self._bytes_until_due <= 0:
+            self._is_due.set()
+
+    def check_soon(self) -> None:
+        """Requests a measurement, because the queues or their limit may have changed unnoticed."""
+        self._is_due.set()
+
+    async def run(self) -> None:
+        """Measures the queues whenever they may have grown by half of the way to their limit. Runs until cancelled."""
+        while True:
+            await self._is_due.wait()
+            if self.layout().feature_level < SECOND_LEVEL:
+                await trio.sleep(_RETRY_SECONDS)
+                continue
+            self._is_due, self._bytes_until_due = trio.Event(), _LEAST_STEP
+            with suppress(ClusterError):
+                step = min(await self._enforce() // 2, _MOST_STEP)
+                self._bytes_until_due += max(step - _LEAST_STEP, 0)
+                continue
+            self._is_due.set()
+            await trio.sleep(_RETRY_SECONDS)
+
+    async def _enforce(self) -> int:
+        """Trims the queues if they exceed their limit, and returns by how many bytes they may then grow."""
+        sizes = {
+            name: size
+            for name, size in (await measure_queues(self.table, self.set_id)).items()
+            if (owner := self.find_owner(name)) is not None and owner.on_overflow is not None
+        }
+        if not sizes:
+            return 0
+        limit, total = await self.find_limit(), sum(size.bytes for size in sizes.values())
+        if total <= limit:
+            return limit - total
+        target = int(limit * _TRIMMED_TO)
+        for name, changes in plan_overflow(sizes, target).items():
+            await self._trim(name, changes)
+        return limit - target
+
+    async def _trim(self, subscriber: str, wanted: int) -> None:
+        """Removes the oldest segments of a queue until `wanted` changes are gone."""
+        queue, owner = ChangeQueue(self.table, self.set_id, subscriber), self.find_owner(subscriber)
+        assert owner is not None and owner.on_overflow is not None  # noqa: PT018
+        start = queue.start
+        while wanted > 0:
+            segments, following = await queue.read(start, least=min(wanted, _BATCH_CHANGES))
+            if changes := in_order(segments):
+                await owner.on_overflow(subscriber, changes)
+                await self._remove(queue, segments, len(changes), are_lost=not owner.is_lossless)
+            if following is None:
+                return
+            start, wanted = following, wanted - len(changes)
+
+    async def _remove(
+        self, queue: ChangeQueue, segments: Sequence[QueueSegment], count: int, *, are_lost: bool
+    ) -> None:
+        name, now_ms = queue.subscriber, self.table.wall_ms()
+
+        def add(old: dict[str, Overflow]) -> dict[str, Overflow]:
+            new = old | {name: Overflow(old.get(name, Overflow()).changes + count, now_ms)}
+            return dict(sorted(new.items(), key=lambda one: one[1].last_ms)[-_REMEMBERED_QUEUES:])
+
+        await overflow_counts(self.table).update(add)
+        _OVERFLOWED.add(count, (name.partition(":")[0],))
+        self.emit(QueueOverflowed(queue=name, set=self.set_id, changes=count, are_lost=are_lost))
+        await queue.settle(segments, ())
+
+
+def plan_overflow(sizes: Mapping[str, QueueSize], target: int) -> dict[str, int]:
+    """Returns how many changes each queue must lose, so that all together have `target` bytes. Pure.
+
+    The shares are max-min fair: a queue that is smaller than an equal share of what is left loses nothing.
+    """
+    plan, left = dict[str, int](), target
+    for done, (name, size) in enumerate(sorted(sizes.items(), key=lambda one: one[1].bytes)):
+        kept = min(size.bytes, left // (len(sizes) - done))
+        left -= kept
+        if kept < size.bytes:
+            plan[name] = size.changes - size.changes * kept // size.bytes
+    return plan

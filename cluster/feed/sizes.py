@@ -1,0 +1,52 @@
+"""Estimates the space that the queues of a set take on each of its drives, without reading them through.
+
+The drives' totals count the changes and the segments of a queue. The size of a change is taken from samples.
+"""
+
+import msgspec
+
+from cluster.base.ids import RowKey
+from cluster.feed.queues import ChangeQueue, first_segments
+from cluster.metadata.table import Table
+from cluster.metadata.usage import read_usage
+from cluster.register.counts import Counts
+from cluster.register.keys import bucket_of, segment_oldest_ms, segment_subscriber
+
+SEGMENT_BYTES = 400  # for the row of a segment, without its changes
+_SAMPLED_SEGMENTS = 16  # at each point
+_SAMPLE_POINTS = (0.0, 0.33, 0.67, 0.95)  # between the queue's oldest change and the present
+
+
+class QueueSize(msgspec.Struct, frozen=True):
+    """What a queue holds. `oldest_ms` is the wall-clock time of its oldest change."""
+
+    changes: int
+    bytes: int
+    oldest_ms: int
+
+    def __add__(self, other: "QueueSize") -> "QueueSize":
+        oldest_ms = min(self.oldest_ms, other.oldest_ms)
+        return QueueSize(self.changes + other.changes, self.bytes + other.bytes, oldest_ms)
+
+
+async def measure_queues(table: Table, set_id: int) -> dict[str, QueueSize]:
+    """Returns the size of each queue of a set that is not empty, in at most five rounds each. Raises ClusterError."""
+    rows = await first_segments(table, set_id)
+    usage = await read_usage(table, {bucket_of(row): [set_id] for row in rows})
+    return {
+        segment_subscriber(row): await _measure(table, set_id, row, counts)
+        for row, counts in zip(rows, usage, strict=True)
+        if counts.versions
+    }
+
+
+async def _measure(table: Table, set_id: int, first: RowKey, counts: Counts) -> QueueSize:
+    queue = ChangeQueue(table, set_id, segment_subscriber(first))
+    oldest_ms, changes, size = segment_oldest_ms(first), 0, 0
+    for point in _SAMPLE_POINTS if counts.versions > _SAMPLED_SEGMENTS else _SAMPLE_POINTS[:1]:
+        since_ms = oldest_ms + int(point * max(0, table.wall_ms() - oldest_ms))
+        for segment in await queue.list_segments(since_ms, _SAMPLED_SEGMENTS):
+            assert segment.body is not None
+            changes, size = changes + segment.size, size + segment.body.size
+    total = counts.bytes * size // max(changes, 1) + counts.versions * SEGMENT_BYTES
+    return QueueSize(counts.bytes, total, oldest_ms)
