@@ -15,6 +15,7 @@ from cluster.node.queries import ProcessQuery
 from cluster.node.running import Node
 from ext.site import AdminSite, ListenerSite, S3PathHandler, S3PortSite
 from s3.operations import S3Operation
+from s3.request import DefaultCors
 from s3.service import HostClaim
 
 if TYPE_CHECKING:
@@ -34,6 +35,8 @@ class Extension:
             in every process. It must authenticate them itself. Such a path no longer reaches a bucket.
         s3_hosts: Takes over host names of the S3 port. It is called once in every process, and returns a HostClaim.
         ignores_public_acls: Every new bucket starts with the Block Public Access setting IgnorePublicAcls.
+        default_cors: Decides on the requests of browsers that concern no bucket with CORS rules.
+        contributions: Objects for other extensions, which find them by their class with `Context.contributed`.
         admin_operations: Served by the storage process.
         routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
             Starlette inside it. The routes of admin operations take precedence.
@@ -54,6 +57,8 @@ class Extension:
     s3_paths: Mapping[bytes, S3PathHandler] = attrs.field(factory=dict)
     s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
     ignores_public_acls: bool = False
+    default_cors: DefaultCors | None = None
+    contributions: Sequence[object] = ()
     admin_operations: Sequence[AdminOperation[Any]] = ()
     routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
     listener: Callable[[ListenerSite], Awaitable[None]] | None = None

@@ -119,6 +119,14 @@ class FindRegistered(Protocol):
         ...
 
 
+class DefaultCors(Protocol):
+    """A function that decides on the requests of browsers that concern no bucket with CORS rules."""
+
+    def __call__(self, head: RequestHead, /) -> list[tuple[bytes, bytes]]:
+        """Returns the Access-Control-* headers for a request that has an Origin, or none if it is not allowed."""
+        ...
+
+
 DEFAULT_S3_REGION = "us-east-1"  # S3's default region
 EXPECTED_OWNER = b"x-amz-expected-bucket-owner"
 EXPECTED_SOURCE_OWNER = b"x-amz-source-expected-bucket-owner"
@@ -160,6 +168,9 @@ class Context:
     find_id: Callable[[str, str], Awaitable[str | None]] = _name_as_id
     find_registered: FindRegistered = _nothing_registered
     ignores_public_acls: bool = False  # new buckets start with IgnorePublicAcls
+    default_cors: DefaultCors | None = None
+    contributions: Sequence[object] = ()  # what extensions offer to each other
+    emit: Callable[[object], None] = lambda _: None  # publishes an event
     large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))
     # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
     long_parses: trio.CapacityLimiter = attrs.field(factory=_slots(1))
@@ -167,6 +178,10 @@ class Context:
     tier_copies: defaultdict[str, trio.CapacityLimiter] = attrs.field(
         factory=lambda: defaultdict(_slots(COPIES_PER_TIER))
     )
+
+    def contributed(self, kind: type[_T]) -> list[_T]:
+        """Returns the contributions that are of this class."""
+        return [one for one in self.contributions if isinstance(one, kind)]
 
 
 class Need(msgspec.Struct, frozen=True):

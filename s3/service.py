@@ -118,7 +118,7 @@ class S3Service:
         self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
-        self._cors = CorsHandler(self._bucket_lookup, context.objects)
+        self._cors = CorsHandler(self._bucket_lookup, context.objects, context.default_cors)
         self._settings = settings
         self._credentials = credentials
         self._health = health

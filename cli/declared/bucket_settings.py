@@ -8,6 +8,7 @@ import attrs
 
 from cli.declared.model import DeclaredEncryption, DeclaredLock, JsonObject
 from ext.access_log.target import logging_xml, parse_logging
+from ext.minio.events import MINIO_EVENTS
 from ext.notifications.rules import parse_notification_rules
 from ext.replication.documents import parse_replication, replication_xml
 from ext.website.rules import parse_website, website_xml
@@ -131,7 +132,7 @@ def _format_notifications(rules: Sequence[JsonObject]) -> bytes:
 
 def _parse_notifications(body: bytes) -> tuple[JsonObject, ...] | None:
     rules = []
-    for rule in parse_notification_rules(body):
+    for rule in parse_notification_rules(body, [MINIO_EVENTS]):
         fields: JsonObject = {"Id": rule.id, "QueueArn": rule.arn, "Events": list(rule.events)}
         pairs = ("prefix", rule.prefix), ("suffix", rule.suffix)
         if filters := [{"Name": name, "Value": value} for name, value in pairs if value]:

@@ -59,6 +59,9 @@ class FrontEnd:
         self._max_connections = files_for_clients(own_drives)
         context = Context(
             ignores_public_acls=any(one.ignores_public_acls for one in extensions),
+            default_cors=next((one.default_cors for one in extensions if one.default_cors), None),
+            contributions=[each for one in extensions for each in one.contributions],
+            emit=machine.emit,
             objects=core.store,
             region=config.region,
             now=machine.now,

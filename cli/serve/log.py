@@ -46,7 +46,7 @@ _WARNINGS = frozenset({
     "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
     "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
-    "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed",
+    "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "EventsNeverSent",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

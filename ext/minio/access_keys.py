@@ -17,9 +17,10 @@ from ext.minio.calls import (
     minio_expiry_ms,
     minio_time,
 )
+from ext.minio.names import MinioUserNames, user_name_for
 from ext.minio.policies import accept_policy
 from ext.minio.translation import inherits_policy
-from ext.minio.users import NO_SUCH_USER, ensure_exists
+from ext.minio.users import NO_SUCH_USER, ensure_exists, is_main_key, minio_user_names
 
 ROOT_USER_POLICY = "consoleAdmin"
 
@@ -41,13 +42,13 @@ class _KeyChange(MinioBody, frozen=True):
 
 async def _add_key(call: MinioCall) -> object:
     new = call.decode(_NewKey)
-    user, expires_ms = new.target_user or _own_name(call), minio_expiry_ms(new.expiration)
+    user, expires_ms = _user_or_caller(call, new.target_user), minio_expiry_ms(new.expiration)
     request = iam.CreateAccessKey(
         user, new.access_key, new.secret_key, expires_ms, _limit(new.policy)
     )
-    if new.access_key == user:
+    if new.access_key and user_name_for(new.access_key) == user:
         raise AdminError(400, "a service account cannot have the name of its user")
-    if user == _own_name(call) and not call.caller.identity.user:
+    if user == _user_or_caller(call) and not call.caller.identity.user:
         await ensure_exists(call, iam.AddUser(user, (ROOT_USER_POLICY,)))
     try:
         pair = await call.run(request, if_missing=NO_SUCH_USER)
@@ -91,14 +92,16 @@ async def _get_key(call: MinioCall) -> object:
     key = await _find_key(call)
     about = {"policy": key.policy or "", "userType": "Service Account", "userProvider": "builtin"}
     # Unlike in a listing, mc takes 1970 for a real time here.
-    return _describe_key(key) | about | ({} if key.expires_ms else {"expiration": None})
+    described = _describe_key(key, await minio_user_names(call))
+    return described | about | ({} if key.expires_ms else {"expiration": None})
 
 
 async def _list_keys(call: MinioCall) -> object:
-    user = call.parameter("user") if call.parameters("user") else _own_name(call)
+    user = _user_or_caller(call, call.parameter("user") if call.parameters("user") else "")
+    names = await minio_user_names(call)
     return {
         "accounts": [
-            _describe_key(key) for key in await _service_accounts(call) if key.user == user
+            _describe_key(key, names) for key in await _service_accounts(call) if key.user == user
         ]
     }
 
@@ -107,17 +110,18 @@ async def _list_keys_of_users(call: MinioCall) -> object:
     """Lists the service accounts by user. Temporary credentials are not stored, so none is listed."""
     users = [user.user for user in await call.run(iam.ListUsers())]
     if call.parameters("all") != ["true"]:
-        named = call.parameters("users") or [_own_name(call)]
+        named = [_user_or_caller(call, one) for one in call.parameters("users") or [""]]
         users = [user for user in users if user in named]
+    names = await minio_user_names(call)
     found: dict[str, list[object]] = {user: [] for user in users}
     for key in await _service_accounts(call):
         if key.user in found and call.parameters("listType") not in (["users-only"], ["sts-only"]):
-            found[key.user].append(_describe_key(key))
-    return {user: {"serviceAccounts": keys, "stsKeys": None} for user, keys in found.items()}
+            found[key.user].append(_describe_key(key, names))
+    return {names[user]: {"serviceAccounts": keys, "stsKeys": None} for user, keys in found.items()}
 
 
 async def _service_accounts(call: MinioCall) -> list[iam.AccessKeyInfo]:
-    return [key for key in await call.run(iam.ListAccessKeys()) if key.access_key != key.user]
+    return [key for key in await call.run(iam.ListAccessKeys()) if not is_main_key(key)]
 
 
 async def _find_key(call: MinioCall) -> iam.AccessKeyInfo:
@@ -128,20 +132,21 @@ async def _find_key(call: MinioCall) -> iam.AccessKeyInfo:
     raise MinioError(404, "XMinioInvalidIAMCredentials", f"there is no service account {name}")
 
 
-def _own_name(call: MinioCall) -> str:
-    """Returns the caller's user, or the root access key. It is empty for a session of the root."""
+def _user_or_caller(call: MinioCall, named: str = "") -> str:
+    """Returns our name for a user of MinIO, by default for the caller. It is empty for a session of the root."""
     caller = call.caller.admin
-    return caller.user or (caller.access_key if caller.kind == "key" else "")
+    name = named or caller.user or (caller.access_key if caller.kind == "key" else "")
+    return name and user_name_for(name)
 
 
 def _limit(policy: dict[str, Any] | None) -> str:
     return "" if inherits_policy(policy) else accept_policy(policy)
 
 
-def _describe_key(key: iam.AccessKeyInfo) -> dict[str, object]:
+def _describe_key(key: iam.AccessKeyInfo, names: MinioUserNames) -> dict[str, object]:
     return {
         "accessKey": key.access_key,
-        "parentUser": key.user,
+        "parentUser": names[key.user],
         "accountStatus": "off" if key.disabled else "on",
         "impliedPolicy": key.policy is None,
         "expiration": minio_time(key.expires_ms),

@@ -49,6 +49,11 @@ class MinioCall:
                 raise MinioError(404, if_missing, str(error)) from error
             raise
 
+    @property
+    def region(self) -> str:
+        """The configured region, which may be empty."""
+        return self._site.context.region
+
     def parameters(self, name: str) -> list[str]:
         """Returns the values of a query parameter that are not empty."""
         values = [value for known, value in self.caller.head.parameters if known == name and value]

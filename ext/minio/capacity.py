@@ -11,6 +11,8 @@ from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.nodes import NodeInfo
 from cluster.admin.api.status import ClusterStatus, GetClusterStatus
 from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+from ext.minio.events import MINIO_TARGET_KINDS, minio_arn
+from ext.notifications.api import ListTargets
 
 _Size = Annotated[int, msgspec.Meta(ge=0, lt=10**18)]
 
@@ -24,11 +26,12 @@ class MinioQuota(MinioBody, frozen=True):
 
 
 async def _get_info(call: MinioCall) -> object:
-    """Describes the cluster as one pool. The usage is left out if the caller may not read it, or there is no quorum."""
+    """Describes the cluster as one pool. What the caller may not read, or what needs a lost quorum, is left out."""
     status = await call.run(GetClusterStatus())
     online = sum(drive.state == "active" for drive in status.drives)
     info: dict[str, object] = {
         "mode": "online" if status.has_quorum else "offline",
+        "region": call.region,
         "deploymentID": status.cluster,
         "servers": [_describe_node(node, status) for node in status.nodes],
         "backend": {
@@ -49,6 +52,11 @@ async def _get_info(call: MinioCall) -> object:
             "deletemarkers": {"count": sum(one.delete_markers for one in usage)},
             "usage": {"size": sum(one.bytes for one in usage)},
         }
+        info["sqsARN"] = [
+            minio_arn(call.region, one.name, one.settings.kind)
+            for one in await call.run(ListTargets())
+            if one.settings.kind in MINIO_TARGET_KINDS
+        ]
     return info
 
 

@@ -9,7 +9,10 @@ from cluster.base.errors import UnavailableError
 from cluster.base.supervision import Emit
 from cluster.node.running import Node
 from ext.api import Extension
+from ext.minio.bucket_list import MINIO_LIST_BUCKETS
+from ext.minio.cors import MinioCors
 from ext.minio.environment import root_key_variables
+from ext.minio.events import MINIO_EVENTS
 from ext.minio.server import MINIO_HEALTH_PREFIX, MinioAdminServer, answer_minio_health
 from s3.protocol.unsupported import MINIO_PATHS
 
@@ -26,11 +29,28 @@ class MinioBucketShadowed(msgspec.Struct, frozen=True):
     )
 
 
-def setup_minio() -> Extension:
+class MinioSettings(msgspec.Struct, frozen=True):
+    """The table [ext.minio].
+
+    Attributes:
+        cors_allow_origin: The origins whose pages may use the buckets that have no CORS rules. By default they are
+            those in MINIO_API_CORS_ALLOW_ORIGIN, or else all.
+    """
+
+    cors_allow_origin: tuple[str, ...] | None = None
+
+
+def setup_minio(settings: MinioSettings) -> Extension:
     """Returns the extension, and adopts MinIO's variables for the root key pair. Raises ConfigError."""
     os.environ.update(root_key_variables(os.environ))
     admin = dict.fromkeys(MINIO_PATHS, MinioAdminServer().answer)
+    origins = settings.cors_allow_origin
+    if origins is None:
+        origins = tuple((os.environ.get("MINIO_API_CORS_ALLOW_ORIGIN") or "*").split(","))
     return Extension(
+        s3_operations=[MINIO_LIST_BUCKETS],
+        default_cors=MinioCors([origin.strip() for origin in origins]),
+        contributions=[MINIO_EVENTS],
         s3_paths={**admin, MINIO_HEALTH_PREFIX: answer_minio_health},
         ignores_public_acls=True,  # as MinIO does, whose clients may send them without meaning to publish
         task=_warn_of_bucket,

@@ -8,11 +8,16 @@ from typing import Any
 from cluster.admin.api import groups, iam
 from cluster.admin.api.base import AdminError, Name
 from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+from ext.minio.names import user_name_for
 from ext.minio.translation import translate_policy
-from ext.minio.users import find_group, find_user
+from ext.minio.users import find_group, find_user, minio_user_names
 from s3.policies.conditions import PolicyError
+from s3.policies.language import allow_everywhere
 
 _NO_SUCH_POLICY = "XMinioAdminNoSuchPolicy"
+# MinIO has this policy from the start. Here it is stored when it is first attached, since its name is not reserved.
+_DIAGNOSTICS = "diagnostics"
+_DIAGNOSTICS_DOCUMENT = allow_everywhere("admin:GetClusterStatus", "admin:GetMetrics")
 
 
 class _Association(MinioBody, frozen=True):
@@ -46,8 +51,16 @@ async def _remove_policy(call: MinioCall) -> None:
     await call.run(iam.RemovePolicy(call.parameter("name")), if_missing=_NO_SUCH_POLICY)
 
 
-async def _read_policy(call: MinioCall, name: str) -> object:
-    return json.loads((await call.run(iam.GetPolicy(name), if_missing=_NO_SUCH_POLICY)).document)
+async def _read_policy(call: MinioCall, name: str, *, to_attach: bool = False) -> object:
+    try:
+        found = await call.run(iam.GetPolicy(name), if_missing=_NO_SUCH_POLICY)
+    except MinioError as error:
+        if name != _DIAGNOSTICS or error.code != _NO_SUCH_POLICY:
+            raise
+        if to_attach:
+            await call.run(iam.SetPolicy(name, _DIAGNOSTICS_DOCUMENT))
+        return json.loads(_DIAGNOSTICS_DOCUMENT)
+    return json.loads(found.document)
 
 
 async def _get_policy(call: MinioCall) -> object:
@@ -57,8 +70,8 @@ async def _get_policy(call: MinioCall) -> object:
 
 
 async def _list_policies(call: MinioCall) -> object:
-    names = [one.policy for one in await call.run(iam.ListPolicies())]
-    return {name: await _read_policy(call, name) for name in names}
+    names = {_DIAGNOSTICS, *(one.policy for one in await call.run(iam.ListPolicies()))}
+    return {name: await _read_policy(call, name) for name in sorted(names)}
 
 
 async def _associate(call: MinioCall, *, attaches: bool) -> object:
@@ -97,18 +110,20 @@ async def _change_policies(
 ) -> None:
     """Attaches before it detaches, so that no Deny lapses. If a policy is missing, it changes nothing."""
     for name in attached:
-        await _read_policy(call, name)
+        await _read_policy(call, name, to_attach=True)
+    subject = holder.group or user_name_for(holder.user)
     attach = iam.AttachPolicy if holder.user else groups.AttachGroupPolicy
     detach = iam.DetachPolicy if holder.user else groups.DetachGroupPolicy
     for name in attached:
-        await call.run(attach(holder.user or holder.group, name))
+        await call.run(attach(subject, name))
     for name in detached:
-        await call.run(detach(holder.user or holder.group, name))
+        await call.run(detach(subject, name))
 
 
 async def _list_entities(call: MinioCall) -> object:
     """Returns the policies of the named users and groups, and the holders of the named policies or of all."""
     users, all_groups = await call.run(iam.ListUsers()), await call.run(groups.ListGroups())
+    names = await minio_user_names(call)
     of_users, of_groups, policies = (call.parameters(name) for name in ("user", "group", "policy"))
     if not (of_users or of_groups or policies):
         policies = [one.policy for one in await call.run(iam.ListPolicies())]
@@ -120,7 +135,7 @@ async def _list_entities(call: MinioCall) -> object:
     holders = [
         {
             "policy": name,
-            "users": [one.user for one in users if name in one.policies] or None,
+            "users": [names[one.user] for one in users if name in one.policies] or None,
             "groups": [one.group for one in all_groups if name in one.policies] or None,
         }
         for name in sorted(policies)
@@ -129,12 +144,12 @@ async def _list_entities(call: MinioCall) -> object:
         "timestamp": call.received,
         "userMappings": [
             {
-                "user": one.user,
+                "user": names[one.user],
                 "policies": one.policies or None,
                 "memberOfMappings": [held[name] for name in one.groups if name in held],
             }
             for one in users
-            if one.user in of_users
+            if names[one.user] in of_users
         ],
         "groupMappings": [held[name] for name in of_groups if name in held],
         "policyMappings": [one for one in holders if one["users"] or one["groups"]],

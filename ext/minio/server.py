@@ -17,6 +17,7 @@ from ext.identity.credentials import NodeCredential
 from ext.minio.access_keys import MINIO_KEY_OPERATIONS
 from ext.minio.calls import MinioCall, MinioError, MinioOperation, minio_time
 from ext.minio.capacity import MINIO_CAPACITY_OPERATIONS
+from ext.minio.configuration import MINIO_CONFIGURATION_OPERATIONS
 from ext.minio.encryption import NONCE_BYTES, SALT_BYTES, decrypt_message, encrypt_message
 from ext.minio.policies import MINIO_POLICY_OPERATIONS
 from ext.minio.users import MINIO_USER_OPERATIONS
@@ -43,6 +44,7 @@ _OPERATIONS = {
         *MINIO_POLICY_OPERATIONS,
         *MINIO_KEY_OPERATIONS,
         *MINIO_CAPACITY_OPERATIONS,
+        *MINIO_CONFIGURATION_OPERATIONS,
     )
 }
 _CODES = {
@@ -62,11 +64,12 @@ _REPLACEMENTS = {
     "accountinfo": "`storectl bucket list`",
     "storageinfo": "`storectl drive list`",
     "idp": "`storectl oidc`",
-    "config": "the configuration file and `storectl config show`",
+    "config": "the configuration file, `storectl config show` and `storectl target`",
     "kms": "`storectl encryption-key`",
     "export": "`storectl export`",
     "import": "`storectl apply` or `storectl migrate --iam-export`",
-    "service": "`storectl node maintenance` and your service manager",
+    "tier": "`storectl tier`",
+    "job": "`storectl migrate`, replication or lifecycle rules",
     "pools": "`storectl drive` and `storectl node`",
     "rebalance": "`storectl layout`",
     "remote-target": "`storectl remote`",

@@ -1,4 +1,4 @@
-"""Handles `mc admin user` and `mc admin group`. A user of MinIO is a user with an access key of the same name."""
+"""Handles `mc admin user` and `mc admin group`. A user of MinIO is a user with an access key of that name."""
 
 from contextlib import suppress
 from typing import Literal
@@ -7,6 +7,7 @@ from cluster.access.records import check_given_key
 from cluster.admin.api import groups, iam
 from cluster.admin.api.base import AdminError, Name
 from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+from ext.minio.names import MinioUserNames, user_name_for
 
 NO_SUCH_USER, NO_SUCH_GROUP = "XMinioAdminNoSuchUser", "XMinioAdminNoSuchGroup"
 
@@ -23,10 +24,23 @@ class _MemberChange(MinioBody, frozen=True):
     is_remove: bool = False
 
 
+async def minio_user_names(call: MinioCall) -> MinioUserNames:
+    """Returns the names to show. A caller who may not list access keys sees our own. Raises AdminError."""
+    keys = (
+        [] if call.caller.refusal_of(iam.ListAccessKeys) else await call.run(iam.ListAccessKeys())
+    )
+    return MinioUserNames((key.user, key.access_key) for key in keys if is_main_key(key))
+
+
+def is_main_key(key: iam.AccessKeyInfo) -> bool:
+    """Returns whether an access key is what MinIO calls a user, and not a service account."""
+    return user_name_for(key.access_key) == key.user
+
+
 async def find_user(call: MinioCall, name: str) -> iam.UserInfo:
-    """Returns a user. Raises AdminError."""
+    """Returns the user who has this name in MinIO. Raises AdminError."""
     for user in await call.run(iam.ListUsers()):
-        if user.user == name:
+        if user.user == user_name_for(name):
             return user
     raise MinioError(404, NO_SUCH_USER, f"there is no user {name}")
 
@@ -52,22 +66,23 @@ async def ensure_exists(call: MinioCall, request: iam.AddUser | groups.AddGroup)
 
 async def _add_user(call: MinioCall) -> None:
     """Creates a user, or sets its secret and its status. An unchanged secret keeps its sessions."""
-    name, new = call.parameter("accessKey"), call.decode(_NewUser)
-    check_given_key(name, new.secret_key)
+    key_id, new = call.parameter("accessKey"), call.decode(_NewUser)
+    check_given_key(key_id, new.secret_key)
+    name = user_name_for(key_id)
     owners = {key.access_key: key.user for key in await call.run(iam.ListAccessKeys())}
-    if owners.get(name, name) != name:
-        raise AdminError(400, f"the access key {name} belongs to user {owners[name]}")
+    if owners.get(key_id, name) != name:
+        raise AdminError(400, f"the access key {key_id} belongs to user {owners[key_id]}")
     # Such a user was not made by `mc admin user add`. It may hold the service accounts of a former root.
-    if name not in owners and name in owners.values():
+    if key_id not in owners and name in owners.values():
         raise AdminError(
             400, f"user {name} exists with other access keys: use `storectl key create`"
         )
     is_new = await ensure_exists(call, iam.AddUser(name))
     if new.status == "disabled":
         await call.run(iam.DisableUser(name))
-    if name not in owners:
+    if key_id not in owners:
         try:
-            await call.run(iam.CreateAccessKey(name, name, new.secret_key))
+            await call.run(iam.CreateAccessKey(name, key_id, new.secret_key))
         except AdminError:
             # Another job may be adding the same user. Otherwise a refusal leaves no user without a key.
             if all(key.user != name for key in await call.run(iam.ListAccessKeys())):
@@ -75,25 +90,28 @@ async def _add_user(call: MinioCall) -> None:
                     if is_new:
                         await call.run(iam.RemoveUser(name))
                 raise
-            if not await call.run(iam.CompareSecret("key", name, new.secret_key)):
+            if not await call.run(iam.CompareSecret("key", key_id, new.secret_key)):
                 raise
-    elif not await call.run(iam.CompareSecret("key", name, new.secret_key)):
-        await call.run(iam.RotateAccessKey(name, new.secret_key))
+    elif not await call.run(iam.CompareSecret("key", key_id, new.secret_key)):
+        await call.run(iam.RotateAccessKey(key_id, new.secret_key))
     if new.status == "enabled" and not is_new:
         await call.run(iam.EnableUser(name))
 
 
 async def _remove_user(call: MinioCall) -> None:
-    await call.run(iam.RemoveUser(call.parameter("accessKey")), if_missing=NO_SUCH_USER)
+    await call.run(
+        iam.RemoveUser(user_name_for(call.parameter("accessKey"))), if_missing=NO_SUCH_USER
+    )
 
 
 async def _switch_user(call: MinioCall) -> None:
     kind = iam.EnableUser if _enables(call) else iam.DisableUser
-    await call.run(kind(call.parameter("accessKey")), if_missing=NO_SUCH_USER)
+    await call.run(kind(user_name_for(call.parameter("accessKey"))), if_missing=NO_SUCH_USER)
 
 
 async def _list_users(call: MinioCall) -> object:
-    return {user.user: _describe_user(user) for user in await call.run(iam.ListUsers())}
+    names = await minio_user_names(call)
+    return {names[user.user]: _describe_user(user) for user in await call.run(iam.ListUsers())}
 
 
 async def _get_user(call: MinioCall) -> object:
@@ -111,7 +129,7 @@ def _describe_user(user: iam.UserInfo) -> object:
 async def _change_members(call: MinioCall) -> None:
     """Adds members to a group, which it creates, or removes members. Removing no members removes the group."""
     change = call.decode(_MemberChange)
-    name, members = change.group, set(change.members or ())
+    name, members = change.group, set(map(user_name_for, change.members or ()))
     for missing in sorted(members - {user.user for user in await call.run(iam.ListUsers())}):
         raise MinioError(404, NO_SUCH_USER, f"there is no user {missing}")
     if not change.is_remove:
@@ -141,10 +159,11 @@ async def _list_groups(call: MinioCall) -> object:
 
 async def _get_group(call: MinioCall) -> object:
     group = await find_group(call, call.parameter("group"))
+    names = await minio_user_names(call)
     return {
         "name": group.group,
         "status": "disabled" if group.disabled else "enabled",
-        "members": group.members,
+        "members": [names[member] for member in group.members],
         "policy": ",".join(group.policies),
     }
 

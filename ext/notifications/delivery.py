@@ -5,14 +5,14 @@ The feed decides which node does this for which erasure set, and when a batch is
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 
 import msgspec
 import trio
 
 from cluster.access.registries import RegistryEntry
-from cluster.base.errors import ClusterError, NotFoundError
+from cluster.base.errors import ClusterError
 from cluster.base.meters import CounterMeter, HistogramMeter
 from cluster.base.supervision import Background, run_for_each
 from cluster.feed.model import ObjectChange, SubscriberUnavailableError
@@ -20,7 +20,7 @@ from cluster.node.core import Core
 from ext.notifications.api import TargetSettings
 from ext.notifications.attempts import DeliveryAttempts
 from ext.notifications.dead_letters import DeadLetters
-from ext.notifications.events import events_of, notification_of
+from ext.notifications.messages import MessageMaker
 from ext.notifications.rules import PENDING
 from ext.notifications.senders.base import (
     PARALLEL_SENDS,
@@ -120,10 +120,10 @@ class TargetStates:
 
 
 class Deliveries:
-    """The deliveries of one node. `region` is what the messages name."""
+    """The deliveries of one node."""
 
-    def __init__(self, core: Core, region: str, states: TargetStates) -> None:
-        self._core, self._region, self._emit = core, region, core.runtime.emit
+    def __init__(self, core: Core, messages: MessageMaker, states: TargetStates) -> None:
+        self._core, self._messages, self._emit = core, messages, core.runtime.emit
         self._states = states
 
     async def run(self) -> None:
@@ -148,7 +148,7 @@ class Deliveries:
         target, batch = self._states.of(entry), _Batch()
         try:
             async with self._use_sender(background, target) as sender:
-                await self._send_all(target, sender, await self._prepare(changes), batch)
+                await self._send_all(target, sender, await self._messages.make(changes), batch)
             if not batch.is_down:  # or they would be set aside again with each attempt
                 await self._set_aside(name, batch.refused)
         except (ClusterError, TargetDownError) as error:
@@ -159,25 +159,6 @@ class Deliveries:
         if target.attempts.suggest_outage:
             await trio.sleep(target.attempts.take_pause())
         return [change for change in changes if change not in batch.finished]
-
-    async def _prepare(
-        self, changes: Sequence[ObjectChange]
-    ) -> list[tuple[ObjectChange, Notification]]:
-        one_of_each_bucket = {change.bucket_id: change for change in changes}
-        owners = {key: await self._find_owner(one) for key, one in one_of_each_bucket.items()}
-        events = await events_of(changes, self._core.key_encryption_keys)
-        return [
-            (one, notification_of(one, event, region=self._region, owner=owners[one.bucket_id]))
-            for one, event in zip(changes, events, strict=True)
-        ]
-
-    async def _find_owner(self, change: ObjectChange) -> str:
-        """Returns the account of a change's bucket, or "" if that was deleted. It never changes."""
-        bucket = self._core.store.known_bucket(change.bucket)
-        if bucket is None or bucket.bucket_id != change.bucket_id:
-            with suppress(NotFoundError):
-                bucket = await self._core.store.get_bucket(change.bucket)
-        return bucket.owner if bucket and bucket.bucket_id == change.bucket_id else ""
 
     async def _send_all(
         self,

@@ -3,22 +3,22 @@
 Source: "Event notification types and destinations" and "Event message structure" in the Amazon S3 User Guide.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote_plus
 
-import msgspec
 import xxhash
 
 from cluster.feed.model import ObjectChange
 from cluster.register.records import ChangeKind
-from ext.notifications.api import ObjectEvent
-from ext.notifications.senders.base import Notification
+from ext.notifications.api import ObjectEvent, target_arn
+from ext.notifications.dialects import EventDialect, EventFacts
 from s3.encryption.digests import NO_CIPHER, DigestCipher, is_encrypted
 from s3.objects.causes import CauseName, decode_details
 from s3.objects.etags import ETagCodec
 from s3.objects.lock import date_text
-from s3.request import KeySource
+from s3.request import DEFAULT_S3_REGION, KeySource
 
 _CREATED, _MARKER = ChangeKind.CREATED, ChangeKind.MARKER
 _REMOVED, _UPDATED = ChangeKind.REMOVED, ChangeKind.UPDATED
@@ -52,8 +52,12 @@ def _patterns_for(event: str) -> set[str]:
     return {event} if group == "s3" else {event, f"{group}:*"}
 
 
-# What a filter may name: an event, or all events of a group, as in s3:ObjectCreated:*.
-EVENT_PATTERNS = frozenset[str]().union(*map(_patterns_for, EVENT_OF_CHANGE.values()))
+def patterns_of(events: Iterable[str]) -> frozenset[str]:
+    """Returns what a filter may name: one of the events, or all events of a group, as in s3:ObjectCreated:*."""
+    return frozenset[str]().union(*map(_patterns_for, events))
+
+
+EVENT_PATTERNS = patterns_of(EVENT_OF_CHANGE.values())
 
 
 def is_named_by(event: str, patterns: Collection[str]) -> bool:
@@ -73,13 +77,19 @@ def message_id_of(change: ObjectChange) -> str:
     return f"{change.sequencer.hex()}-{xxhash.xxh3_64_hexdigest(change.label.encode())}"
 
 
-def notification_of(
-    change: ObjectChange, event: ObjectEvent, *, region: str, owner: str
-) -> Notification:
-    """Returns the message for a target. `owner` is the account of the bucket."""
-    record = event_record(event, rule=change.label, region=region, owner=owner)
-    body = msgspec.json.encode({"Records": [record]})
-    return Notification(message_id_of(change), f"{event.bucket}/{event.key}", body)
+def _format_message(facts: EventFacts) -> dict[str, Any]:
+    region = facts.region or DEFAULT_S3_REGION
+    record = event_record(facts.event, rule=facts.change.label, region=region, owner=facts.owner)
+    return {"Records": [record]}
+
+
+OWN_DIALECT = EventDialect(
+    name="",
+    arn=re.compile(target_arn("([^:]+)", "([a-z]+)")),
+    arn_form=target_arn("NAME", "KIND"),
+    events=EVENT_OF_CHANGE,
+    message=_format_message,
+)
 
 
 def event_record(event: ObjectEvent, *, rule: str, region: str, owner: str) -> dict[str, Any]:
@@ -119,7 +129,8 @@ def _event_of(change: ObjectChange, cipher: DigestCipher) -> ObjectEvent:
     etag = ETagCodec(change.bucket, cipher).for_client(change.key, change.etag)
     caller = "/".join(filter(None, (details.account, details.user)))
     return ObjectEvent(
-        name=EVENT_OF_CHANGE[change.kind, change.cause],
+        # Only the rules of another dialect select a change for which S3 has no event.
+        name=EVENT_OF_CHANGE.get((change.kind, change.cause), change.cause),
         bucket=change.bucket,
         key=change.key.decode(),
         time_ms=change.time_ms,

@@ -9,13 +9,14 @@ from ext.api import Extension
 from ext.metrics.collector import collector_of
 from ext.notifications.api import WatchBucket
 from ext.notifications.delivery import Deliveries, TargetStates
+from ext.notifications.dialects import EventDialect
 from ext.notifications.listening import listen_operation
+from ext.notifications.messages import MessageMaker
 from ext.notifications.operations import sample_targets, target_operations
 from ext.notifications.overflow import target_queue_owners
 from ext.notifications.s3_operations import NOTIFICATION_OPERATIONS
 from ext.notifications.watching import FindChanges, RecentChanges, answer_watch
 from ext.site import SiteOfProcess
-from s3.request import DEFAULT_S3_REGION
 
 
 def setup_notifications() -> Extension:
@@ -25,8 +26,9 @@ def setup_notifications() -> Extension:
     async def deliver(node: Node, _emit: Emit) -> None:
         collector_of(node).add_source("notifications", partial(sample_targets, node.core))
         node.core.feed.add_owners(target_queue_owners(node.core))
-        region = (await site.find()).context.region or DEFAULT_S3_REGION
-        await Deliveries(node.core, region, states).run()
+        context = (await site.find()).context
+        messages = MessageMaker(node.core, context.region, context.contributed(EventDialect))
+        await Deliveries(node.core, messages, states).run()
 
     return Extension(
         s3_operations=[*NOTIFICATION_OPERATIONS, listen_operation(site.find)],

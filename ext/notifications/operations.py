@@ -24,7 +24,7 @@ from cluster.base.meters import GaugeMeter
 from cluster.feed.limit import overflow_counts
 from cluster.layout.forks import require_turned_on
 from cluster.node.core import Core
-from cluster.objects.model import Bucket
+from cluster.objects.model import Bucket, Resubscribe
 from ext.metrics.status import Sample
 from ext.notifications import api
 from ext.notifications.dead_letters import DEAD, DeadLetters, drain_queue
@@ -227,8 +227,12 @@ async def _remove(context: AdminContext, request: api.RemoveTarget) -> None:
 async def _remove_rules(core: Core, bucket: Bucket, target: str) -> None:
     before = rules_of(bucket)
     others = tuple(rule for rule in before if rule.target != target)
+    queues = {PENDING + rule.target for rule in others}
+    kept = Resubscribe(
+        PENDING, tuple(one for one in bucket.subscriptions if one.subscriber in queues)
+    )
     with suppress(NotFoundError):
-        await write_notification_rules(core.store, bucket, others, instead_of=before)
+        await write_notification_rules(core.store, bucket, others, kept, instead_of=before)
 
 
 def _users_of(target: str, buckets: Sequence[Bucket]) -> list[Bucket]:

@@ -4,7 +4,6 @@ Source: PutBucketNotificationConfiguration in the Amazon S3 API Reference, and "
 destinations" in the User Guide.
 """
 
-import re
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -14,7 +13,8 @@ from cluster.objects.model import Bucket
 from cluster.register.changes import Resubscribe, Subscription
 from cluster.register.records import ChangeKind
 from ext.notifications.api import target_arn
-from ext.notifications.events import EVENT_OF_CHANGE, EVENT_PATTERNS, is_named_by
+from ext.notifications.dialects import EventDialect, find_dialect, label_of
+from ext.notifications.events import OWN_DIALECT, is_named_by, patterns_of
 from s3.buckets.extension_settings import ExtensionSetting
 from s3.errors import S3Error, invalid_argument
 from s3.protocol.documents import parse_document
@@ -24,12 +24,11 @@ PENDING = "notify:"  # with the name of a target, the name of its queue in the c
 MAX_NOTIFICATION_RULES = 100
 # Of the ids, prefixes and suffixes of all rules. Every request reads them, and a write stores the ids that it matches.
 MAX_NOTIFICATION_BYTES = 8192
-_ARN = re.compile(r"arn:storectl:sqs::([^:]+):([a-z]+)")
 _MAX_ID_LENGTH = 255
 
 
 class NotificationRule(msgspec.Struct, frozen=True, array_like=True):
-    """One QueueConfiguration. `events` are members of EVENT_PATTERNS."""
+    """One QueueConfiguration. `foreign_arn` is the ARN as it was written, if that chose another dialect."""
 
     id: str
     target: str
@@ -37,11 +36,21 @@ class NotificationRule(msgspec.Struct, frozen=True, array_like=True):
     events: tuple[str, ...]
     prefix: str = ""
     suffix: str = ""
+    foreign_arn: str = ""
 
     @property
     def arn(self) -> str:
         """The ARN of the target."""
-        return target_arn(self.target, self.kind)
+        return self.foreign_arn or target_arn(self.target, self.kind)
+
+    @property
+    def dialect(self) -> str:
+        """The name of its EventDialect."""
+        return self.foreign_arn and self.foreign_arn.split(":")[1]
+
+    def repeats(self, other: "NotificationRule") -> bool:
+        """Returns whether two rules differ only in their ids."""
+        return msgspec.structs.replace(self, id=other.id) == other
 
 
 class NotificationRules(msgspec.Struct, frozen=True, array_like=True):
@@ -59,15 +68,26 @@ def rules_of(bucket: Bucket) -> tuple[NotificationRule, ...]:
     return () if stored is None else stored.rules
 
 
-def parse_notification_rules(body: bytes) -> tuple[NotificationRule, ...]:
-    """Parses a NotificationConfiguration. A rule without an id gets its number. Raises S3Error."""
+def parse_notification_rules(
+    body: bytes, dialects: Sequence[EventDialect] = ()
+) -> tuple[NotificationRule, ...]:
+    """Parses a NotificationConfiguration. A rule without an id gets its number. Raises S3Error.
+
+    A rule of another dialect is left out if it has no id and repeats an earlier one. Jobs add theirs at every start.
+    """
     found = parse_document(body, "NotificationConfiguration").all("QueueConfiguration")
     if len(found) > MAX_NOTIFICATION_RULES:
         raise S3Error("InvalidArgument", f"A bucket may have {MAX_NOTIFICATION_RULES} rules.")
     ids = [one.get("Id") for one in found]
     free = (name for n in range(1, 2 * len(ids) + 1) if (name := f"rule-{n}") not in ids)
     rules = tuple(
-        _parse_rule(one, name or next(free)) for one, name in zip(found, ids, strict=True)
+        _parse_rule(one, name or next(free), (OWN_DIALECT, *dialects))
+        for one, name in zip(found, ids, strict=True)
+    )
+    rules = tuple(
+        rule
+        for index, rule in enumerate(rules)
+        if ids[index] or not rule.dialect or not any(map(rule.repeats, rules[:index]))
     )
     if len({rule.id for rule in rules}) < len(rules):
         raise S3Error("InvalidArgument", "Each rule must have an Id of its own.")
@@ -83,44 +103,61 @@ def notification_xml(rules: Sequence[NotificationRule]) -> str:
     return "".join(f"<QueueConfiguration>{_rule_xml(rule)}</QueueConfiguration>" for rule in rules)
 
 
-def subscriptions_for(rules: Sequence[NotificationRule]) -> Resubscribe:
-    """Returns what makes the change feed record exactly the events of these rules, labelled with their ids."""
+def subscriptions_for(
+    rules: Sequence[NotificationRule], dialects: Sequence[EventDialect]
+) -> Resubscribe:
+    """Returns what makes the change feed record exactly the events of these rules, whose dialects must be given."""
     subscriptions = []
     for rule in rules:
-        causes = defaultdict[ChangeKind, list[str]](list)
-        for (kind, cause), event in EVENT_OF_CHANGE.items():
+        dialect = find_dialect((OWN_DIALECT, *dialects), rule.dialect)
+        assert dialect is not None
+        causes, label = defaultdict[ChangeKind, list[str]](list), label_of(dialect.name, rule.id)
+        for (kind, cause), event in dialect.events.items():
             if is_named_by(event, rule.events):
                 causes[kind].append(cause)
         filters = rule.prefix.encode(), rule.suffix.encode()
         subscriptions += [
-            Subscription(PENDING + rule.target, rule.id, (kind,), tuple(names), *filters)
+            Subscription(PENDING + rule.target, label, (kind,), tuple(names), *filters)
             for kind, names in causes.items()
         ]
     return Resubscribe(PENDING, tuple(subscriptions))
 
 
-def _parse_rule(node: Element, rule_id: str) -> NotificationRule:
+def _parse_rule(node: Element, rule_id: str, dialects: Sequence[EventDialect]) -> NotificationRule:
     if len(rule_id) > _MAX_ID_LENGTH:
         raise S3Error("InvalidArgument", f"An Id may have {_MAX_ID_LENGTH} characters.")
     arn, events = node.get("Queue"), [one.text.strip() for one in node.all("Event")]
     if arn is None or not events:
         raise S3Error("MalformedXML", "A QueueConfiguration needs a Queue and an Event.")
-    named = _ARN.fullmatch(arn)
-    if named is None:
-        form = target_arn("NAME", "KIND")
-        raise invalid_argument("Queue", arn, f"The ARN of a target has the form {form}.")
-    for event in events:
-        if event not in EVENT_PATTERNS:
-            raise invalid_argument(
-                "Event", event, f"The event {event} is not supported for notifications."
-            )
+    dialect, target, kind = _parse_arn(arn, dialects)
+    _check_events(events, dialect)
     filters: dict[str, str] = {}
     for one in node.child("Filter").child("S3Key").all("FilterRule"):
         name, value = (one.get("Name") or "").lower(), one.child("Value").text
         if name not in {"prefix", "suffix"} or name in filters:
             raise invalid_argument("Name", name, "A filter may have one prefix and one suffix.")
         filters[name] = value
-    return NotificationRule(rule_id, named[1], named[2], tuple(dict.fromkeys(events)), **filters)
+    named, foreign_arn = tuple(dict.fromkeys(events)), arn if dialect.name else ""
+    return NotificationRule(rule_id, target, kind, named, **filters, foreign_arn=foreign_arn)
+
+
+def _parse_arn(arn: str, dialects: Sequence[EventDialect]) -> tuple[EventDialect, str, str]:
+    for dialect in dialects:
+        if named := dialect.arn.fullmatch(arn):
+            return dialect, named[1], named[2]
+    forms = ", or ".join(dialect.arn_form for dialect in dialects)
+    raise invalid_argument("Queue", arn, f"The ARN of a target has the form {forms}.")
+
+
+def _check_events(events: Sequence[str], dialect: EventDialect) -> None:
+    sent = patterns_of(dialect.events.values())
+    accepted = sent if sent.isdisjoint(events) else sent | dialect.never_sent
+    for event in events:
+        if event not in accepted:
+            problem = f"The event {event} is not supported for notifications."
+            if event.startswith("s3:ObjectAccessed:"):
+                problem += " Reads appear in the access log. With mc, add --event put,delete."
+            raise invalid_argument("Event", event, problem)
 
 
 def _rule_xml(rule: NotificationRule) -> str:

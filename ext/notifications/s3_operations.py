@@ -2,8 +2,12 @@
 
 from collections.abc import Sequence
 
+import msgspec
+
 from cluster.base.errors import UnavailableError
-from cluster.objects.model import Bucket, Objects
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.objects.model import Bucket, Objects, Resubscribe
+from ext.notifications.dialects import EventDialect
 from ext.notifications.rules import (
     NOTIFICATIONS,
     NotificationRule,
@@ -25,10 +29,19 @@ from s3.request import Context, Parsed, S3Request, find_bucket
 _MAX_BODY_BYTES = 64 * 1024
 
 
+class EventsNeverSent(msgspec.Struct, frozen=True):
+    """Event: a new rule names events that this store does not have. Its other events are sent."""
+
+    bucket: str
+    events: str
+    advice: str = "reads cause no notifications here, but appear in the bucket's access log"
+
+
 async def write_notification_rules(
     objects: Objects,
     bucket: Bucket,
     rules: tuple[NotificationRule, ...],
+    subscriptions: Resubscribe,
     *,
     instead_of: tuple[NotificationRule, ...] | None = None,
 ) -> None:
@@ -42,11 +55,12 @@ async def write_notification_rules(
             raise UnavailableError(f"the rules of bucket {bucket.name} have changed: try again")
         return NOTIFICATIONS.set_to(NotificationRules(rules) if rules else None)(settings)
 
-    await objects.change_bucket(bucket, change_settings(change), subscriptions_for(rules))
+    await objects.change_bucket(bucket, change_settings(change), subscriptions)
 
 
 async def _put_configuration(context: Context, request: S3Request) -> Response:
-    rules = parse_notification_rules(await request.body().read_all(_MAX_BODY_BYTES))
+    dialects = context.contributed(EventDialect)
+    rules = parse_notification_rules(await request.body().read_all(_MAX_BODY_BYTES), dialects)
     bucket = await find_bucket(request)
     targets = await context.find_registered(TARGETS.name, TARGETS.settings)
     for rule in rules:
@@ -58,7 +72,15 @@ async def _put_configuration(context: Context, request: S3Request) -> Response:
                 "with `storectl target add`."
             )
             raise invalid_argument("Queue", rule.arn, problem)
-    await write_notification_rules(context.objects, bucket, rules)
+        if rule.dialect and not context.has_level(SECOND_LEVEL):
+            problem = "An ARN of this form needs `storectl cluster upgrade`."
+            raise invalid_argument("Queue", rule.arn, problem)
+    await write_notification_rules(
+        context.objects, bucket, rules, subscriptions_for(rules, dialects)
+    )
+    named = {event for rule in rules for event in rule.events}
+    if silent := {event for one in dialects for event in one.never_sent & named}:
+        context.emit(EventsNeverSent(bucket.name, " ".join(sorted(silent))))
     return Response(status=200)
 
 

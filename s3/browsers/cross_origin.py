@@ -7,15 +7,18 @@ from s3.buckets.lookup import BucketLookup
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
 from s3.protocol.messages import RequestHead, Response
+from s3.request import DefaultCors
 
 Fields = list[tuple[bytes, bytes]]
 
 
 class CorsHandler:
-    """Looks up the CORS rules of buckets, and applies them to requests."""
+    """Looks up the CORS rules of buckets, and applies them to requests. `default` applies where there are none."""
 
-    def __init__(self, buckets: BucketLookup, objects: Objects) -> None:
-        self._buckets, self._objects = buckets, objects
+    def __init__(
+        self, buckets: BucketLookup, objects: Objects, default: DefaultCors | None
+    ) -> None:
+        self._buckets, self._objects, self._default = buckets, objects, default
 
     async def answer_preflight(self, head: RequestHead, bucket: str | None) -> Response:
         """Answers an OPTIONS request, or raises an S3Error that does not reveal whether the bucket exists."""
@@ -26,6 +29,10 @@ class CorsHandler:
         if not method:
             raise S3Error("BadRequest", "Invalid Access-Control-Request-Method: null")
         rules = await self._find_rules(bucket)
+        if rules == () and self._default is not None:
+            if not (headers := self._default(head)):
+                raise S3Error("AccessForbidden")
+            return Response(status=204, headers=[*headers, VARY])
         if not rules:
             raise S3Error("AccessForbidden", "CORSResponse: CORS is not enabled for this bucket.")
         asked = head.headers.get(b"access-control-request-headers") or ""
@@ -38,24 +45,29 @@ class CorsHandler:
     async def headers_for(self, head: RequestHead, bucket: str | None) -> Fields:
         """Returns the CORS headers for the response to a request that has an Origin header."""
         origin = head.headers.get(b"origin") or ""
-        if head.method == "OPTIONS" or not (rules := await self._find_rules(bucket)):
+        if head.method == "OPTIONS" or (rules := await self._find_rules(bucket)) is None:
             return []
+        if not rules:
+            return [*(self._default(head) if origin else ()), VARY] if self._default else []
         # This header overrides the method, although browsers send it only in preflight requests.
         method = head.headers.get(b"access-control-request-method") or head.method
         return [*(cors_headers(rules, origin, method) if origin else ()), VARY]
 
     def vary_for(self, bucket: str | None) -> Fields:
-        """Returns Vary for the response to a request without Origin, if the bucket has CORS rules.
+        """Returns Vary for the response to a request without Origin, if one with it might get CORS headers.
 
         Otherwise a cache would serve that response to pages, without their CORS headers (Fetch standard, "CORS protocol
         and HTTP caches"). The operation has just looked the bucket up, so this reads nothing.
         """
+        if self._default is not None:
+            return [VARY]
         known = None if bucket is None else self._objects.known_bucket(bucket)
         return [VARY] if known is not None and settings_of(known).cors else []
 
-    async def _find_rules(self, bucket: str | None) -> tuple[CorsRule, ...]:
+    async def _find_rules(self, bucket: str | None) -> tuple[CorsRule, ...] | None:
+        """Returns None if the rules are unknown, in which case the default must not replace them."""
         try:
             found = await self._buckets.find(bucket)
         except ClusterError:
-            return ()  # the operation itself reports the error
+            return None  # the operation itself reports the error
         return () if found is None else settings_of(found).cors

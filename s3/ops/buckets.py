@@ -1,7 +1,7 @@
 """Operations that create, list and delete buckets, and the fixed responses for unsupported configurations."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -56,12 +56,18 @@ NOT_CONFIGURED = {
 
 async def list_buckets(context: Context, request: S3Request) -> Response:
     """ListBuckets. Buckets are sorted by name, and the continuation token is the last name returned."""
-    owner, query = request.identity.owner, request.query
+    found = await find_own_buckets(
+        context, request, lambda name: request.access.allows(Need(request.target.action, name))
+    )
+    return bucket_list_response(context, request, found)
+
+
+async def find_own_buckets(
+    context: Context, request: S3Request, is_shown: Callable[[str], bool]
+) -> list[Bucket]:
+    """Returns the buckets of the caller's account for ListBuckets: more than its limit, unless these are all."""
+    owner, query, limit = request.identity.owner, request.query, _bucket_limit(request)
     prefix, after = query.get("prefix"), query.get("continuation-token") or ""
-    limit_text = query.get("max-buckets")
-    limit = parse_count(limit_text, "max-buckets") if limit_text else _MAX_BUCKETS
-    if not 1 <= limit <= _MAX_BUCKETS:
-        raise invalid_argument("max-buckets", limit_text)
     region = partial(_region_of, context, request)
     found: list[Bucket] = []
     wanted = min(max(limit + 1, _LEAST_READ), _MOST_READ)
@@ -75,11 +81,18 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
             if bucket.owner == owner
             and bucket_owner_id(bucket) == request.identity.owner_id
             and query.get("bucket-region") in {None, "", region(bucket)}
-            and request.access.allows(Need(request.target.action, bucket.name))
+            and is_shown(bucket.name)
         ]
         if len(page) < wanted:
             break
         after = page[-1].name
+    return found
+
+
+def bucket_list_response(context: Context, request: S3Request, found: Sequence[Bucket]) -> Response:
+    """Formats the result of `find_own_buckets`."""
+    owner, limit = request.identity.owner, _bucket_limit(request)
+    region = partial(_region_of, context, request)
     rows = [
         f"<Bucket>{element('Name', bucket.name)}{element('CreationDate', timestamp(bucket.created_ms))}"
         f"{element('BucketRegion', region(bucket))}</Bucket>"
@@ -88,8 +101,16 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
     xml = f"<Owner>{account_xml(owner)}</Owner><Buckets>{''.join(rows)}</Buckets>"
     if len(found) > limit:
         xml += element("ContinuationToken", found[limit - 1].name)
-    xml += element("Prefix", prefix)
+    xml += element("Prefix", request.query.get("prefix"))
     return xml_response("ListAllMyBucketsResult", xml)
+
+
+def _bucket_limit(request: S3Request) -> int:
+    limit_text = request.query.get("max-buckets")
+    limit = parse_count(limit_text, "max-buckets") if limit_text else _MAX_BUCKETS
+    if not 1 <= limit <= _MAX_BUCKETS:
+        raise invalid_argument("max-buckets", limit_text)
+    return limit
 
 
 class CreateBucket(Parsed, frozen=True):
