@@ -57,6 +57,13 @@ export const ROUTES = [
     load: () => import("./targets/page.js"),
   },
   {
+    path: "/remotes",
+    title: "Remotes and tiers",
+    icon: "globe",
+    action: "admin:ListRemotes",
+    load: () => import("./remotes/page.js"),
+  },
+  {
     path: "/logs",
     title: "Logs",
     icon: "logs",

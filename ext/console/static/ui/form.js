@@ -63,6 +63,16 @@ export function formValues(container) {
   return Object.fromEntries(given.map((input) => [input.name, valueOf(input)]));
 }
 
+/** Returns the words of a value, which spaces or commas separate. */
+export function words(value) {
+  return value.match(/[^\s,]+/g) ?? [];
+}
+
+/** Returns the value of an input, or `shown` if that was not edited. An input drops line breaks. */
+export function unlessUnchanged(value, shown) {
+  return value === shown?.replace(/[\r\n]/g, "") ? shown : value;
+}
+
 function labelled(label, hint, input) {
   input.id ||= uniqueId();
   if (hint) input.setAttribute("aria-describedby", `${input.id}-hint`);

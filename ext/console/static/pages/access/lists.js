@@ -5,7 +5,7 @@ import { h } from "../../lib/dom.js";
 import { may } from "../../lib/session.js";
 import { button, copyButton } from "../../ui/button.js";
 import { editDialog, report } from "../../ui/edit.js";
-import { checkbox, field } from "../../ui/form.js";
+import { checkbox, field, textarea } from "../../ui/form.js";
 import { badge, card } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 
@@ -51,6 +51,25 @@ export function secretField(label, value) {
     field(label, { value, readonly: true, class: "mono", onfocus }),
     copyButton(value, { label: `Copy the ${label.toLowerCase()}`, iconOnly: true }),
   );
+}
+
+/** Returns the input `accounts`, for those that may use a target or a remote. */
+export function accountsField(accounts) {
+  return field("Further accounts that may use it", {
+    name: "accounts",
+    value: accounts?.join(" "),
+    hint: "Separated by spaces. The account root always may.",
+  });
+}
+
+/** Returns the input `ca_certificates`, for the TLS of a target or a remote. */
+export function authoritiesField(value) {
+  return textarea("Certificate authorities", {
+    name: "ca_certificates",
+    rows: 2,
+    value,
+    hint: "In PEM. If this is empty, those of the system are trusted.",
+  });
 }
 
 /** Returns the menu item that disables or enables a "user", "group" or "key". */

@@ -2,7 +2,9 @@
 
 import { ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import { href } from "../../lib/router.js";
 import { children, textOf, xml } from "../../lib/s3.js";
+import { may } from "../../lib/session.js";
 import { checkbox, field, select } from "../../ui/form.js";
 import { listIfAllowed } from "../access/lists.js";
 import { rulesCard } from "./rules.js";
@@ -56,7 +58,9 @@ function filterOf(rule, name) {
 function form(rule, arns) {
   const [value, chosen] = [textOf(rule, "Queue"), rule ? eventsOf(rule) : ["s3:ObjectCreated:*"]];
   const event = (name) => checkbox(labelOf(name), { name, checked: chosen.includes(name) });
-  const hint = "An administrator adds targets, and gives you their ARNs.";
+  const hint = may("admin:ListTargets")
+    ? ["Targets are added under ", h("a", { href: href("/targets") }, "Event targets"), "."]
+    : "An administrator adds targets, and gives you their ARNs.";
   return [
     arns.length && (!rule || arns.includes(value))
       ? select("Target", { name: "arn", options: arns, value })

@@ -6,16 +6,23 @@ import { formatBytes, plural } from "../../lib/format.js";
 import { children, textOf, xml } from "../../lib/s3.js";
 import { checkbox, field } from "../../ui/form.js";
 import { badge } from "../../ui/layout.js";
+import { listIfAllowed } from "../access/lists.js";
 import { keyText } from "../objects/names.js";
-import { rulesCard } from "./rules.js";
-import { tiersCard } from "./tiers.js";
+import { filterXml, rulesCard } from "./rules.js";
+import {
+  buildTransitions,
+  describeTransition,
+  tiersOfBucket,
+  transitionInputs,
+} from "./transitions.js";
 
 /** Returns the content of the tab. */
-export function lifecycleTab(bucket, signal) {
-  return Promise.all([rules(bucket, signal), tiersCard(signal)]);
+export async function lifecycleTab(bucket, signal) {
+  const tiers = await listIfAllowed("admin:ListTiers", "/tiers", signal);
+  return [await rules(bucket, tiers, signal), tiersOfBucket(bucket, tiers)];
 }
 
-function rules(bucket, signal) {
+function rules(bucket, tiers, signal) {
   return rulesCard(bucket, signal, {
     title: "Lifecycle rules",
     description:
@@ -27,10 +34,10 @@ function rules(bucket, signal) {
     columns: [
       { title: "Rule", cell: (node) => name(parse(node)) },
       { title: "Applies to", cell: (node) => scope(parse(node)) },
-      { title: "Moves", cell: (node) => parse(node).transitions.map(transition) },
+      { title: "Moves", cell: (node) => parse(node).transitions.map(describeTransition) },
       { title: "Deletes", wide: true, cell: (node) => effects(parse(node)) },
     ],
-    form: (node) => form(parse(node)),
+    form: (node) => form(parse(node), tiers),
     build: (values, node) => build(values, parse(node)),
   });
 }
@@ -42,7 +49,7 @@ function parse(node) {
     id: textOf(node, "ID"),
     isEnabled: textOf(node, "Status") !== "Disabled",
     prefix: textOf(conditions, "Prefix"),
-    // The form has no inputs for these conditions, the transitions and the date, and keeps them.
+    // The form has no inputs for these conditions and the date, and keeps them.
     others: children(conditions, "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"),
     transitions: children(node, "Transition", "NoncurrentVersionTransition"),
     date: textOf(node, "Expiration", "Date"),
@@ -70,15 +77,6 @@ function condition(node) {
   return `${comparison} than ${formatBytes(Number(node.textContent))}`;
 }
 
-function transition(node) {
-  const what = node.localName === "Transition" ? "Objects" : "Old versions";
-  const [date, kept] = [textOf(node, "Date"), textOf(node, "NewerNoncurrentVersions")];
-  const days = Number(textOf(node, "Days") || textOf(node, "NoncurrentDays"));
-  const when = date ? `from ${date.slice(0, 10)} on` : `after ${plural(days, "day")}`;
-  const except = kept ? `, except for the newest ${kept}` : "";
-  return h("p", `${what} to ${textOf(node, "StorageClass")} ${when}${except}`);
-}
-
 function effects({ days, date, dropsMarkers, oldDays, oldKept, uploadDays }) {
   const after = (count) => `after ${plural(Number(count), "day")}`;
   const lines = [
@@ -92,7 +90,7 @@ function effects({ days, date, dropsMarkers, oldDays, oldKept, uploadDays }) {
   return lines.map((line) => line && h("p", line));
 }
 
-function form(rule) {
+function form(rule, tiers) {
   const count = (label, key, hint) =>
     field(label, { name: key, type: "number", min: 1, value: rule[key], hint });
   const others = rule.others.map((node) => [" Only those ", condition(node), "."]);
@@ -104,6 +102,7 @@ function form(rule) {
       placeholder: "All objects",
       hint: ["The rule applies to the keys that begin with it.", others],
     }),
+    transitionInputs(rule.transitions, tiers),
     count(
       "Delete objects after (days)",
       "days",
@@ -138,25 +137,19 @@ function build(values, { prefix, others, transitions, date }) {
       given("NewerNoncurrentVersions", "oldKept"),
     ),
     xml("AbortIncompleteMultipartUpload", given("DaysAfterInitiation", "uploadDays")),
-    ...transitions,
+    ...buildTransitions(transitions, values),
   ];
   if (!actions.some(Boolean))
-    throw new ApiError(400, "Choose at least one thing that the rule deletes.");
+    throw new ApiError(400, "Choose at least one thing that the rule moves or deletes.");
   if (values.oldKept && !values.oldDays)
     throw new ApiError(400, "Say after how many days old versions are deleted.");
   if (values.dropsMarkers && date && !values.days)
     throw new ApiError(400, "A rule with a date cannot remove delete markers. Add another rule.");
-  // An input drops line breaks, which would make the rule apply to other objects.
-  const isPrefixKept = values.prefix === prefix?.replace(/[\r\n]/g, "");
-  const conditions = [
-    xml("Prefix", (isPrefixKept ? prefix : values.prefix) || null),
-    ...others,
-  ].filter(Boolean);
   return xml(
     "Rule",
     xml("ID", values.id),
     xml("Status", values.isEnabled ? "Enabled" : "Disabled"),
-    xml("Filter", conditions.length > 1 ? xml("And", conditions) : conditions),
+    filterXml(values.prefix, prefix, others),
     actions,
   );
 }

@@ -47,7 +47,8 @@ export async function render({ signal }) {
   return [header, card({}, emptyState({ icon: "bucket", tone: "info", ...empty }))];
 }
 
-async function listBuckets(signal) {
+/** Resolves to the buckets that the caller may see, or to null if it may not list them. */
+export async function listBuckets(signal) {
   if (may("admin:ListAllBuckets")) return listAllBuckets(signal);
   try {
     const [list] = children((await s3("GET", { signal })).xml, "Buckets");

@@ -4,7 +4,6 @@ import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatCount, formatDuration, formatTime } from "../../lib/format.js";
 import { pollNow } from "../../lib/poll.js";
-import { children, textOf } from "../../lib/s3.js";
 import { may } from "../../lib/session.js";
 import { button } from "../../ui/button.js";
 import { badge, card } from "../../ui/layout.js";
@@ -12,7 +11,7 @@ import { live } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { toast } from "../../ui/toast.js";
 import { keyText } from "../objects/names.js";
-import { readSetting, settingCard } from "./configuration.js";
+import { replicationRules } from "./replication-rules.js";
 
 const POLL_SECONDS = 5;
 
@@ -21,9 +20,7 @@ export function replicationTab(bucket, signal) {
   const load = () => api.get("/replication", { bucket }, { signal });
   return Promise.all([
     may("admin:GetReplicationStatus") && live(signal, load, drawStatus, { seconds: POLL_SECONDS }),
-    settingCard("Replication rules", "They copy new versions to a bucket on a remote.", () =>
-      loadRules(bucket, signal),
-    ),
+    replicationRules(bucket, signal),
   ]);
 }
 
@@ -85,54 +82,4 @@ function resyncButton({ bucket, destination }) {
     pollNow();
   };
   return may("admin:ResyncReplication") && button("Resync", { onclick });
-}
-
-async function loadRules(bucket, signal) {
-  const root = (await readSetting(bucket, "replication", signal))?.xml;
-  const last = (arn) => arn.split(":").at(-1);
-  const destination = (rule) =>
-    `${last(textOf(root, "Role"))}/${last(textOf(rule, "Destination", "Bucket"))}`;
-  return {
-    content: table({
-      label: "Replication rules",
-      rows: children(root, "Rule"),
-      empty: h(
-        "p.muted",
-        "There are no rules. Add a remote with ",
-        h("code", "storectl remote add"),
-        ", and set rules with ",
-        h("code", "aws s3api put-bucket-replication"),
-        ".",
-      ),
-      columns: [
-        { title: "Rule", cell: name },
-        { title: "Applies to", wide: true, cell: scope },
-        { title: "Destination", cell: destination },
-      ],
-    }),
-  };
-}
-
-function name(rule) {
-  const isDisabled = textOf(rule, "Status") === "Disabled";
-  return [h("strong", keyText(textOf(rule, "ID"))), " ", isDisabled && badge("neutral", "Disabled")];
-}
-
-function scope(rule) {
-  const [filter] = children(rule, "Filter");
-  const conditions = children(filter, "And")[0] ?? filter ?? rule;
-  const prefix = textOf(conditions, "Prefix");
-  const markers = textOf(rule, "DeleteMarkerReplication", "Status") ?? (!filter && "Enabled");
-  const notes = [
-    ...children(conditions, "Tag").map((tag) => [
-      "tagged ",
-      keyText(`${textOf(tag, "Key")}=${textOf(tag, "Value")}`),
-    ]),
-    markers === "Enabled" && "with delete markers",
-    textOf(rule, "ExistingObjectReplication", "Status") === "Enabled" && "with existing objects",
-  ];
-  return [
-    h("p", prefix ? ["Keys that begin with ", h("code", keyText(prefix))] : "All objects"),
-    notes.map((note) => note && h("p.muted", note)),
-  ];
 }

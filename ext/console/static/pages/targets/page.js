@@ -6,14 +6,16 @@ import { formatCount, formatDuration } from "../../lib/format.js";
 import { href } from "../../lib/router.js";
 import { may } from "../../lib/session.js";
 import { button, menu } from "../../ui/button.js";
-import { removeDialog, report } from "../../ui/edit.js";
+import { editDialog, removeDialog, report } from "../../ui/edit.js";
+import { checkbox } from "../../ui/form.js";
 import { badge, banner, card, pageHeader } from "../../ui/layout.js";
 import { emptyState, live } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
-import { message, timeAgo } from "../../ui/text.js";
+import { timeAgo } from "../../ui/text.js";
 import { toast } from "../../ui/toast.js";
-import { nameList } from "../access/lists.js";
+import { addButton, nameList } from "../access/lists.js";
 import { keyText } from "../objects/names.js";
+import { addTarget, editTarget } from "./form.js";
 
 const SHOWN = 100; // dead letters
 
@@ -24,6 +26,7 @@ export function render({ params, signal }) {
     pageHeader({
       title: "Event targets",
       description: "Buckets send notifications to these servers. Events wait while one is down.",
+      actions: addButton("admin:AddTarget", "Add target", addTarget),
     }),
     live(signal, () => api.get("/targets", {}, { signal }), drawTargets, { seconds: 5 }),
   ];
@@ -32,7 +35,7 @@ export function render({ params, signal }) {
 function drawTargets(targets) {
   const warning = ({ name, problem }) =>
     problem && banner("warning", h("p", h("strong", `Deliveries to ${name} fail. `), problem));
-  const text = message("Add one with `storectl target add`.");
+  const text = "Add one, and then a rule on the tab Events of a bucket.";
   const list = table({
     label: "Event targets",
     rows: targets,
@@ -71,20 +74,29 @@ function deadLetterCount({ name, dead_letters: count }) {
   return h("a", link, badge("warning", `Review ${formatCount(count)}`));
 }
 
-function actions({ name: target }) {
+function actions(row) {
+  const { name: target } = row;
   async function test() {
     await api.post("/target/test", { target });
     toast(`The target ${target} has accepted the test message.`);
   }
   const remove = () =>
-    removeDialog({
+    editDialog({
       title: `Remove ${target}?`,
-      text: "This is refused while a bucket has a rule for it, or it has undelivered events.",
+      body: [
+        h("p", "This is refused while a bucket has a rule for it, or it has undelivered events."),
+        checkbox("Remove those rules and events, too", {
+          name: "force",
+          hint: "The events will never be delivered.",
+        }),
+      ],
+      danger: true,
       submit: "Remove",
       done: "The target is removed.",
-      action: () => api.post("/target/remove", { target }),
+      action: ({ force }) => api.post("/target/remove", { target, force }),
     });
   return menu(`Actions for ${target}`, [
+    may("admin:AddTarget") && { label: "Edit", icon: "edit", onclick: () => editTarget(row) },
     may("admin:ProbeTarget") && { label: "Send a test message", icon: "play", onclick: test },
     may("admin:RemoveTarget") && {
       label: "Remove",

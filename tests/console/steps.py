@@ -1,0 +1,55 @@
+"""Steps that the tests of several pages share."""
+
+import json
+from urllib.parse import unquote
+
+from cli.client import send_request
+from cli.s3_client import send_s3
+from cluster.admin.api import iam
+
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+
+
+def fill_bucket(node, bucket, objects, **headers):
+    send_s3(node.state, "PUT", bucket)
+    for key, body in objects.items():
+        send_s3(node.state, "PUT", bucket, key, body=body, headers=headers)
+
+
+def read(node, bucket, key="", **query):
+    return send_s3(node.state, "GET", bucket, key, query=query)
+
+
+def contents(node, bucket):
+    """Returns the data of the current objects of a bucket, by their keys."""
+    listing = read(node, bucket, **{"encoding-type": "url"}).xml()
+    keys = [unquote(key.text) for key in listing.iter("Key")]
+    return {key: read(node, bucket, key).body for key in keys}
+
+
+def choose(page, subject, item):
+    page.get_by_role("button", name=f"Actions for {subject}").click()
+    page.get_by_role("menuitem", name=item, exact=True).click()
+
+
+def submit(console, label):
+    """Presses the button of the open dialog, and waits until that has closed."""
+    dialog = console.page.get_by_role("dialog").last.element_handle()
+    console.press(label)
+    dialog.wait_for_element_state("hidden")
+
+
+def fill_form(page, values):
+    """Fills in the inputs of the open dialog, by their exact labels."""
+    for label, value in values.items():
+        page.get_by_role("dialog").get_by_label(label, exact=True).fill(value)
+
+
+def sign_in_with_policy(console, node, user, *statements):
+    """Signs in as a new user. Each statement is a pair of actions and resources that it is allowed."""
+    allowed = [{"Effect": "Allow", "Action": one, "Resource": on} for one, on in statements]
+    document = json.dumps({"Version": "2012-10-17", "Statement": allowed})
+    send_request(node.state, iam.SetPolicy(user, document))
+    send_request(node.state, iam.AddUser(user, policies=(user,)))
+    send_request(node.state, iam.SetPassword(user, "correct horse battery"))
+    console.sign_in(node, user, "correct horse battery")
