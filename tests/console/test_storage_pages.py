@@ -16,6 +16,7 @@ from cluster.admin.api import iam
 from cluster.admin.api.buckets import SetBucketQuota
 from cluster.admin.api.providers import ListProviders, PolicyGrant
 from tests.console.driver import ADMIN_LISTENER, DESKTOP, Console
+from tests.console.steps import VERSIONING, choose, contents, fill_bucket, read, submit
 from tests.e2e.node import running_node
 from tests.migrate.stores import connect
 from tests.replication.sites import add_remote, rule, set_rules, status
@@ -29,7 +30,6 @@ SCRIPT = b"<script>console.error('ran')</script>"
 PIXEL = base64.b64decode(
     "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg=="
 )
-VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
 @pytest.fixture(scope="module")
@@ -60,28 +60,6 @@ def console(tab, node):
 @pytest.fixture
 def page(console):
     return console.page
-
-
-def fill_bucket(node, bucket, objects, **headers):
-    send_s3(node.state, "PUT", bucket)
-    for key, body in objects.items():
-        send_s3(node.state, "PUT", bucket, key, body=body, headers=headers)
-
-
-def read(node, bucket, key="", **query):
-    return send_s3(node.state, "GET", bucket, key, query=query)
-
-
-def choose(page, subject, item):
-    page.get_by_role("button", name=f"Actions for {subject}").click()
-    page.get_by_role("menuitem", name=item, exact=True).click()
-
-
-def submit(console, label):
-    """Presses the button of the open dialog, and waits until that has closed."""
-    dialog = console.page.get_by_role("dialog").last.element_handle()
-    console.press(label)
-    dialog.wait_for_element_state("hidden")
 
 
 def type_into_form(page, *values):
@@ -250,6 +228,17 @@ def test_long_listings_have_pages_and_a_bucket_can_be_deleted_with_them(console,
     submit(console, "Delete bucket")
     with pytest.raises(S3Refusal, match="NoSuchBucket"):
         read(node, "many")
+
+
+def test_a_directory_is_renamed_and_an_object_whose_name_is_taken_stays(console, page, node):
+    fill_bucket(node, "tidy", {"old/a": b"1", "old/b/c": b"2", "new/a": b"other"})
+    console.visit("/objects/tidy")
+    choose(page, "old", "Rename")
+    page.get_by_label("New name").fill("new")
+    console.press("Rename")
+    expect(page.get_by_role("list", name="Left out")).to_have_text("old/a: The new name is taken.")
+    submit(console, "Cancel")
+    assert contents(node, "tidy") == {"old/a": b"1", "new/b/c": b"2", "new/a": b"other"}
 
 
 def test_the_null_version_is_never_lost_without_asking(console, page, node):
@@ -569,7 +558,7 @@ def test_the_replication_of_a_bucket_is_shown(console, page, node):
     for bucket in "near", "far":
         assert node.storectl("bucket", "create", bucket, "--versioning").returncode == 0
     console.visit("/buckets/near/replication")
-    expect(page.get_by_text("There are no rules.")).to_be_visible()
+    expect(page.get_by_text("There are no rules, so")).to_be_visible()
     add_remote(node, "self", node.endpoint, node)
     with contextlib.closing(connect(node)) as s3:
         set_rules(s3, "near", "self", rule("far", Filter={"Prefix": "<in>/"}))

@@ -8,8 +8,9 @@ import { hiddenText } from "./text.js";
  *
  * A column has a `title` and a function `cell(row)`. `numeric` aligns it to the right, `actions`
  * hides its title and makes it narrow, `wide` gives it the spare width, and `header` replaces the
- * title in the table's head. Columns that are false are left out. `key(row)` identifies a row, so
- * that the focus never moves to another one when the table is updated.
+ * title in the table's head. `sort` is "ascending" or "descending" if the rows are sorted by it.
+ * Columns that are false are left out. `key(row)` identifies a row, so that the focus never moves
+ * to another one when the table is updated.
  */
 export function table({ label, columns, rows, empty, key }) {
   if (!rows.length && empty) return empty;
@@ -17,7 +18,7 @@ export function table({ label, columns, rows, empty, key }) {
   const head = (column) =>
     h(
       "th",
-      { scope: "col", class: classOf(column) },
+      { scope: "col", class: classOf(column), "aria-sort": column.sort },
       column.header ?? (column.actions ? hiddenText(column.title) : column.title),
     );
   return h(

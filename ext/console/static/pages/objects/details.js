@@ -2,13 +2,13 @@
 
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, formatCount, formatTime } from "../../lib/format.js";
-import { s3 } from "../../lib/s3.js";
 import { may } from "../../lib/session.js";
 import { button, copyButton } from "../../ui/button.js";
 import { openDialog } from "../../ui/dialog.js";
 import { segmented } from "../../ui/form.js";
 import { facts } from "../../ui/layout.js";
 import { emptyState, errorState, loadingState } from "../../ui/states.js";
+import { headObject } from "./copy.js";
 import { downloadObject } from "./download.js";
 import { lock } from "./lock.js";
 import { baseName, keyText } from "./names.js";
@@ -80,11 +80,7 @@ function failure(error, retry) {
 }
 
 async function overview({ bucket, key, signal }) {
-  const { headers } = await s3("HEAD", { bucket, key, signal }).catch(async (error) => {
-    // The response to a HEAD has no body that could explain the error.
-    await s3("GET", { bucket, key, signal, headers: { Range: "bytes=0-0" } });
-    throw error;
-  });
+  const headers = await headObject({ bucket, key }, signal);
   const [size, type] = [Number(headers["content-length"]), headers["x-stored-content-type"]];
   const content = await preview({ bucket, key, size, type, etag: headers.etag }, signal);
   const uri = `s3://${bucket}/${key}`;

@@ -5,6 +5,7 @@ import { h } from "../../lib/dom.js";
 
 // Joiners are left alone, because ordinary Persian words and emoji contain them.
 const HIDDEN = /((?![\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|^ +| +$)/gu;
+const MOST_NAMED = 5;
 
 /** Returns an element with a key or a part of one, in which hidden characters are spelled out. */
 export function keyText(text) {
@@ -21,6 +22,18 @@ export function keyLabel(text) {
 /** Returns the last segment of a key, or of a prefix that ends with a slash. */
 export function baseName(key) {
   return key.replace(/\/$/, "").split("/").at(-1);
+}
+
+/** Returns a list that names the first of some entries of a listing, and counts the others. */
+export function entryList(entries) {
+  const name = ({ key, isDirectory }) =>
+    h("li", keyText(baseName(key)), isDirectory && h("span.muted", " and everything in it"));
+  const unnamed = entries.length - MOST_NAMED;
+  return h(
+    "ul.entry-list",
+    entries.slice(0, MOST_NAMED).map(name),
+    unnamed > 0 && h("li.muted", `and ${unnamed} more`),
+  );
 }
 
 function spell(part) {

@@ -9,7 +9,7 @@ import { button, menu } from "../../ui/button.js";
 import { formDialog } from "../../ui/dialog.js";
 import { checkbox, field, searchField } from "../../ui/form.js";
 import { icon } from "../../ui/icons.js";
-import { badge } from "../../ui/layout.js";
+import { badge, banner } from "../../ui/layout.js";
 import { emptyState, errorState } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { hiddenText, timeAgo } from "../../ui/text.js";
@@ -20,14 +20,16 @@ import { acceptDrops, pickFiles } from "./files.js";
 import { listObjects, listWithDeleted } from "./listing.js";
 import { keyLabel, keyText } from "./names.js";
 import { iconFor } from "./preview.js";
+import { openRelocation } from "./relocation-dialog.js";
 import { confirmRemoval } from "./removal.js";
 import { openShareDialog } from "./share.js";
+import { KEY_ORDER, listSorted, MOST_SORTED, ORDERS, sortableColumn, sortMenu } from "./sorting.js";
 import { enqueueUploads, uploadEvents } from "./uploads.js";
 
 const PAGE_SIZE = 100;
 const UPLOAD_RELOAD_MS = 700;
 
-/** Renders the page. The query has the `prefix`, the text to `find`, `deleted`, and an open `key`. */
+/** Renders the page. The query has the `prefix`, `find`, `deleted`, `sort`, and an open `key`. */
 export async function render({ params: { bucket }, query, signal }) {
   const directory = new Directory(bucket, query, signal);
   const [header] = await Promise.all([bucketHeader(bucket, "objects", signal), directory.load()]);
@@ -38,16 +40,18 @@ export async function render({ params: { bucket }, query, signal }) {
 class Directory {
   #cursors = [null]; // of the pages up to the current one
   #page = { entries: [], next: null };
+  #sorted = null; // the whole directory, unless it is shown in the order of its keys
   #selected = new Set();
   #loading = new AbortController();
   #content = h("div.stack");
   #selection = h("div.selection", { hidden: true });
 
-  constructor(bucket, { prefix = "", find = "", deleted }, signal) {
+  constructor(bucket, { prefix = "", find = "", deleted, sort }, signal) {
     // In an address that was written by hand, what follows the last slash is the beginning of a name.
     const end = prefix.lastIndexOf("/") + 1;
     [prefix, find] = [prefix.slice(0, end), prefix.slice(end) + find];
     Object.assign(this, { bucket, prefix, find, signal, showsDeleted: Boolean(deleted) });
+    this.order = Object.hasOwn(ORDERS, sort) ? sort : KEY_ORDER;
     this.element = h(
       "div.stack.directory",
       h("div.row.spread", this.#path(), this.#actions()),
@@ -58,20 +62,14 @@ class Directory {
     this.#reloadAfterUploads();
   }
 
-  /** Reads and shows the current page. */
-  async load() {
+  /** Reads and shows the current page. With `isTurn`, a sorted directory is not read again. */
+  async load({ isTurn } = {}) {
+    if (!isTurn) this.#sorted = null;
     this.#loading.abort();
     this.#loading = new AbortController();
     const signal = AbortSignal.any([this.signal, this.#loading.signal]);
     try {
-      this.#page = await (this.showsDeleted ? listWithDeleted : listObjects)({
-        bucket: this.bucket,
-        prefix: this.prefix + this.find,
-        delimiter: "/",
-        limit: PAGE_SIZE,
-        cursor: this.#cursors.at(-1),
-        signal,
-      });
+      this.#page = await this.#readPage(signal);
     } catch (error) {
       if (signal.aborted) return;
       if (error.code === "NoSuchBucket" && !this.element.isConnected) throw error;
@@ -87,8 +85,31 @@ class Directory {
     // An empty object that is named like the directory only keeps the directory in existence.
     const isShown = ({ key, size }) => key !== this.prefix || size > 0;
     this.#page.entries = this.#page.entries.filter(isShown);
-    fill(this.#content, this.#table(), this.#pager());
+    fill(this.#content, this.#partialNote(), this.#table(), this.#pager());
     this.#select(this.#page.entries.map(({ key }) => key).filter((key) => this.#selected.has(key)));
+  }
+
+  async #readPage(signal) {
+    const list = this.showsDeleted ? listWithDeleted : listObjects;
+    const cursor = this.#cursors.at(-1);
+    const query = { bucket: this.bucket, prefix: this.prefix + this.find, delimiter: "/", signal };
+    if (this.order === KEY_ORDER) return list({ ...query, limit: PAGE_SIZE, cursor });
+    const { entries } = (this.#sorted ??= await listSorted(list, query, this.order));
+    const [start, end] = [cursor ?? 0, (cursor ?? 0) + PAGE_SIZE];
+    return { entries: entries.slice(start, end), next: end < entries.length ? end : null };
+  }
+
+  #partialNote() {
+    const text = `Only the first ${formatCount(MOST_SORTED)} names of this directory are sorted.`;
+    const advice = "Find names by their beginning to sort others.";
+    return this.#sorted?.isPartial && banner("warning", h("p", `${text} ${advice}`));
+  }
+
+  async #sortBy(order) {
+    [this.order, this.#cursors] = [order, [null]];
+    this.#remember();
+    await this.load();
+    this.#content.querySelector("[aria-sort] button")?.focus({ preventScroll: true });
   }
 
   /** Opens the details of an object. */
@@ -99,15 +120,17 @@ class Directory {
   }
 
   #remember(key) {
-    rememberQuery({ prefix: this.prefix, find: this.find, deleted: this.#deleted, key });
+    rememberQuery({ prefix: this.prefix, find: this.find, ...this.#view, key });
   }
 
-  get #deleted() {
-    return this.showsDeleted ? "1" : "";
+  // The part of the address that other directories inherit.
+  get #view() {
+    const sort = this.order === KEY_ORDER ? "" : this.order;
+    return { deleted: this.showsDeleted ? "1" : "", sort };
   }
 
   #link(query) {
-    return href(`/objects/${this.bucket}`, { deleted: this.#deleted, ...query });
+    return href(`/objects/${this.bucket}`, { ...this.#view, ...query });
   }
 
   #path() {
@@ -167,6 +190,7 @@ class Directory {
       "div.row.spread",
       searchField("Find names that begin with…", { value: this.find, oninput }),
       checkbox("Show deleted objects", { checked: this.showsDeleted, onchange }),
+      sortMenu((order) => this.#sortBy(order)),
     );
   }
 
@@ -175,6 +199,7 @@ class Directory {
     const selectAll = ({ target }) =>
       this.#select(target.checked ? entries.map(({ key }) => key) : []);
     const all = h("input", { type: "checkbox", "aria-label": "Select all", onchange: selectAll });
+    const sortable = (title) => sortableColumn(title, this.order, (order) => this.#sortBy(order));
     return table({
       label: "Objects",
       rows: entries,
@@ -186,9 +211,17 @@ class Directory {
           header: [all, hiddenText("Select")],
           cell: (entry) => this.#box(entry),
         },
-        { title: "Name", wide: true, cell: (entry) => this.#name(entry) },
-        { title: "Size", numeric: true, cell: ({ size }) => size != null && formatBytes(size) },
-        { title: "Modified", numeric: true, cell: ({ modified }) => modified && timeAgo(modified) },
+        { ...sortable("Name"), wide: true, cell: (entry) => this.#name(entry) },
+        {
+          ...sortable("Size"),
+          numeric: true,
+          cell: ({ size }) => size != null && formatBytes(size),
+        },
+        {
+          ...sortable("Modified"),
+          numeric: true,
+          cell: ({ modified }) => modified && timeAgo(modified),
+        },
         { title: "Actions", actions: true, cell: (entry) => this.#menu(entry) },
       ],
     });
@@ -244,6 +277,8 @@ class Directory {
     const { bucket } = this;
     const { key, isDirectory } = entry;
     const isObject = !isDirectory && !entry.isDeleted;
+    const relocate = (label, icon) =>
+      this.#canRelocate(entry) && { label, icon, onclick: () => this.#relocate(label, [entry]) };
     return menu(`Actions for ${keyLabel(this.#relativeName(entry))}`, [
       !isDirectory && { label: "Details", icon: "info", onclick: () => this.open(key) },
       isObject && {
@@ -257,6 +292,9 @@ class Directory {
         icon: "download",
         onclick: () => downloadArchive(bucket, key),
       },
+      relocate("Rename", "edit"),
+      relocate("Move", "move"),
+      relocate("Copy", "copy"),
       { label: "Delete", icon: "trash", kind: "danger", onclick: () => this.#remove([entry]) },
     ]);
   }
@@ -276,7 +314,7 @@ class Directory {
     const turn = (label, cursors, disabled) => {
       const onclick = async () => {
         this.#cursors = cursors;
-        await this.load();
+        await this.load({ isTurn: true });
         const buttons = [...this.#content.querySelectorAll(".pager button:enabled")];
         (buttons.find((one) => one.textContent === label) ?? buttons[0])?.focus({
           preventScroll: true,
@@ -313,11 +351,17 @@ class Directory {
     }
     const names = chosen.map(({ key }) => key.slice(this.prefix.length));
     const download = () => downloadArchive(this.bucket, this.prefix, names);
+    const movable = chosen.filter((entry) => this.#canRelocate(entry));
+    const relocate = (label, icon) =>
+      movable.length > 0 &&
+      button(label, { icon, kind: "small", onclick: () => this.#relocate(label, movable) });
     this.#selection.hidden = !chosen.length;
     fill(
       this.#selection,
       h("strong", { role: "status" }, `${formatCount(chosen.length)} selected`),
       button("Download as ZIP", { icon: "download", kind: "small", onclick: download }),
+      relocate("Move", "move"),
+      relocate("Copy", "copy"),
       button("Delete", {
         icon: "trash",
         kind: "small danger",
@@ -330,6 +374,16 @@ class Directory {
         onclick: () => this.#select([]),
       }),
     );
+  }
+
+  // An object that is named like the directory has no name of its own, and moves with the directory.
+  #canRelocate({ key, isDeleted }) {
+    return !isDeleted && key !== this.prefix;
+  }
+
+  async #relocate(verb, entries) {
+    await openRelocation(verb, { bucket: this.bucket, prefix: this.prefix, entries });
+    await this.load();
   }
 
   async #remove(entries) {

@@ -10,18 +10,14 @@ import { meter } from "../../ui/layout.js";
 import { toast } from "../../ui/toast.js";
 import { readVersioning } from "../buckets/configuration.js";
 import { listObjects, listVersions } from "./listing.js";
-import { baseName, keyLabel, keyText } from "./names.js";
+import { entryList, keyLabel } from "./names.js";
 
-const MOST_NAMED = 5;
 const NOT_IN_XML = /[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]/;
 
 /** Asks, and then deletes the entries of a listing. Resolves to true if all of them are gone. */
 export async function confirmRemoval(bucket, entries) {
   const versioning = await readVersioning(bucket).catch(() => "");
   const removal = new Removal(bucket);
-  const name = ({ key, isDirectory }) =>
-    h("li", keyText(baseName(key)), isDirectory && h("span.muted", " and everything in it"));
-  const unnamed = entries.length - MOST_NAMED;
   const consequence = {
     Enabled: "The bucket keeps versions, so deleted objects can be restored.",
     Suspended: "Versioning is suspended. What was written since then cannot be restored.",
@@ -29,11 +25,7 @@ export async function confirmRemoval(bucket, entries) {
   const isDone = await confirmDialog({
     title: entries.length > 1 ? `Delete ${plural(entries.length, "item")}?` : "Delete this item?",
     body: [
-      h(
-        "ul.doomed",
-        entries.slice(0, MOST_NAMED).map(name),
-        unnamed > 0 && h("li.muted", `and ${unnamed} more`),
-      ),
+      entryList(entries),
       h("p", consequence[versioning] ?? "This cannot be undone."),
       versioning &&
         checkbox("Delete all versions, too", {

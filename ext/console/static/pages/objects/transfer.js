@@ -4,7 +4,7 @@ import { ApiError } from "../../lib/api.js";
 import { s3, xml } from "../../lib/s3.js";
 
 const MIN_PART_BYTES = 16 * 1024 ** 2;
-const MAX_PARTS = 10000;
+export const MAX_PARTS = 10000;
 const RETRY_SECONDS = [1, 3, 8];
 // Browsers open six connections to a server. The others are left for the rest of the console.
 export const CONNECTIONS = 4;
@@ -37,7 +37,7 @@ export class Transfer {
     if (file.size <= MIN_PART_BYTES) {
       return this.#send(0, file, { headers: { ...type, ...condition }, signal });
     }
-    if (!this.replaces) await this.#requireAbsent(signal);
+    if (!this.replaces) await requireAbsent(this.bucket, this.key, signal);
     try {
       this.#uploadId ??= await createUpload(this.bucket, this.key, type);
       await this.#sendParts(signal);
@@ -59,15 +59,6 @@ export class Transfer {
   #forget() {
     [this.#uploadId, this.#etags] = [null, []];
     this.#sent.clear();
-  }
-
-  // Only the completion decides. This spares the user from uploading gigabytes in vain.
-  async #requireAbsent(signal) {
-    const found = await s3("HEAD", { bucket: this.bucket, key: this.key, signal }).catch(
-      () => null,
-    );
-    signal.throwIfAborted();
-    if (found) throw new ApiError(412, "An object with this key exists.");
   }
 
   async #sendParts(signal) {
@@ -104,6 +95,13 @@ export class Transfer {
       }
     }
   }
+}
+
+/** Fails with status 412 if a key exists, before gigabytes are sent that a completion refuses. */
+export async function requireAbsent(bucket, key, signal) {
+  const found = await s3("HEAD", { bucket, key, signal }).catch(() => null);
+  signal.throwIfAborted();
+  if (found) throw new ApiError(412, "An object with this key exists.");
 }
 
 /** Starts a multipart upload with these headers, and returns its id. */

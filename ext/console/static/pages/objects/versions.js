@@ -3,26 +3,18 @@
 import { ApiError } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, formatTime } from "../../lib/format.js";
-import { s3, textOf } from "../../lib/s3.js";
+import { s3 } from "../../lib/s3.js";
 import { button, menu } from "../../ui/button.js";
 import { confirmDialog } from "../../ui/dialog.js";
 import { badge } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { toast } from "../../ui/toast.js";
 import { readVersioning } from "../buckets/configuration.js";
+import { copyObject, headObject } from "./copy.js";
 import { downloadObject } from "./download.js";
 import { listVersions } from "./listing.js";
-import { readTags } from "./tags.js";
-import { abortUpload, completeUpload, createUpload } from "./transfer.js";
 
 const PAGE_SIZE = 50;
-const MAX_COPY_BYTES = 5 * 1024 ** 3; // of one CopyObject
-const COPY_PART_BYTES = 1024 ** 3;
-// CopyObject keeps the metadata and the tags of its source, but not these properties.
-const NOT_COPIED = /^x-amz-(server-side-encryption(-aws-kms-key-id)?|storage-class)$/;
-// Any other storage class is a tier, to which only lifecycle rules can move data.
-const WRITABLE_CLASS =
-  /^(REDUCED_REDUNDANCY|(STANDARD|ONEZONE)_IA|INTELLIGENT_TIERING|GLACIER_IR)$/;
 
 /** Renders the section. `changed` must be called after a change. */
 export async function versions({ bucket, key, signal, changed }) {
@@ -123,42 +115,7 @@ async function confirmUnlessVersioned(bucket) {
 }
 
 // Restores a version by copying it within the cluster, so that the newer ones are kept.
-async function copyToTop(bucket, { key, versionId, size }) {
-  const stored = Object.entries((await s3("HEAD", { bucket, key, query: { versionId } })).headers);
-  const pick = (pattern) =>
-    Object.fromEntries(
-      stored
-        .filter(([name]) => pattern.test(name))
-        .filter(([name, value]) => name !== "x-amz-storage-class" || WRITABLE_CLASS.test(value))
-        .map(([name, value]) => [name.replace("x-stored-", ""), value]),
-    );
-  const source = {
-    "x-amz-copy-source": `${bucket}/${encodeURIComponent(key)}?versionId=${versionId}`,
-  };
-  if (size <= MAX_COPY_BYTES) {
-    return s3("PUT", { bucket, key, headers: { ...source, ...pick(NOT_COPIED) } });
-  }
-  const properties = { ...pick(NOT_COPIED), ...pick(/^x-(amz-meta|stored)-/) };
-  if (stored.some(([name]) => name === "x-amz-tagging-count")) {
-    properties["x-amz-tagging"] = await encodedTags(bucket, key, versionId);
-  }
-  const [uploadId, etags] = [await createUpload(bucket, key, properties), []];
-  try {
-    for (let start = 0; start < size; start += COPY_PART_BYTES) {
-      const range = `bytes=${start}-${Math.min(size, start + COPY_PART_BYTES) - 1}`;
-      const query = { uploadId, partNumber: etags.length + 1 };
-      const headers = { ...source, "x-amz-copy-source-range": range };
-      etags.push(textOf((await s3("PUT", { bucket, key, query, headers })).xml, "ETag"));
-    }
-    await completeUpload(bucket, key, uploadId, etags);
-  } catch (error) {
-    await abortUpload(bucket, key, uploadId);
-    throw error;
-  }
-}
-
-async function encodedTags(bucket, key, versionId) {
-  return (await readTags({ bucket, key, versionId }))
-    .map((pair) => pair.map(encodeURIComponent).join("="))
-    .join("&");
+async function copyToTop(bucket, { key, versionId }) {
+  const source = { bucket, key, versionId };
+  await copyObject({ ...source, headers: await headObject(source) }, { bucket, key });
 }

@@ -1,0 +1,166 @@
+// Copies or moves objects and whole directories.
+//
+// S3 cannot rename, so a move copies each object and then deletes it. The deletion is sent only
+// after the copy was confirmed, and is conditional on the object being the one that was copied.
+// Wherever a move ends, each object is therefore in the old place, the new one, or both.
+
+import { ApiError } from "../../lib/api.js";
+import { s3 } from "../../lib/s3.js";
+import { readVersioning } from "../buckets/configuration.js";
+import { copyObject, headObject } from "./copy.js";
+import { listObjects } from "./listing.js";
+import { keyLabel } from "./names.js";
+import { CONNECTIONS } from "./transfer.js";
+
+const MOST_KEPT = 5; // refusals
+
+/** The copy or move of some entries of a bucket. After a failure, `run` continues with the rest. */
+export class Relocation {
+  /** The number of objects that are done, in all runs. */
+  count = 0;
+  /** How many objects the last run has left out, and the `key` and `reason` of the first ones. */
+  refused = { count: 0, first: [] };
+  /** The fraction that is done of each large object that is being copied, by its key. */
+  partial = new Map();
+  #done = new Set();
+  #copies = new Map(); // the ETags of the copies whose original has yet to be deleted
+
+  constructor(bucket, { isMove, onProgress }) {
+    Object.assign(this, { bucket, isMove, onProgress });
+  }
+
+  /**
+   * Takes each entry to the key or prefix `to` in the bucket `destination`, until `signal` aborts.
+   * It goes on if single objects are refused, and throws if no others could succeed either.
+   */
+  async run(entries, { destination, replaces, signal }) {
+    this.refused = { count: 0, first: [] };
+    if (destination === this.bucket) requireDisjoint(entries);
+    const suspended = await suspendedAmong([this.bucket, destination], signal);
+    const objects = objectsOf(this.bucket, entries, signal); // shared by the workers
+    let failure = null;
+    const work = async () => {
+      for await (const { key, to } of objects) {
+        if (failure) return;
+        await this.#take(key, { bucket: destination, key: to }, { replaces, suspended, signal });
+      }
+    };
+    const start = () => work().catch((error) => (failure ??= error));
+    await Promise.all(Array.from({ length: CONNECTIONS }, start));
+    if (failure) throw failure;
+  }
+
+  async #take(key, target, options) {
+    const id = JSON.stringify([key, target]);
+    if (this.#done.has(id)) return;
+    try {
+      await this.#relocate(id, { bucket: this.bucket, key }, target, options);
+      this.#done.add(id);
+      this.count++;
+    } catch (error) {
+      if (!concernsOneObject(error)) throw error;
+      if (this.refused.count++ < MOST_KEPT) this.refused.first.push({ key, reason: error.message });
+    } finally {
+      this.partial.delete(key);
+    }
+    this.onProgress();
+  }
+
+  async #relocate(id, source, target, { replaces, suspended, signal }) {
+    const headers = await headObject(source, signal);
+    for (const changed of this.isMove ? [source, target] : [target]) {
+      if (suspended.has(changed.bucket)) await requireNoOldNullVersion(changed, signal);
+    }
+    // The copy of an earlier run is no name clash. It is made again, since it may be gone by now.
+    const own = this.#copies.get(id);
+    const condition = replaces ? {} : own ? { "If-Match": own } : { "If-None-Match": "*" };
+    const onProgress = (fraction) => {
+      this.partial.set(source.key, fraction);
+      this.onProgress();
+    };
+    let etag;
+    try {
+      etag = await copyObject({ ...source, headers }, target, { condition, signal, onProgress });
+    } catch (error) {
+      if (own && error.status === 403) throw notDeleted(error);
+      if (concernsOneObject(error)) this.#copies.delete(id);
+      if (error.status !== 412) throw error;
+      const isChanged = (await headObject(source, signal)).etag !== headers.etag;
+      throw new ApiError(412, isChanged ? "It has changed meanwhile." : "The new name is taken.");
+    }
+    if (!this.isMove) return;
+    this.#copies.set(id, etag);
+    await deleteOriginal(source, headers, signal);
+    this.#copies.delete(id);
+  }
+}
+
+// If a destination were also a source, one object could replace another that has yet to be copied.
+function requireDisjoint(entries) {
+  const covers = (isDirectory, outer, inner) =>
+    isDirectory ? inner.startsWith(outer) : inner === outer;
+  for (const { to, isDirectory } of entries) {
+    for (const source of entries) {
+      if (to === source.key) throw new ApiError(400, "Choose another name or another place.");
+      if (covers(source.isDirectory, source.key, to) || covers(isDirectory, to, source.key)) {
+        const [one, other] = [to, source.key].map(keyLabel);
+        throw new ApiError(400, `The destination ${one} overlaps the source ${other}.`);
+      }
+    }
+  }
+}
+
+async function* objectsOf(bucket, entries, signal) {
+  yield* entries.filter(({ isDirectory }) => !isDirectory);
+  for (const { key: prefix, to } of entries.filter(({ isDirectory }) => isDirectory)) {
+    let cursor = null;
+    do {
+      const page = await listObjects({ bucket, prefix, cursor, signal });
+      yield* page.entries.map(({ key }) => ({ key, to: to + key.slice(prefix.length) }));
+      cursor = page.next;
+    } while (cursor);
+  }
+}
+
+async function deleteOriginal(source, { etag, "last-modified": modified }, signal) {
+  const headers = { "If-Match": etag, "x-amz-if-match-last-modified-time": modified };
+  try {
+    await s3("DELETE", { ...source, headers, signal });
+  } catch (error) {
+    if (error.code === "NoSuchKey") return;
+    throw concernsOneObject(error) ? notDeleted(error) : error;
+  }
+}
+
+function notDeleted({ status, message }) {
+  const why = status === 412 ? "It has changed meanwhile." : message;
+  return new ApiError(status, `It was copied, but not deleted. ${why}`);
+}
+
+async function suspendedAmong(buckets, signal) {
+  const suspended = new Set();
+  for (const bucket of new Set(buckets)) {
+    const status = await readVersioning(bucket, signal).catch((error) => {
+      if (error.status !== 403) throw error;
+    });
+    if (status === "Suspended") suspended.add(bucket);
+  }
+  return suspended;
+}
+
+// While versioning is suspended, a write or a deletion replaces the version "null", even an old one.
+async function requireNoOldNullVersion({ bucket, key }, signal) {
+  const find = (versionId) =>
+    s3("HEAD", { bucket, key, query: { versionId }, signal }).catch((error) => {
+      if (![404, 405].includes(error.status)) throw error; // 405 is for a delete marker
+    });
+  if (!(await find("null"))) return;
+  const current = await find();
+  if (current && (current.headers["x-amz-version-id"] ?? "null") === "null") return;
+  const loss = `This would destroy an old version of ${keyLabel(key)}.`;
+  throw new ApiError(409, `${loss} Turn on versioning in ${bucket} first.`);
+}
+
+function concernsOneObject({ status, code }) {
+  return [400, 403, 404, 409, 412].includes(status) && code !== "NoSuchBucket";
+}
