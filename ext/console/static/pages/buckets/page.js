@@ -47,7 +47,7 @@ export async function render({ signal }) {
   return [header, card({}, emptyState({ icon: "bucket", tone: "info", ...empty }))];
 }
 
-/** Resolves to the buckets that the caller may see, or to null if it may not list them. */
+/** Resolves to the caller's buckets, or to null if it may not list them. */
 export async function listBuckets(signal) {
   if (may("admin:ListAllBuckets")) return listAllBuckets(signal);
   try {

@@ -376,7 +376,7 @@ class Directory {
     );
   }
 
-  // An object that is named like the directory has no name of its own, and moves with the directory.
+  // An object that is named like the directory has no name of its own, and moves only with it.
   #canRelocate({ key, isDeleted }) {
     return !isDeleted && key !== this.prefix;
   }

@@ -148,7 +148,7 @@ async function suspendedAmong(buckets, signal) {
   return suspended;
 }
 
-// While versioning is suspended, a write or a deletion replaces the version "null", even an old one.
+// While versioning is suspended, any change replaces the version "null", even an old one.
 async function requireNoOldNullVersion({ bucket, key }, signal) {
   const find = (versionId) =>
     s3("HEAD", { bucket, key, query: { versionId }, signal }).catch((error) => {

@@ -81,7 +81,7 @@ function edit({ remote, settings, used_by: users }) {
   return editDialog({
     title: `Remote ${remote}`,
     body: [users.length > 0 && h("p", warning), inputs(settings)],
-    action: (values) => store({ ...values, remote }, { replace: true }),
+    action: (values) => store({ ...settings, ...values, remote }, { replace: true }),
   });
 }
 

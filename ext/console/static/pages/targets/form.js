@@ -55,7 +55,7 @@ export async function editTarget({ name: target, settings }) {
     ],
     action({ drops, ...values }) {
       if (!drops) requireSecrets(stored, values);
-      const request = toRequest({ ...values, target, kind: settings.kind });
+      const request = toRequest({ ...settings, ...values, target });
       return api.post("/target/add", { ...request, replace: true });
     },
   });
