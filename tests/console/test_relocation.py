@@ -21,6 +21,7 @@ from tests.console.steps import (
     submit,
 )
 from tests.e2e.node import running_node
+from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 S3 = "**/api/v1/s3?*"
@@ -87,7 +88,13 @@ def test_a_directory_is_sorted_across_its_pages(console, page, node):
     fill_bucket(node, "sorted", {"dir/a": b"", "dir/b": b"12"})
     for key, size in sizes.items():
         send_s3(node.state, "PUT", "sorted", key, body=bytes(size))
-    send_s3(node.state, "PUT", "sorted", "050", body=bytes(sizes["050"]))
+
+    def write_newest():  # listings have whole seconds
+        send_s3(node.state, "PUT", "sorted", "050", body=bytes(sizes["050"]))
+        times = {read(node, "sorted", key).headers["last-modified"] for key in ("050", "102")}
+        return len(times) == 2
+
+    block_until(write_newest)
     largest = ["dir (directory)", *sorted(sizes, key=sizes.get, reverse=True)]
     entries = page.locator("a.entry")
     console.visit("/objects/sorted")
