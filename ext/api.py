@@ -36,6 +36,7 @@ class Extension:
         s3_hosts: Takes over host names of the S3 port. It is called once in every process, and returns a HostClaim.
         ignores_public_acls: Every new bucket starts with the Block Public Access setting IgnorePublicAcls.
         default_cors: Decides on the requests of browsers that concern no bucket with CORS rules.
+        keeps_raw_metadata: Metadata beyond ASCII from a form is stored as UTF-8, and not as an encoded word.
         contributions: Objects for other extensions, which find them by their class with `Context.contributed`.
         admin_operations: Served by the storage process.
         routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
@@ -58,6 +59,7 @@ class Extension:
     s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
     ignores_public_acls: bool = False
     default_cors: DefaultCors | None = None
+    keeps_raw_metadata: bool = False
     contributions: Sequence[object] = ()
     admin_operations: Sequence[AdminOperation[Any]] = ()
     routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None

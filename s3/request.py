@@ -169,6 +169,7 @@ class Context:
     find_registered: FindRegistered = _nothing_registered
     ignores_public_acls: bool = False  # new buckets start with IgnorePublicAcls
     default_cors: DefaultCors | None = None
+    keeps_raw_metadata: bool = False  # of forms; see s3.browsers.form_upload
     contributions: Sequence[object] = ()  # what extensions offer to each other
     emit: Callable[[object], None] = lambda _: None  # publishes an event
     large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))

@@ -340,6 +340,7 @@ class S3Service:
         form = await read_form_upload(
             head, body, trace.route, self._credentials,
             region=settings.region, signature_v2=settings.signature_v2, now=self._context.now(),
+            keeps_raw_metadata=self._context.keeps_raw_metadata,
         )  # fmt: skip
         stored = await self._run_signed(
             form.head, form.route, form.body, form.verified, form.credential, trace

@@ -9,12 +9,13 @@ import attrs
 from cli.declared.model import DeclaredEncryption, DeclaredLock, JsonObject
 from ext.access_log.target import logging_xml, parse_logging
 from ext.minio.events import MINIO_EVENTS
+from ext.minio.lifecycle import MINIO_LIFECYCLE_SCHEMA, parse_minio_lifecycle
 from ext.notifications.rules import parse_notification_rules
 from ext.replication.documents import parse_replication, replication_xml
 from ext.website.rules import parse_website, website_xml
 from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
-from s3.buckets.lifecycle import lifecycle_xml, parse_lifecycle
+from s3.buckets.lifecycle import lifecycle_xml
 from s3.objects.lock import LockDefaults, defaults_xml, parse_defaults
 from s3.objects.tags import MAX_BUCKET_TAGS, parse_tagging, tagging_xml
 from s3.protocol.documents import SCHEMAS, ElementSchema, parse_document
@@ -141,15 +142,17 @@ def _parse_notifications(body: bytes) -> tuple[JsonObject, ...] | None:
     return tuple(rules) or None
 
 
-def _rules(query: str, root: str, rule: str, normalize: Callable[[bytes], str]) -> BucketSetting:
+def _rules(
+    query: str, root: str, rule: str, normalize: Callable[[bytes], str], schema: ElementSchema
+) -> BucketSetting:
     """Returns a setting that is a list of rules. `normalize` validates a document, and formats its content anew."""
 
     def format_rules(rules: Sequence[JsonObject]) -> bytes:
         return document(root, _content_of({f"{rule}s": list(rules)}))
 
     def parse_rules(body: bytes) -> tuple[JsonObject, ...]:
-        found = parse_document(document(root, normalize(body)), root)
-        return tuple(_value_of(found, SCHEMAS[root])[f"{rule}s"])
+        found = parse_document(document(root, normalize(body)), root, schema)
+        return tuple(_value_of(found, schema)[f"{rule}s"])
 
     return BucketSetting(query, format_rules, parse_rules)
 
@@ -172,7 +175,7 @@ def _content_of(fields: Mapping[str, Any]) -> str:
 def _value_of(node: Element, schema: ElementSchema) -> Any:
     """The inverse of `_content_of`."""
     if not schema.children:
-        if node.name == "ExpiredObjectDeleteMarker":
+        if node.name in {"ExpiredObjectDeleteMarker", "ExpiredObjectAllVersions"}:
             return node.text == "true"
         return int(node.text) if node.name in _NUMBERS else node.text
     fields: dict[str, Any] = {}
@@ -201,10 +204,15 @@ BUCKET_SETTINGS: Mapping[str, BucketSetting] = {
         "lifecycle",
         "LifecycleConfiguration",
         "Rule",
-        lambda body: lifecycle_xml(parse_lifecycle(body)),
+        lambda body: lifecycle_xml(parse_minio_lifecycle(body)),
+        MINIO_LIFECYCLE_SCHEMA,
     ),
     "cors": _rules(
-        "cors", "CORSConfiguration", "CORSRule", lambda body: cors_xml(parse_cors(body))
+        "cors",
+        "CORSConfiguration",
+        "CORSRule",
+        lambda body: cors_xml(parse_cors(body)),
+        SCHEMAS["CORSConfiguration"],
     ),
     "website": BucketSetting("website", _format_website, _parse_website),
     "replication": BucketSetting(

@@ -66,8 +66,6 @@ _NAMES_USERS = (
 
 
 class _Statement(MinioStatement, rename="pascal", forbid_unknown_fields=True):
-    principal: dict[str, list[str] | str] | str = ""
-
     @property
     def is_for_everybody(self) -> bool:
         named = self.principal.get("AWS") if isinstance(self.principal, dict) else self.principal

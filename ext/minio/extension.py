@@ -13,6 +13,7 @@ from ext.minio.bucket_list import MINIO_LIST_BUCKETS
 from ext.minio.cors import MinioCors
 from ext.minio.environment import root_key_variables
 from ext.minio.events import MINIO_EVENTS
+from ext.minio.lifecycle import MINIO_PUT_LIFECYCLE
 from ext.minio.server import MINIO_HEALTH_PREFIX, MinioAdminServer, answer_minio_health
 from s3.protocol.unsupported import MINIO_PATHS
 
@@ -48,8 +49,9 @@ def setup_minio(settings: MinioSettings) -> Extension:
     if origins is None:
         origins = tuple((os.environ.get("MINIO_API_CORS_ALLOW_ORIGIN") or "*").split(","))
     return Extension(
-        s3_operations=[MINIO_LIST_BUCKETS],
+        s3_operations=[MINIO_LIST_BUCKETS, MINIO_PUT_LIFECYCLE],
         default_cors=MinioCors([origin.strip() for origin in origins]),
+        keeps_raw_metadata=True,
         contributions=[MINIO_EVENTS],
         s3_paths={**admin, MINIO_HEALTH_PREFIX: answer_minio_health},
         ignores_public_acls=True,  # as MinIO does, whose clients may send them without meaning to publish

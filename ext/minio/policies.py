@@ -12,7 +12,7 @@ from ext.minio.names import user_name_for
 from ext.minio.translation import translate_policy
 from ext.minio.users import find_group, find_user, minio_user_names
 from s3.policies.conditions import PolicyError
-from s3.policies.language import allow_everywhere
+from s3.policies.language import BUILT_IN, allow_everywhere
 
 _NO_SUCH_POLICY = "XMinioAdminNoSuchPolicy"
 # MinIO has this policy from the start. Here it is stored when it is first attached, since its name is not reserved.
@@ -44,7 +44,9 @@ async def _set_policy(call: MinioCall) -> None:
     document = call.decode(dict[str, Any])
     if not document.get("Statement"):
         raise AdminError(400, "the policy has no statement")
-    await call.run(iam.SetPolicy(call.parameter("name"), accept_policy(document)))
+    if (name := call.parameter("name")) in BUILT_IN:
+        raise AdminError(400, f"policy {name} is built in: give yours another name")
+    await call.run(iam.SetPolicy(name, accept_policy(document)))
 
 
 async def _remove_policy(call: MinioCall) -> None:

@@ -220,7 +220,8 @@ async def _authorize(
     trace.identity = credential.identity
     caller = describe_caller(head, credential, signed.payload, site.now())
     if refusal := caller.refusal_of(operation.needs):
-        raise AdminError(403, refusal)
+        advice = ". A user manages its own access keys in the console"
+        raise AdminError(403, refusal + (advice if operation in MINIO_KEY_OPERATIONS else ""))
     return caller
 
 

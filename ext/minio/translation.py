@@ -63,6 +63,7 @@ class MinioStatement(msgspec.Struct, rename="pascal", forbid_unknown_fields=True
     resource: list[str] | str | None = None
     not_resource: list[str] | str | None = None
     condition: dict[str, _Json] | None = None
+    principal: dict[str, list[str] | str] | str = ""  # MinIO ignores it in the policy of a user
 
 
 class _Policy(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):

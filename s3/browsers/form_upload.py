@@ -3,6 +3,7 @@
 A form's signature covers its policy, which in turn restricts all other fields. Source: "POST Object", S3 API Reference.
 """
 
+import base64
 import hmac
 import re
 from collections.abc import Mapping
@@ -89,6 +90,7 @@ async def read_form_upload(
     region: str,
     signature_v2: bool,
     now: float,
+    keeps_raw_metadata: bool = False,
 ) -> FormUpload:
     """Reads the fields of a form, and checks its signature and policy. Raises S3Error, BodyError."""
     boundary = boundary_of(head.headers.get(b"content-type") or "")
@@ -108,8 +110,11 @@ async def read_form_upload(
     key = fields["key"].encode()
     check_key(key)
     kept = [item for item in head.headers.items if item[0] in _KEPT_HEADERS]
+    headers = _headers_of(fields)
+    if not keeps_raw_metadata:
+        headers = [(name, _for_header(name, value)) for name, value in headers]
     return FormUpload(
-        head=replace(head, headers=Headers([*kept, *_headers_of(fields)])),
+        head=replace(head, headers=Headers([*kept, *headers])),
         route=Route(operation="PutObject", bucket=found.bucket, key=key, query=QueryString(())),
         body=_Sized(form, sizes),
         verified=verified,
@@ -209,6 +214,13 @@ def _headers_of(fields: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
         if not _VALUE.fullmatch(value):
             raise invalid_argument(name, value)
     return [(name.encode(), value.encode()) for name, value in headers.items()]
+
+
+def _for_header(name: bytes, value: bytes) -> bytes:
+    """Makes metadata beyond ASCII an encoded word (RFC 2047), as which S3 returns it ("Working with object metadata")."""
+    if value.isascii() or not name.startswith(b"x-amz-meta-"):
+        return value
+    return b"=?UTF-8?B?" + base64.b64encode(value) + b"?="
 
 
 @attrs.define

@@ -7,7 +7,7 @@ Each node scans a share of the buckets. It is safe for two nodes to scan the sam
 conditional on the exact version that was examined.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
 
@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import MAX_SKEW_MS
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError
-from cluster.base.supervision import run_together
+from cluster.base.supervision import run_for_each, run_together
 from cluster.feed.model import FeedBacklog
 from cluster.objects.model import (
     NULL_VERSION,
@@ -37,6 +37,7 @@ from s3.buckets.lifecycle import (
     expired_upload,
     expired_versions,
     facts_of,
+    has_key_expired,
 )
 from s3.buckets.replication import (
     QUEUE_PREFIX,
@@ -211,9 +212,49 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             keys = await pages.read()
             bucket = await self._read_again(bucket)
             rules, now = settings_of(bucket).lifecycle, self._trusted_now()
+            whole = {key: its for key, its in keys if self._has_expired(rules, key, its, now)}
+            keys = [(key, versions) for key, versions in keys if key not in whole]
             expired = await self._without_waiting(bucket, self._find_expired(rules, keys, now))
             removed += await self._remove_all(bucket, expired)
+            removed += await self._remove_keys(bucket, whole)
             await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
+        return removed
+
+    def _has_expired(
+        self, rules: Sequence[LifecycleRule], key: bytes, versions: Sequence[Version], now: float
+    ) -> bool:
+        """Returns whether a key is to be removed with all its versions, of which none may be locked."""
+        if not any(rule.all_versions or rule.marker_days for rule in rules):
+            return False
+        (current,) = self._facts_of(versions[:1], now)
+        return has_key_expired(
+            rules, key.decode(), current, now, self.settings.day_seconds
+        ) and all(
+            may_remove(decode(one.attributes).lock, now, may_bypass=False) for one in versions
+        )
+
+    async def _remove_keys(self, bucket: Bucket, keys: Mapping[bytes, Sequence[Version]]) -> int:
+        """Removes all versions of these keys, and returns their number.
+
+        The oldest go first, and a version that stays keeps the newer ones, so none ever becomes current again.
+        """
+        listed = [(key, one, False) for key, versions in keys.items() for one in versions]
+        ready = {
+            (key, one.version_ballot) for key, one, _ in await self._without_waiting(bucket, listed)
+        }
+        removed = 0
+
+        async def remove(key: bytes) -> None:
+            nonlocal removed
+            unchanged = HeadIs(version_ballot=keys[key][0].version_ballot)
+            for version in reversed(keys[key]):
+                if (key, version.version_ballot) not in ready or not await self._delete(
+                    bucket, key, version, unchanged, version.version_id or NULL_VERSION
+                ):
+                    return
+                removed += 1
+
+        await run_for_each(list(keys), remove, _CONCURRENCY)
         return removed
 
     def _find_expired(
@@ -281,17 +322,23 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         The version stays if it has changed since it was listed.
         """
         version_id: bytes | None = version.version_id or NULL_VERSION
-        expect = (
-            AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),
-            HeadIs(version_ballot=version.version_ballot)
-            if is_current
-            else HeadIsNot(version_ballot=version.version_ballot),
-        )
+        head = (HeadIs if is_current else HeadIsNot)(version_ballot=version.version_ballot)
         if is_current and not version.delete_marker:
             version_id = None  # in a versioned bucket, it becomes a noncurrent version
+        return await self._delete(bucket, key, version, head, version_id)
+
+    async def _delete(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version: Version,
+        head: HeadIs | HeadIsNot,
+        version_id: bytes | None,
+    ) -> bool:
+        same = AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes)
         try:
             await self.objects.delete(
-                bucket, key, expect, version_id=version_id, cause=caused_by(CauseName.EXPIRY)
+                bucket, key, (same, head), version_id=version_id, cause=caused_by(CauseName.EXPIRY)
             )
         except PreconditionError:
             return False

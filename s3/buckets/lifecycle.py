@@ -5,7 +5,7 @@ elements", S3 User Guide.
 """
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 
 import msgspec
@@ -15,7 +15,7 @@ from s3.errors import S3Error, invalid_argument
 from s3.objects.metadata import decode, size_of
 from s3.objects.tags import MAX_OBJECT_TAGS, parse_tag_set, tags_xml
 from s3.protocol.dates import MAX_DATE_SECONDS, parse_date
-from s3.protocol.documents import parse_boolean, parse_document
+from s3.protocol.documents import ElementSchema, parse_boolean, parse_document
 from s3.protocol.xml import Element, element, nested
 from s3.request import parse_count
 
@@ -23,6 +23,7 @@ DAY_SECONDS = 86_400.0
 _LAST_MIDNIGHT = MAX_DATE_SECONDS // DAY_SECONDS * DAY_SECONDS  # later dates are clamped to it
 _MAX_RULES = 1000
 _MAX_ID = 255
+_NOT_ACTIONS = frozenset({"ID", "Status", "Prefix", "Filter"})
 _ACTIONS = ("Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload")
 _TRANSITIONS = ("Transition", "NoncurrentVersionTransition")
 
@@ -48,7 +49,7 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     days: int | None = None
     date: int | None = None  # seconds since 1970
     marker: bool | None = None  # ExpiredObjectDeleteMarker
-    old_days: int | None = None  # NoncurrentDays
+    old_days: int | None = None  # NoncurrentDays; 0 if only their number is limited
     old_kept: int = 0  # NewerNoncurrentVersions
     upload_days: int | None = None
     # The rule must read back as it was written. These fields keep the elements around its filter, outermost first,
@@ -57,6 +58,9 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     has_prefix: bool = False
     transitions: tuple[Transition, ...] = ()
     old_transitions: tuple[Transition, ...] = ()  # of noncurrent versions
+    # These remove a key with all its versions, and belong to feature level 2. Only ext.minio sets them.
+    all_versions: bool | None = None  # when its current version has the age `days`
+    marker_days: int | None = None  # when that is a delete marker of this age
 
     @property
     def storage_classes(self) -> list[str]:
@@ -66,7 +70,7 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     @property
     def expires_versions(self) -> bool:
         """Whether the rule can remove versions or delete markers."""
-        ages = self.days, self.date, self.old_days
+        ages = self.days, self.date, self.old_days, self.marker_days
         return bool(self.marker) or any(age is not None for age in ages)
 
     def is_about(self, key: str, size: int, tags: Mapping[str, str]) -> bool:
@@ -153,6 +157,18 @@ def expired_versions(
     return found
 
 
+def has_key_expired(
+    rules: Iterable[LifecycleRule], key: str, current: StoredVersion, now: float, day_seconds: float
+) -> bool:
+    """Returns whether all versions of a key are to be removed, which depends only on the current one."""
+    for rule in rules:
+        days = rule.marker_days if current.is_marker else rule.all_versions and rule.days
+        is_due = days and due_at(current.modified, days, day_seconds) <= now
+        if is_due and rule.enabled and rule.is_about(key, current.size, current.tags):
+            return True
+    return False
+
+
 def _drops_marker(
     rule: LifecycleRule, key: str, marker: StoredVersion, now: float, day_seconds: float
 ) -> bool:
@@ -187,12 +203,21 @@ def expired_upload(
 # -- XML
 
 
-def parse_lifecycle(body: bytes) -> tuple[LifecycleRule, ...]:
-    """Parses the rules of a bucket. Raises S3Error."""
-    nodes = parse_document(body, "LifecycleConfiguration").all("Rule")
+def parse_lifecycle(
+    body: bytes,
+    *,
+    schema: ElementSchema | None = None,
+    parse: Callable[[Element, int], LifecycleRule] | None = None,
+) -> tuple[LifecycleRule, ...]:
+    """Parses the rules of a bucket. An extension may replace the schema and `parse_rule`. Raises S3Error."""
+    nodes = parse_document(body, "LifecycleConfiguration", schema).all("Rule")
     if not 1 <= len(nodes) <= _MAX_RULES:
         raise S3Error("MalformedXML")
-    rules = tuple(_parse_rule(node, number) for number, node in enumerate(nodes, 1))
+    rules = tuple((parse or parse_rule)(node, number) for number, node in enumerate(nodes, 1))
+    for rule in rules:
+        _refuse_ineffective(rule)
+        _check_order(rule.transitions, rule.days, rule.date)
+        _check_order(rule.old_transitions, rule.old_days or None, None)
     if len({rule.rule_id for rule in rules}) < len(rules):
         raise S3Error(
             "InvalidArgument", "Rule ID must be unique. Found same ID for more than one rule"
@@ -200,9 +225,10 @@ def parse_lifecycle(body: bytes) -> tuple[LifecycleRule, ...]:
     return rules
 
 
-def _parse_rule(node: Element, number: int) -> LifecycleRule:
+def parse_rule(node: Element, number: int) -> LifecycleRule:
+    """Reads the elements of a rule that S3 defines. `number` names a rule without an id. Raises S3Error."""
     status, rule_id = node.get("Status"), node.get("ID") or f"rule-{number}"
-    actions = [child for child in node.children if child.name in _ACTIONS + _TRANSITIONS]
+    actions = [child for child in node.children if child.name not in _NOT_ACTIONS]
     if status not in {"Enabled", "Disabled"} or not actions or not all(a.children for a in actions):
         raise S3Error("MalformedXML")
     if len(rule_id) > _MAX_ID:
@@ -210,19 +236,19 @@ def _parse_rule(node: Element, number: int) -> LifecycleRule:
     wrappers, filters = find_filter(node)
     expiration, old, uploads = map(node.child, _ACTIONS)
     date, marker = expiration.get("Date"), expiration.get("ExpiredObjectDeleteMarker")
-    rule = LifecycleRule(
+    return LifecycleRule(
         rule_id=rule_id,
         enabled=status == "Enabled",
         prefix=filters.child("Prefix").text,
         tags=parse_tag_set(filters, MAX_OBJECT_TAGS),
         above=_size(filters, "ObjectSizeGreaterThan"),
         below=_size(filters, "ObjectSizeLessThan"),
-        days=_days(expiration, "Days"),
+        days=parse_days(expiration, "Days"),
         date=None if date is None else _midnight(date),
         marker=parse_boolean(marker, "ExpiredObjectDeleteMarker"),
-        old_days=_days(old, "NoncurrentDays"),
-        old_kept=_days(old, "NewerNoncurrentVersions") or 0,
-        upload_days=_days(uploads, "DaysAfterInitiation"),
+        old_days=parse_days(old, "NoncurrentDays"),
+        old_kept=parse_days(old, "NewerNoncurrentVersions") or 0,
+        upload_days=parse_days(uploads, "DaysAfterInitiation"),
         wrappers=wrappers,
         has_prefix=bool(filters.all("Prefix")),
         transitions=tuple(_parse_transition(one, "Days") for one in node.all(_TRANSITIONS[0])),
@@ -230,10 +256,6 @@ def _parse_rule(node: Element, number: int) -> LifecycleRule:
             _parse_transition(one, "NoncurrentDays") for one in node.all(_TRANSITIONS[1])
         ),
     )
-    _refuse_ineffective(rule)
-    _check_order(rule.transitions, rule.days, rule.date)
-    _check_order(rule.old_transitions, rule.old_days, None)
-    return rule
 
 
 def _parse_transition(node: Element, days_name: str) -> Transition:
@@ -244,7 +266,7 @@ def _parse_transition(node: Element, days_name: str) -> Transition:
         storage_class,
         None if days is None else parse_count(days, days_name),
         None if date is None else _midnight(date),
-        _days(node, "NewerNoncurrentVersions") or 0,
+        parse_days(node, "NewerNoncurrentVersions") or 0,
     )
 
 
@@ -297,7 +319,8 @@ def _refuse_ineffective(rule: LifecycleRule) -> None:
             )
 
 
-def _days(node: Element, name: str) -> int | None:
+def parse_days(node: Element, name: str) -> int | None:
+    """Returns the positive number in a child of an action, or None if it has no such child. Raises S3Error."""
     text = node.get(name)
     if text is None:
         return None
@@ -342,9 +365,11 @@ def _rule_xml(rule: LifecycleRule) -> str:
     for name in reversed(rule.wrappers):
         about = f"<{name}>{about}</{name}>"
     marker = element("ExpiredObjectDeleteMarker", rule.marker)
+    whole = element("ExpiredObjectAllVersions", rule.all_versions)
     actions = {
-        "Expiration": element("Days", rule.days) + _date_xml(rule.date) + marker,
-        "NoncurrentVersionExpiration": element("NoncurrentDays", rule.old_days)
+        "Expiration": element("Days", rule.days) + _date_xml(rule.date) + marker + whole,
+        "DelMarkerExpiration": element("Days", rule.marker_days),
+        "NoncurrentVersionExpiration": element("NoncurrentDays", rule.old_days or None)
         + element("NewerNoncurrentVersions", rule.old_kept or None),
         "AbortIncompleteMultipartUpload": element("DaysAfterInitiation", rule.upload_days),
     }

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from cluster.objects.model import Bucket, Versioning
 from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
-from s3.buckets.lifecycle import lifecycle_xml, parse_lifecycle
+from s3.buckets.lifecycle import LifecycleRule, lifecycle_xml, parse_lifecycle
 from s3.buckets.replication import REPLICATION
 from s3.buckets.settings import change_settings, settings_of
 from s3.buckets.transitions import DEFAULT_MINIMUM, MINIMUMS, TIER_KIND
@@ -21,7 +21,7 @@ _MAX_VERSIONING_BYTES = 4096
 _STATUS = {Versioning.ENABLED: "Enabled", Versioning.SUSPENDED: "Suspended"}
 _MAX_CORS_BYTES = 64 * 1024
 _MAX_ENCRYPTION_BYTES = 4096
-_MAX_LIFECYCLE_BYTES = 1 << 20
+MAX_LIFECYCLE_BYTES = 1 << 20
 # The size below which objects are not transitioned.
 _MINIMUM_SIZE = b"x-amz-transition-default-minimum-object-size"
 
@@ -136,11 +136,18 @@ async def get_bucket_lifecycle(_context: Context, request: S3Request) -> Respons
 
 async def put_bucket_lifecycle(context: Context, request: S3Request) -> Response:
     """PutBucketLifecycleConfiguration."""
+    body = await request.body().read_all(MAX_LIFECYCLE_BYTES)
+    rules = await parse_large_body(context, parse_lifecycle, body)
+    return await write_lifecycle(context, request, rules)
+
+
+async def write_lifecycle(
+    context: Context, request: S3Request, rules: tuple[LifecycleRule, ...]
+) -> Response:
+    """Completes PutBucketLifecycleConfiguration with the rules of its body."""
     minimum = request.headers.get(_MINIMUM_SIZE) or DEFAULT_MINIMUM
     if minimum not in MINIMUMS:
         raise invalid_argument(_MINIMUM_SIZE.decode(), minimum)
-    body = await request.body().read_all(_MAX_LIFECYCLE_BYTES)
-    rules = await parse_large_body(context, parse_lifecycle, body)
     for name in {name for rule in rules for name in rule.storage_classes}:
         if name not in await context.find_registered(TIER_KIND, _Tier):
             raise S3Error(

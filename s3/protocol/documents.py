@@ -20,6 +20,7 @@ class ElementSchema:
     children: "Mapping[str, ElementSchema]" = attrs.field(factory=dict)
     repeats: bool = False  # whether it may occur more than once in its parent
     is_supported: bool = True
+    advice: str = ""  # a sentence on what to use instead of an unsupported element
 
 
 def _one(*texts: str, **children: ElementSchema) -> ElementSchema:
@@ -31,6 +32,10 @@ def _many(*texts: str, **children: ElementSchema) -> ElementSchema:
 
 
 _UNSUPPORTED = ElementSchema(is_supported=False)
+_EXCLUSION = ElementSchema(  # an extension of MinIO
+    is_supported=False,
+    advice="Remove old versions by a lifecycle rule with NoncurrentVersionExpiration.",
+)
 _TAGS = _many("Key", "Value")
 _FILTERS = ("Prefix", "ObjectSizeGreaterThan", "ObjectSizeLessThan")
 
@@ -114,7 +119,7 @@ SCHEMAS: Mapping[str, ElementSchema] = {
         )
     ),
     "Tagging": _one(TagSet=_one(Tag=_TAGS)),
-    "VersioningConfiguration": _one("Status", "MfaDelete"),
+    "VersioningConfiguration": _one("Status", "MfaDelete", ExcludedPrefixes=_EXCLUSION, ExcludeFolders=_EXCLUSION),
     "WebsiteConfiguration": _one(
         IndexDocument=_one("Suffix"), ErrorDocument=_one("Key"), RedirectAllRequestsTo=_one("HostName", "Protocol"),
         RoutingRules=_one(
@@ -153,7 +158,8 @@ def _check(node: Element, schema: ElementSchema) -> None:
         if known is None:
             raise S3Error("MalformedXML", f"{child.name} is not an element of {node.name}.")
         if not known.is_supported:
-            raise S3Error("NotImplemented", f"{child.name} in {node.name} is not supported.")
+            message = f"{child.name} in {node.name} is not supported. {known.advice}"
+            raise S3Error("NotImplemented", message.rstrip())
         if child.name in seen and not known.repeats:
             raise S3Error("MalformedXML", f"{child.name} may occur only once in {node.name}.")
         seen.add(child.name)

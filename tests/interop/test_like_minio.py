@@ -1,5 +1,7 @@
 """With the extension minio, a node does what a real MinIO does without being asked. Both get the same requests."""
 
+import base64
+import hashlib
 import json
 import shlex
 import subprocess
@@ -8,6 +10,9 @@ from types import SimpleNamespace
 
 import httpx2
 import pytest
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 from tests.e2e.node import NO_RESERVE, NodeProcess
@@ -136,6 +141,7 @@ def test_users_are_shown_the_buckets_that_they_may_use(sides):
         [allow("s3:ListBucket", "shown-a"), allow("s3:ListAllMyBuckets", "*", "Deny")],
         [allow("s3:ListAllMyBuckets", "*")],
         [allow("s3:ListBucket", "no-such-bucket")],
+        [allow("s3:ListBucket", "shown-b", Principal={"AWS": ["*"]})],
     ]
 
     def observe(side):
@@ -244,6 +250,50 @@ def test_any_access_key_names_a_user(sides, name):
     on_both(sides, observe)
 
 
+@pytest.mark.parametrize(
+    "action",
+    [
+        "<Expiration><Days>1</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>",
+        "<Expiration><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>",
+        "<DelMarkerExpiration><Days>2</Days></DelMarkerExpiration>",
+        "<DelMarkerExpiration><Days>0</Days></DelMarkerExpiration>",
+        "<NoncurrentVersionExpiration><NewerNoncurrentVersions>2</NewerNoncurrentVersions></NoncurrentVersionExpiration>",
+        "<NoncurrentVersionExpiration><MaxNoncurrentVersions>2</MaxNoncurrentVersions></NoncurrentVersionExpiration>",
+    ],
+)
+def test_the_same_lifecycle_rules_are_accepted(sides, action):
+    rule = f"<Rule><ID>a</ID><Status>Enabled</Status><Filter><Prefix>a</Prefix></Filter>{action}</Rule>"
+    body = f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>".encode()
+    digest = {"content-md5": base64.b64encode(hashlib.md5(body).digest()).decode()}
+
+    def observe(side):
+        side.must("mb -p --with-versioning s/aging", "mb -p --with-lock s/aging-locked")
+        found = []
+        for bucket in ("aging", "aging-locked"):
+            url = f"{side.server.endpoint}/{bucket}?lifecycle"
+            request = AWSRequest("PUT", url, data=body, headers=digest)
+            pair = Credentials(side.server.access_key, side.server.secret_key)
+            S3SigV4Auth(pair, "s3", "us-east-1").add_auth(request)
+            answer = httpx2.put(url, content=body, headers=dict(request.headers))
+            found.append(
+                answer.is_success and side.must(f"ilm rule export s/{bucket}")[0]["config"]
+            )
+        return found
+
+    on_both(sides, observe)
+
+
+def test_metadata_from_a_form_comes_back_as_it_was_sent(sides):
+    def observe(side):
+        side.must("mb s/forms")
+        fields = {"x-amz-meta-name": "Größe 文"}
+        form = side.s3.generate_presigned_post("forms", "k", fields, [fields.copy()])
+        httpx2.post(form["url"], data=form["fields"], files={"file": b"x"}).raise_for_status()
+        return side.s3.head_object(Bucket="forms", Key="k")["Metadata"]
+
+    on_both(sides, observe)
+
+
 # What the jobs of Helm charts and compose files run. Each line must succeed on both servers.
 JOB = f"""
 admin service restart s
@@ -276,6 +326,9 @@ anonymous set none s/job
 encrypt set sse-s3 s/job
 encrypt clear s/job
 ilm rule add s/job --expire-days 7 --prefix tmp/ --tags a=b
+ilm rule add s/job-versions --expire-days 1 --expire-all-object-versions
+ilm rule add s/job-versions --noncurrent-expire-newer 3
+ilm rule ls s/job-versions
 cp policy.json s/job/public/
 mirror --overwrite mc/certs s/job/certs
 du s/job
@@ -309,6 +362,7 @@ def test_the_steps_of_provisioning_jobs_succeed(sides):
         ("admin config set s notify_webhook:1 endpoint=https://a client_cert=c", "target add"),
         ("admin config set s region name=eu", "s3.region"),
         ("admin service stop s", "service manager"),
+        ("version enable s/refused --excluded-prefixes tmp/", "lifecycle rule"),
         ("ilm tier ls s", "storectl tier"),
         (f"admin user add s Größe {SECRET}", "ASCII"),
     ],

@@ -11,6 +11,7 @@ from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.identities import convert_export
 from cluster.base.errors import ConfigError
 from ext.minio.encryption import decrypt_message, encrypt_message
+from ext.minio.names import user_name_for
 from ext.minio.translation import inherits_policy, translate_policy
 from s3.policies.conditions import PolicyError
 from s3.policies.decision import Decision, Question, evaluate
@@ -170,6 +171,21 @@ def test_whoever_might_gain_permissions_is_left_out_and_reported():
         *("key of-bob", "key of-former-root", "key of-ldap"),
     }
     assert "key of-root" in {one.subject for one in imported.findings if "name" in one.reason}
+
+
+def test_a_user_whose_name_is_not_valid_keeps_its_keys_unless_the_name_matters():
+    secret, taken = {"secretKey": "a-long-secret", "status": "on"}, user_name_for("c/d")
+    export = {
+        "policies": {"home": policy(statement("Allow", "s3:*", "b/${aws:username}/*"))},
+        "users": dict.fromkeys(("a/b", "c/d", taken, "e/f"), secret),
+        "user_mappings": {"e/f": {"policy": "home"}},
+        "svcaccts": {f"of-{name}": secret | {"parent": name} for name in ("a/b", "c/d", "e/f")},
+    }
+    imported = convert_export(msgspec.convert(export, IamExport), source_key="root", now_ms=0)
+    keys = {name: [*user.keys] for name, user in imported.declaration.users.items()}
+    assert keys == {user_name_for("a/b"): ["a/b", "of-a/b"], taken: [taken]}
+    lost = {one.subject for one in imported.findings if one.is_loss}
+    assert lost == {"user c/d", "key of-c/d", "user e/f", "key of-e/f"}
 
 
 def test_another_zip_file_is_refused(tmp_path):

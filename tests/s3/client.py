@@ -15,7 +15,7 @@ from s3.authorization.facts import RequestFacts
 from s3.buckets.lookup import BucketLookup
 from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
-from s3.operations import S3_OPERATIONS
+from s3.operations import S3_OPERATIONS, S3Operation
 from s3.policies.language import EVERYTHING, Grants
 from s3.protocol.error_mapping import subject_of, translate
 from s3.protocol.messages import Headers, RequestHead, Response
@@ -79,6 +79,7 @@ class Client:
     grants: Grants = EVERYTHING
     key_encryption_keys: KeySource | None = None
     scheme: str = "http"
+    operations: Mapping[str, S3Operation] = BY_NAME
     context: Context = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -113,12 +114,12 @@ class Client:
         found = route(head, ())
         if found.operation == NOT_IMPLEMENTED:
             raise S3Error("NotImplemented")
-        refuse_unsupported(head, BY_NAME[found.operation].accepts)
+        refuse_unsupported(head, self.operations[found.operation].accepts)
         verified = Verified(
             access_key="AK", payload=UNSIGNED_PAYLOAD, presigned=False, signature="", region=self.signs_for,
         )  # fmt: skip
         identity = Identity(access_key="AK", owner="root", grants=self.grants)
-        operation, context = BY_NAME[found.operation], self.context
+        operation, context = self.operations[found.operation], self.context
         target, now = operation.target_of(found), context.now()
         facts = RequestFacts(
             identity=identity,

@@ -4,7 +4,7 @@ A user is left out if one of its policies or groups cannot be carried over, beca
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
 import attrs
@@ -17,6 +17,7 @@ from cli.declared.model import (
     JsonObject,
     SecretSource,
 )
+from cli.declared.steps import given
 from cli.migrate.minio.export import ExportedKey, ExportedMapping, IamExport
 from cli.migrate.report import Finding
 from cluster.access.records import (
@@ -31,6 +32,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from ext.minio.access_keys import ROOT_USER_POLICY
 from ext.minio.calls import minio_expiry_ms
+from ext.minio.names import user_name_for
 from ext.minio.translation import inherits_policy, translate_policy
 from s3.policies.conditions import PolicyError
 from s3.policies.language import ARN, BUILT_IN
@@ -41,6 +43,10 @@ _OF_PROVIDER = frozenset({"ldapUser", "ldapUsername", "iss", "roleArn"})
 _EXTERNAL = (
     "The policies of LDAP and OpenID Connect identities are not carried over. Set up single sign-on with "
     "`storectl oidc set`, or create users."
+)
+_READONLY = (
+    "This policy can allow less here: it does not cover requests for a version. If they are needed, attach a policy "
+    "that allows s3:GetObjectVersion."
 )
 _NO_PARENT = (
     "This service account belongs to an LDAP or OpenID Connect identity, to a user that was left out, or to a root "
@@ -76,7 +82,7 @@ class _Conversion:
     def __init__(self, export: IamExport, now_ms: int) -> None:
         self._export, self._now_ms = export, now_ms
         self._policy_names: dict[str, str] = {}  # ours by MinIO's
-        self._keys: dict[str, dict[str, DeclaredKey | None]] = {}  # by user
+        self._keys: dict[str, dict[str, DeclaredKey | None]] = {}  # by MinIO's name of the user
         self.policies: dict[str, JsonObject] = {}
         self.groups: dict[str, DeclaredGroup] = {}
         self.users: dict[str, DeclaredUser] = {}
@@ -101,6 +107,8 @@ class _Conversion:
                     )
                 if ours not in BUILT_IN:
                     self.policies[check_name("policy", ours)] = document
+                elif name == "readonly" and name in held:
+                    self._report(subject, _READONLY, is_loss=False)
                 self._policy_names[name] = ours
             except ConfigError as error:
                 self._leave_out(subject, error)
@@ -139,7 +147,7 @@ class _Conversion:
                     subject, "This service account has expired, and is left out.", is_loss=False
                 )
             elif _OF_PROVIDER & {*(key.claims or ())} or (
-                key.parent != root and key.parent not in self.users
+                key.parent != root and key.parent not in self._keys
             ):
                 self._report(subject, _NO_PARENT)
             else:
@@ -170,7 +178,8 @@ class _Conversion:
             else self._translate(f"key {name}", key.session_policy, is_held=True),
             disabled=key.status not in _ENABLED,
         )
-        if key.parent not in self.users:
+        _require_same_name(key.parent, [declared.policy])
+        if key.parent not in self._keys:
             self._add_user(key.parent, (ROOT_USER_POLICY,), (), is_disabled=False)
             reason = f"The service accounts of the root belong to this user, which has the policy {ROOT_USER_POLICY}."
             self._report(f"user {key.parent}", reason, is_loss=False)
@@ -184,8 +193,19 @@ class _Conversion:
     def _add_user(
         self, name: str, policies: tuple[str, ...], groups: tuple[str, ...], *, is_disabled: bool
     ) -> None:
-        keys = self._keys[check_name("user", name)] = {}
-        self.users[name] = DeclaredUser(
+        ours = user_name_for(name)
+        if ours != name:
+            if ours in self._export.users:
+                raise ConfigError(f"the name {ours}, which it would get, is taken")
+            held = [
+                *policies,
+                *(one for group in groups for one in given(self.groups[group].policies, ())),
+            ]
+            _require_same_name(name, [self.policies.get(one) for one in held])
+            reason = f"This user is named {ours} here. Its access key stays the same."
+            self._report(f"user {name}", reason, is_loss=False)
+        keys = self._keys[name] = {}
+        self.users[ours] = DeclaredUser(
             account=DEFAULT_ACCOUNT,
             policies=policies,
             groups=groups,
@@ -235,6 +255,12 @@ def _require_all(kind: str, names: Iterable[str], carried: Iterable[str]) -> Non
     for name in names:
         if name not in carried:
             raise ConfigError(f"it depends on the {kind} {name}, which was left out")
+
+
+def _require_same_name(user: str, policies: Sequence[object]) -> None:
+    """Raises ConfigError if a user gets another name, on which one of its policies depends."""
+    if user_name_for(user) != user and "aws:username" in json.dumps(policies).lower():
+        raise ConfigError("the user needs another name here, but a policy refers to aws:username")
 
 
 def _is_built_in(name: str, document: JsonObject) -> bool:

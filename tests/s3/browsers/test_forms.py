@@ -89,7 +89,8 @@ async def test_a_form_that_botocore_signs_is_accepted(client, version):
     assert told["location"] == "http://h/bkt/in/photo.jpg"
     got = await client("GET", "/bkt/in/photo.jpg")
     assert (got.body, got.headers["etag"]) == (b"content", told["etag"])
-    assert (got.headers["content-type"], got.headers["x-amz-meta-colour"]) == ("image/png", "grün")
+    assert got.headers["content-type"] == "image/png"
+    assert got.headers["x-amz-meta-colour"] == "=?UTF-8?B?Z3LDvG4=?="
     made["fields"]["policy"] = made["fields"]["policy"][:-4] + "AAAA"
     status, _, text = await post(client, encode(made["fields"]))
     assert (status, "SignatureDoesNotMatch" in text) == (403, True)

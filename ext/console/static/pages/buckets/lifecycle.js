@@ -54,6 +54,9 @@ function parse(node) {
     transitions: children(node, "Transition", "NoncurrentVersionTransition"),
     date: textOf(node, "Expiration", "Date"),
     days: textOf(node, "Expiration", "Days"),
+    // The form has no inputs for these additions of MinIO either.
+    dropsAll: textOf(node, "Expiration", "ExpiredObjectAllVersions") === "true",
+    markerDays: textOf(node, "DelMarkerExpiration", "Days"),
     dropsMarkers: textOf(node, "Expiration", "ExpiredObjectDeleteMarker") === "true",
     oldDays: textOf(node, "NoncurrentVersionExpiration", "NoncurrentDays"),
     oldKept: textOf(node, "NoncurrentVersionExpiration", "NewerNoncurrentVersions"),
@@ -77,13 +80,16 @@ function condition(node) {
   return `${comparison} than ${formatBytes(Number(node.textContent))}`;
 }
 
-function effects({ days, date, dropsMarkers, oldDays, oldKept, uploadDays }) {
+function effects(rule) {
+  const { days, date, dropsAll, markerDays, dropsMarkers, oldDays, oldKept, uploadDays } = rule;
   const after = (count) => `after ${plural(Number(count), "day")}`;
   const lines = [
-    days && `Objects ${after(days)}`,
+    days && `Objects ${dropsAll ? "with all their versions " : ""}${after(days)}`,
+    markerDays && `All versions of deleted objects ${after(markerDays)}`,
     date && `Objects from ${date.slice(0, 10)} on`,
     oldDays &&
       `Old versions ${after(oldDays)}${oldKept ? `, except for the newest ${oldKept}` : ""}`,
+    !oldDays && oldKept && `Old versions, except for the newest ${oldKept}`,
     dropsMarkers && "Delete markers without versions",
     uploadDays && `Incomplete uploads ${after(uploadDays)}`,
   ];
@@ -122,7 +128,8 @@ function form(rule, tiers) {
   ];
 }
 
-function build(values, { prefix, others, transitions, date }) {
+function build(values, rule) {
+  const { prefix, others, transitions, date, dropsAll, markerDays } = rule;
   const given = (element, key) => xml(element, values[key] || null);
   // A rule for the age of objects removes such delete markers anyway, and S3 refuses both together.
   const expiration =
@@ -130,7 +137,8 @@ function build(values, { prefix, others, transitions, date }) {
     xml("Date", date) ??
     xml("ExpiredObjectDeleteMarker", values.dropsMarkers);
   const actions = [
-    xml("Expiration", expiration),
+    xml("Expiration", expiration, xml("ExpiredObjectAllVersions", dropsAll && !!values.days)),
+    xml("DelMarkerExpiration", xml("Days", markerDays)),
     xml(
       "NoncurrentVersionExpiration",
       given("NoncurrentDays", "oldDays"),
@@ -141,7 +149,8 @@ function build(values, { prefix, others, transitions, date }) {
   ];
   if (!actions.some(Boolean))
     throw new ApiError(400, "Choose at least one thing that the rule moves or deletes.");
-  if (values.oldKept && !values.oldDays)
+  const onlyCounts = rule.oldKept && !rule.oldDays;
+  if (values.oldKept && !values.oldDays && !onlyCounts)
     throw new ApiError(400, "Say after how many days old versions are deleted.");
   if (values.dropsMarkers && date && !values.days)
     throw new ApiError(400, "A rule with a date cannot remove delete markers. Add another rule.");
