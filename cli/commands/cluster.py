@@ -43,8 +43,8 @@ def cluster_group() -> None:
 def cluster_status(*, watch: bool, state: Path | None, as_json: bool) -> None:
     """Show nodes, drives and sets, how many losses they tolerate, the repair queue and warnings.
 
-    The exit status is 6 if a quorum is lost, and 1 if the node is not ready for another reason or objects are
-    unreadable.
+    The exit status is 6 if a quorum is lost, and 1 if the node is not ready for another reason, objects are
+    unreadable, or a tier has lost copies.
     """
     status = call_node(state, GetClusterStatus())
     show(status, print_cluster_status, as_json=as_json)
@@ -64,6 +64,7 @@ def _exit_status(status: ClusterStatus) -> int:
         return exits.UNAVAILABLE
     # After a forced recovery a set may have its quorum, and still too few drives to decode its objects.
     is_readable = status.tolerates.read_drives != -1 and not status.unreadable.objects
+    is_readable &= not any(tier.lost for tier in status.tiers or ())
     return exits.OK if status.ready and is_readable else exits.FAILED
 
 

@@ -34,7 +34,7 @@ def heal() -> None:
 @STATE
 @JSON
 def heal_status(*, wait: bool, state: Path | None, as_json: bool) -> None:
-    """Show the missing shards of each drive, and any unreadable objects."""
+    """Show the missing shards of each drive, any unreadable objects, and the lost copies of tiers."""
     if wait:
         _wait(partial(_poll_repairs, state), "the repair queues are empty", quiet=as_json)
     show(call_node(state, api.GetRepairStatus()), print_repairs, as_json=as_json)
@@ -89,7 +89,8 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
     """Verify the data of all drives, or of DRIVE, now.
 
     The scrub runs as fast as client traffic allows. Without this command, each drive is scrubbed once within
-    `healing.scrub_days`.
+    `healing.scrub_days`. Unless DRIVE is given, it also checks that every copy on a tier exists, and verifies a share
+    of them.
     """
 
     def print_start(done: api.BackgroundState) -> None:
@@ -108,7 +109,13 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
         fail(f"{drive} is in no erasure set, so it has no data to verify", exits.CONFIG)
     call_node(state, api.StartScrub(drive))
     _wait(partial(_poll_scrubs, state, before), "the scrub has ended", quiet=as_json)
-    show(call_node(state, api.GetScrubStatus()), print_scrubs, as_json=as_json)
+    tiers = call_node(state, api.GetScrubStatus()).tiers
+    if not drive and (tiers is None or tiers):
+        _wait(partial(_poll_tiers, state), "the scrub of the tiers has ended", quiet=as_json)
+    report = call_node(state, api.GetScrubStatus())
+    show(report, print_scrubs, as_json=as_json)
+    if not drive and any(tier.problem for tier in report.tiers or ()):
+        fail("not all tiers could be scrubbed", exits.UNAVAILABLE)
 
 
 @scrub.command("status")
@@ -151,6 +158,18 @@ def _poll_scrubs(state: Path | None, before: Mapping[str, int | None]) -> WorkLe
     _refuse_pause(report)
     description = f"drives that are being scrubbed: {sum(map(bool, left))}"
     return WorkLeft(description, math.ceil(1000 * sum(left)))
+
+
+def _poll_tiers(state: Path | None) -> WorkLeft | None:
+    """A tier whose scrub cannot continue is not waited for."""
+    report = call_node(state, api.GetScrubStatus())
+    if report.tiers is None:
+        return WorkLeft("waiting for a quorum")
+    running = [tier for tier in report.tiers if tier.is_running and not tier.problem]
+    if not running:
+        return None
+    _refuse_pause(report)
+    return WorkLeft(f"checked copies on tiers: {sum(tier.copies for tier in report.tiers):,}")
 
 
 def _refuse_pause(report: api.ScrubReport) -> None:

@@ -3,9 +3,10 @@
 from collections.abc import Iterable, Sequence
 
 from cli.output.console import WorkLeft, paragraph, print_warning, short_id, table
-from cli.output.text import format_count, format_duration
+from cli.output.text import format_count, format_duration, format_size
 from cluster.admin.api.drives import DriveInfo, ScrubProgress
 from cluster.admin.api.healing import BackgroundState, RepairReport, ScrubReport, ScrubSummary
+from cluster.admin.api.tiers import TierScrub
 
 
 def print_background_state(state: BackgroundState | ScrubReport) -> None:
@@ -25,6 +26,11 @@ def print_background_state(state: BackgroundState | ScrubReport) -> None:
 def print_repairs(report: RepairReport) -> None:
     """Prints the output of `heal status`."""
     print_background_state(report)
+    _print_missing_shards(report)
+    _print_lost_copies(report)
+
+
+def _print_missing_shards(report: RepairReport) -> None:
     if report.missing_shards == 0:
         paragraph("no shard is known to be missing or corrupt")
         return
@@ -47,6 +53,23 @@ def print_repairs(report: RepairReport) -> None:
         table(("shards", "bucket", "key"), lost)
     if not report.are_all_lost_shown:
         paragraph("There may be more unreadable objects, because the search was cut short.")
+
+
+def _print_lost_copies(report: RepairReport) -> None:
+    if report.lost_copy_count is None:
+        paragraph("whether tiers have lost copies is unknown until the cluster has a quorum")
+    if not report.lost_copy_count:
+        return
+    print()
+    paragraph(f"missing or corrupt copies on tiers: {report.lost_copy_count:,}")
+    print_warning(
+        "The following versions cannot be read unless they are restored. Put the copies back on the remote, and run "
+        "`storectl scrub start`. If that is impossible, upload the objects again, and delete these versions."
+    )
+    rows = [(one.tier, one.bucket, one.key, one.version_id, one.copy) for one in report.lost_copies]
+    table(("tier", "bucket", "key", "version", "copy"), rows)
+    if report.lost_copy_count > len(rows):
+        paragraph("The node that scrubs the tiers has logged each of the others as TierCopyLost.")
 
 
 def describe_repairs_left(
@@ -80,6 +103,23 @@ def print_scrubs(report: ScrubReport) -> None:
         for row in report.drives
     ]  # fmt: skip
     table(("drive", "node", "done", "ends in", "oldest", "corrupt", "path"), cells)
+    for tier in report.tiers or ():
+        paragraph(describe_tier_scrub(tier, report.now_ms))
+        for warning in tier.warnings:
+            print_warning(warning)
+
+
+def describe_tier_scrub(scrub: TierScrub, now_ms: int) -> str:
+    """Returns one line about when the copies of a tier were last checked."""
+    done = f"copies: {scrub.copies:,}, verified: {format_size(scrub.verified_bytes)}"
+    if scrub.is_running and not scrub.problem:
+        return f"tier {scrub.tier} is being scrubbed ({done})"
+    if scrub.checked_ms is None:
+        return f"tier {scrub.tier} has not been scrubbed yet"
+    age = format_duration(max(2, (now_ms - scrub.checked_ms) / 1000))
+    return f"tier {scrub.tier} was scrubbed within the last {age}" + (
+        "" if scrub.is_running else f" ({done})"
+    )
 
 
 def describe_scrub_age(scrub: ScrubSummary, drives: Iterable[ScrubProgress]) -> str:

@@ -2,7 +2,7 @@
 
 from cli.output.console import paragraph, print_warning, short_id, table
 from cli.output.drives import print_drives
-from cli.output.healing import describe_scrub_age
+from cli.output.healing import describe_scrub_age, describe_tier_scrub
 from cli.output.text import format_count, format_duration, format_size, plural
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
@@ -47,6 +47,8 @@ def print_cluster_status(status: ClusterStatus) -> None:
     _print_other_space(status)
     scrubs = [drive.scrub for drive in status.drives if drive.set is not None]
     paragraph(describe_scrub_age(status.scrub, scrubs))
+    for tier in status.tiers or ():
+        paragraph(describe_tier_scrub(tier, status.scrub.now_ms))
     paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)
@@ -101,6 +103,8 @@ def _describe_reads(status: ClusterStatus) -> str:
             f"NOT ALL; too few shards can be reached for {least}{plural(unreadable.objects, 'object')} "
             "(`storectl heal status` lists them)"
         )
+    if counts.read_drives != -1 and any(tier.lost for tier in status.tiers or ()):
+        return "NOT ALL, unless the versions whose copies a tier has lost are restored"
     if counts.read_drives is None:
         answer = "not known for all objects" if unreadable.may_be_more else "yes"
         return f"{answer}; the fault tolerance is unknown until the missing shards are repaired"
@@ -142,6 +146,8 @@ def print_object(found: ObjectPlacement) -> None:
             f"{'restored from' if found.parts else 'on'} tier {version.tier} as {version.copy}"
         )
     paragraph(f"home set {found.home_set}   ballot {list(found.ballot)}   {storage}")
+    if version.copy_state is not None:
+        paragraph(f"the copy on the tier is {version.copy_state}")
     for part in found.parts:
         paragraph(
             f"part {part.number}: {part.size} bytes, data {part.data_id}, code {part.code}, set {part.set}"

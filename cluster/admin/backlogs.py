@@ -26,8 +26,9 @@ _OVERFLOW_SHOWN_MS = 7 * 86_400_000
 
 async def describe_queues(core: Core, drives: Sequence[DriveStatus]) -> QueueReport | None:
     """Returns the report, or None if there is no quorum, or if it cannot be made within three seconds."""
-    with trio.move_on_after(_MEASURE_SECONDS), suppress(ClusterError):
-        return await _describe(core, drives)
+    if not core.describe_lost_quorum():
+        with trio.move_on_after(_MEASURE_SECONDS), suppress(ClusterError):
+            return await _describe(core, drives)
     return None
 
 

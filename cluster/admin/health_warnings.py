@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 import trio
 
 from cluster.admin.api.status import QueueReport, SetHealth
+from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
 from cluster.drives.drive import FULL, DriveState, DriveStatus
 from cluster.layout.document import EXCLUDED, REMOVED
@@ -17,7 +18,11 @@ from cluster.node.space_warnings import list_space_warnings
 
 
 def list_warnings(
-    node: Node, drives: Sequence[DriveStatus], sets: Sequence[SetHealth], queues: QueueReport | None
+    node: Node,
+    drives: Sequence[DriveStatus],
+    sets: Sequence[SetHealth],
+    queues: QueueReport | None,
+    tiers: Sequence[TierScrub],
 ) -> list[str]:
     """Returns everything that needs an operator's attention, as seen by this node."""
     core, layout = node.core, node.layout
@@ -42,6 +47,7 @@ def list_warnings(
     if queues is not None:
         is_space_short = any(drive.state in FULL for drive in drives)
         warnings += list_queue_warnings(queues, is_space_short=is_space_short)
+    warnings += [warning for tier in tiers for warning in tier.warnings]
     settings = core.background.switch.settings
     if settings is not None and settings.is_paused:
         warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")

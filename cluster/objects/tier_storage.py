@@ -1,7 +1,7 @@
 """The interface through which the object store reaches its tiers. An extension implements it (ext.tier)."""
 
 from collections import defaultdict
-from collections.abc import AsyncIterable, AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator, Collection
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
@@ -15,7 +15,7 @@ STREAMS_PER_TIER = 64  # downloads that one process has open; each buffers up to
 
 TIER_OPERATIONS = CounterMeter(
     "tier_operations_total",
-    "The transitions, reads, restores and cleanups of copies on a tier, by result.",
+    "The transitions, reads, restores, scrubs and cleanups of copies on a tier, by result.",
     "tier",
     "operation",
     "result",
@@ -57,6 +57,10 @@ class CopyContent(Protocol):
 class TierStorage(Protocol):
     """Stores copies on the tiers. Every method raises UnavailableError, usually TierUnavailableError."""
 
+    async def list_tiers(self) -> Collection[str]:
+        """Returns the names of all tiers, which may be cached."""
+        ...
+
     async def write(self, tier: str, copy_id: DataId, content: CopyContent) -> None:
         """Stores a new copy. It is refused if the removal of the tier began before the call."""
         ...
@@ -86,6 +90,11 @@ class Tiers:
     def connect(self, storage: TierStorage) -> None:
         """Sets the implementation."""
         self._storage = storage
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether there is an implementation."""
+        return self._storage is not None
 
     @property
     def storage(self) -> TierStorage:

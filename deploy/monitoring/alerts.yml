@@ -207,6 +207,17 @@ groups:
             Its log gives the reason. Data that is only on this tier may be unreadable.
           runbook_url: docs/how-to/alerts.md#storectltierfailing
 
+      - alert: StorectlTierCopiesLost
+        expr: max by (job, tier) (storectl_tier_lost_copies) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The tier {{ $labels.tier }} of {{ $labels.job }} has lost {{ $value }} copies.
+          description: >-
+            Their versions cannot be read unless they are restored. `storectl heal status` lists them.
+          runbook_url: docs/how-to/alerts.md#storectltiercopieslost
+
       - alert: StorectlAuditRecordsLost
         expr: |
           increase(storectl_audit_records_total{result="lost"}[1h]) > 0

@@ -12,6 +12,7 @@ from cryptography import x509
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.nodes import NodeInfo
 from cluster.admin.api.status import ClusterStatus, SetHealth
+from cluster.admin.api.tiers import TierScrub
 from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.node.running import Node
@@ -113,6 +114,14 @@ _OF_SET: Measures[SetHealth] = {
     GaugeMeter(
         "set_tolerated_drive_failures", "How many more drives of an erasure set may fail.", "set"
     ): lambda one: one.tolerates.drives,
+}
+_OF_TIER: Measures[TierScrub] = {
+    GaugeMeter(
+        "tier_lost_copies", "The copies on a tier that are known to be missing or corrupt.", "tier"
+    ): lambda tier: tier.lost,
+    GaugeMeter(
+        "tier_checked_timestamp_seconds", "When the last complete scrub of a tier began.", "tier"
+    ): lambda tier: _seconds(tier.checked_ms),
 }
 _OF_DRIVE: Measures[DriveInfo] = {
     GaugeMeter("drive_up", "Whether a drive of this node is in service.", *_DRIVE): lambda drive: (
@@ -216,6 +225,8 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     yield from _count_up(_DRIVES, (one.state not in _OUT_OF_SERVICE for one in _placed(status)))
     for one in status.sets:
         yield from measure(_OF_SET, one, str(one.set))
+    for tier in status.tiers or ():
+        yield from measure(_OF_TIER, tier, tier.tier)
     for drive in status.drives:
         if drive.node == node.core.me:
             labels = drive.drive[:8], drive.path

@@ -6,9 +6,12 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from cluster.admin.api import tiers as api
+from cluster.admin.tier_reports import describe_tier_scrub
 from cluster.base.errors import ClusterError, ConfigError, ExistsError, NotEmptyError, NotFoundError
 from cluster.healing.tiering.tasks import read_tasks, remove_task, settle
 from cluster.node.coordinator import Coordinator
+from cluster.node.core import Core
+from cluster.objects.tier_health import TierHealth, health_of_tiers
 from cluster.register.tiering import TaskKind, TaskQueue
 from ext.remotes.registry import REMOTES
 from ext.tier.registry import TIERS, TierEntry
@@ -24,15 +27,16 @@ _PREFIX = re.compile(r"([A-Za-z0-9_=-][A-Za-z0-9._=-]*/)*")
 _MAX_PREFIX = 512
 
 
-async def list_tiers(core: Coordinator) -> list[api.TierInfo]:
+async def list_tiers(core: Core) -> list[api.TierInfo]:
     """See ListTiers. Raises UnavailableError."""
-    found = []
+    found, health = [], await health_of_tiers(core.table).read()
     for name, entry in (await core.registries.of(TIERS).read()).items():
         tasks, _ = await read_tasks(
             core.table, name, TaskQueue.CLEANUP, limit=api.MOST_TASKS_COUNTED
         )
         tier = entry.settings
-        found.append(api.TierInfo(name, tier.location, bool(tier.removal), len(tasks)))
+        scrub = describe_tier_scrub(core, name, health.get(name, TierHealth()))
+        found.append(api.TierInfo(name, tier.location, bool(tier.removal), len(tasks), scrub))
     return found
 
 
@@ -100,6 +104,9 @@ async def remove_tier(core: Coordinator, name: str, *, force: bool) -> None:
             await tiers.update(name, reopen)
         raise
     await tiers.update(name, drop)
+    await health_of_tiers(core.table).update(
+        lambda old: {tier: one for tier, one in old.items() if tier != name}
+    )
     await _release_remotes(core, name)
     for queue in TaskQueue:
         while tasks := (await read_tasks(core.table, name, queue, limit=256))[0]:

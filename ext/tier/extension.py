@@ -13,6 +13,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.supervision import Background, Emit, keep_all_running
 from cluster.healing.tiering.restore import Restorer, request_restore
+from cluster.healing.tiering.scrubber import TierScrubber, TierScrubSettings
 from cluster.healing.tiering.worker import TaskSettings, TierWorker
 from cluster.layout.forks import require_turned_on
 from cluster.node.running import Node
@@ -130,7 +131,22 @@ class _Process:
             is_mine=node.is_assigned,
             wait_running=node.core.wait_until_expiry_runs,
         )
-        services = {"tier tasks": worker.run, "transitions": self._transitions_of(node).run}
+        scrubber = TierScrubber(
+            node.store,
+            node.core.background.switch,
+            TierScrubSettings(
+                period_seconds=settings.scrub_days * 86_400,
+                verified_bytes=int(settings.verify_gib * (1 << 30)),
+                poll_seconds=settings.poll_seconds,
+                retry_seconds=settings.retry_seconds,
+            ),
+            partial(node.is_assigned, 0),
+        )
+        services = {
+            "tier tasks": worker.run,
+            "transitions": self._transitions_of(node).run,
+            "tier scrub": scrubber.run,
+        }
         await keep_all_running(services, emit)
 
     def _transitions_of(self, node: Node) -> Transitions:

@@ -31,6 +31,8 @@ class TierSettings(msgspec.Struct, frozen=True):
         poll_seconds: See TaskSettings.
         grace_seconds: See TaskSettings.
         retry_seconds: See TaskSettings.
+        scrub_days: The period within which every copy is checked to exist, or 0 to do so only on request.
+        verify_gib: About how much each scrub of a tier downloads, to verify a rotating share of its copies.
     """
 
     transfers: Annotated[int, msgspec.Meta(ge=1, le=32)] = 4
@@ -39,3 +41,5 @@ class TierSettings(msgspec.Struct, frozen=True):
     poll_seconds: _Seconds = 5.0
     grace_seconds: _Seconds = 900.0
     retry_seconds: _Seconds = 30.0
+    scrub_days: Annotated[float, msgspec.Meta(ge=0, le=365)] = 30.0
+    verify_gib: Annotated[float, msgspec.Meta(ge=0, le=1e9)] = 10.0

@@ -1,6 +1,6 @@
 """The tiers of one process, as the object store uses them. It finds their remotes, and translates the errors."""
 
-from collections.abc import AsyncIterable, AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
@@ -35,6 +35,10 @@ class RemoteTiers:
     async def aclose(self) -> None:
         """Closes the idle connections."""
         await self._clients.aclose()
+
+    async def list_tiers(self) -> Collection[str]:
+        """See TierStorage."""
+        return await self._registry.all()
 
     async def write(self, tier: str, copy_id: DataId, content: CopyContent) -> None:
         """See TierStorage."""

@@ -20,7 +20,7 @@ from tests.console.steps import VERSIONING, choose, contents, fill_bucket, read,
 from tests.e2e.node import running_node
 from tests.migrate.stores import connect
 from tests.replication.sites import add_remote, rule, set_rules, status
-from tests.tier.processes import add_tier, run, transition_rule
+from tests.tier.processes import add_tier, list_keys, run, transition_rule
 from tests.waiting import block_until
 from tests.web.processes import web_configuration
 
@@ -352,6 +352,14 @@ def test_tiers_are_shown_and_their_rules_survive_an_edit(console, page, node):
     assert [rule.findtext(path) for path in ("Filter/Prefix", "Transition/Days")] == ["logs/", "0"]
     console.visit("/buckets/warm/usage")
     expect(page.get_by_text("On tiers")).to_be_visible()
+    for key in list_keys(node, "cold"):
+        send_s3(node.state, "DELETE", "cold", key)
+    run(node, "scrub", "start", "--wait")
+    console.visit("/nodes")
+    page.get_by_role("button", name="List the copies").click()
+    expect(page.get_by_role("table", name="Lost copies")).to_contain_text("warm")
+    page.keyboard.press("Escape")
+    send_s3(node.state, "DELETE", "warm", "old")
 
 
 def test_forms_write_the_settings_of_a_bucket(console, page, node):

@@ -53,6 +53,10 @@ class SimStorage:
         if self.died.is_set() or self.tiers.is_down or (is_answer and self.tiers.loses_answers):
             raise TierUnavailableError(tier, "no answer")
 
+    async def list_tiers(self):
+        await trio.lowlevel.checkpoint()
+        return TIERS
+
     async def write(self, tier, copy_id, source):
         await self._reach(tier)
         self.tiers.partial.add((tier, copy_id))

@@ -2,7 +2,10 @@
 
 import contextlib
 import re
+import time
 from pathlib import Path
+
+import pytest
 
 from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess
@@ -84,3 +87,5 @@ def move_to_a_tier(node: NodeProcess, metrics: Scraper) -> None:
     ):
         any_size = {"x-amz-transition-default-minimum-object-size": "varies_by_storage_class"}
         ask(node, "PUT", "/warm", transition_rule("COLD"), "lifecycle", any_size)
+    metrics.has("tier_lost_copies", 0, tier="COLD")
+    metrics.has("tier_checked_timestamp_seconds", pytest.approx(time.time(), abs=600), tier="COLD")

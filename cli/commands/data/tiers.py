@@ -10,7 +10,7 @@ from cli.client import call_node
 from cli.commands.options import JSON, STATE
 from cli.exits import fail
 from cli.output.console import paragraph, show, table, warn
-from cli.output.text import format_size, plural
+from cli.output.text import format_count, format_size, plural
 from cluster.admin.api import tiers as api
 
 
@@ -39,7 +39,7 @@ def tier_add(*, name: str, remote: str, bucket: str, prefix: str, state: Path | 
 @STATE
 @JSON
 def tier_list(*, state: Path | None, as_json: bool) -> None:
-    """List the tiers, and how many of their copies may have to be deleted."""
+    """List the tiers, and how many of their copies may have to be deleted, or are lost."""
     show(call_node(state, api.ListTiers()), _print_tiers, as_json=as_json)
 
 
@@ -88,7 +88,7 @@ def _describe_moved(progress: api.TransitionProgress) -> str:
 
 def _print_tiers(tiers: Sequence[api.TierInfo]) -> None:
     table(
-        ("tier", "remote", "bucket", "prefix", "pending cleanups"),
+        ("tier", "remote", "bucket", "prefix", "pending cleanups", "lost copies"),
         (
             (
                 f"{one.tier} (being removed)" if one.is_being_removed else one.tier,
@@ -96,10 +96,13 @@ def _print_tiers(tiers: Sequence[api.TierInfo]) -> None:
                 one.location.bucket,
                 one.location.prefix or "-",
                 f"{one.cleanups:,}{'+' if one.cleanups >= api.MOST_TASKS_COUNTED else ''}",
+                format_count(None if one.scrub is None else one.scrub.lost),
             )
             for one in tiers
         ),
     )
+    for warning in (text for one in tiers if one.scrub for text in one.scrub.warnings):
+        warn(warning)
     for name in (one.tier for one in tiers if one.is_being_removed):
         warn(
             f"tier {name} takes no new data: finish its removal with `storectl tier remove {name}`, or keep it by "

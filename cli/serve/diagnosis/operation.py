@@ -150,6 +150,10 @@ def check_service(status: ClusterStatus) -> Iterator[CheckResult]:
         yield CheckResult(
             "health", "error", "some objects are unreadable: `storectl heal status` lists them"
         )
+    if any(tier.lost for tier in status.tiers or ()):
+        yield CheckResult(
+            "health", "error", "copies on a tier are lost: `storectl heal status` lists them"
+        )
     asked = next((one.name for one in status.nodes if one.is_asked), "the node that was asked")
     for member in status.nodes:
         if abs(ahead_ms := member.clock_ahead_ms or 0) > _SKEW_MS:

@@ -1,11 +1,13 @@
 """Messages about background work: the repair of missing shards, and scrubbing."""
 
+from collections.abc import Sequence
 from typing import Annotated
 
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
 from cluster.admin.api.drives import ScrubProgress
+from cluster.admin.api.tiers import LostCopyInfo, TierScrub
 
 
 class BackgroundState(AdminResponse, frozen=True):
@@ -41,6 +43,8 @@ class RepairReport(BackgroundState, frozen=True):
     drives: list[DriveRepairs]
     lost: list[UnreadableObject]  # at most 100
     are_all_lost_shown: bool
+    lost_copies: Sequence[LostCopyInfo] = ()  # at most 100 for each tier
+    lost_copy_count: int | None = 0  # with those that are not listed; null if it is unknown
 
 
 class GetRepairStatus(AdminRequest[RepairReport], frozen=True):
@@ -93,6 +97,7 @@ class ScrubReport(ScrubSummary, frozen=True):
     paused: bool | None
     mib_per_second: float | None
     drives: list[DriveScrub]
+    tiers: Sequence[TierScrub] | None = ()  # null if they cannot be read now
 
 
 class GetScrubStatus(AdminRequest[ScrubReport], frozen=True):
@@ -103,7 +108,7 @@ class GetScrubStatus(AdminRequest[ScrubReport], frozen=True):
 
 
 class StartScrub(AdminRequest[BackgroundState], frozen=True):
-    """Verifies all data of `drive` now, or without it, the data of all drives."""
+    """Verifies all data of `drive` now, or without it, the data of all drives, and scrubs the tiers."""
 
     route = "POST /scrub/start"
     is_forwardable = True

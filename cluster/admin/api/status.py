@@ -1,10 +1,13 @@
 """Messages about the health of the cluster, and of a single object."""
 
+from collections.abc import Sequence
+
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.forks import ForkState
 from cluster.admin.api.healing import BackgroundState, ScrubSummary
 from cluster.admin.api.nodes import NodeInfo
+from cluster.admin.api.tiers import TierScrub
 
 
 class FaultTolerance(AdminResponse, frozen=True):
@@ -92,6 +95,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     warnings: list[str]
     fork: ForkState | None = None  # null unless the store began as a copy of another one
     queues: QueueReport | None = None  # null if they cannot be measured now
+    tiers: Sequence[TierScrub] | None = ()  # null if they cannot be read now
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):
@@ -119,6 +123,8 @@ class VersionInfo(AdminResponse, frozen=True):
     inline: bool  # its data is stored with its metadata
     tier: str | None = None  # the tier that has a copy of its data
     copy: str | None = None  # the name of that copy below the prefix of the tier
+    # "present", or "lost: " or "unreachable: " and the reason. The content is not verified for this.
+    copy_state: str | None = None
 
 
 class ShardInfo(AdminResponse, frozen=True):

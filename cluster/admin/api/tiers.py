@@ -15,6 +15,31 @@ class TierLocation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     prefix: str = ""
 
 
+class TierScrub(AdminResponse, frozen=True, kw_only=True):
+    """The current or last scrub of a tier, which checks that each copy exists, and verifies a share of them."""
+
+    tier: str
+    is_running: bool  # or requested
+    checked_ms: int | None  # the start of the last scrub that has ended
+    copies: int  # that it has come to
+    verified_bytes: int
+    unchecked: int  # copies that the tier would not return, although it answered other requests
+    lost: int  # copies that scrubs or reads have found missing or corrupt
+    problem: str | None  # why it cannot continue now
+    warnings: list[str]
+
+
+class LostCopyInfo(AdminResponse, frozen=True, kw_only=True):
+    """A version whose copy on a tier is missing or corrupt."""
+
+    tier: str
+    bucket: str  # its id in hexadecimal, if the name cannot be read
+    key: str
+    version_id: str
+    copy: str  # its name below the prefix of the tier
+    reason: str
+
+
 class TierInfo(AdminResponse, frozen=True):
     """A tier. `cleanups` counts its copies that may have to be deleted, up to 1000."""
 
@@ -22,6 +47,7 @@ class TierInfo(AdminResponse, frozen=True):
     location: TierLocation
     is_being_removed: bool
     cleanups: int
+    scrub: TierScrub | None = None
 
 
 class TransitionProgress(AdminResponse, frozen=True, kw_only=True):

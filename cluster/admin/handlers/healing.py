@@ -11,6 +11,7 @@ from cluster.admin.api import healing as api
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.known_drives import describe_drives, find_known_drive, known_drives
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.admin.tier_reports import describe_tier_scrubs, list_lost_copies, read_tier_health
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.drives.drive import ANSWERING
 from cluster.drives.local.kinds.indexed_drive import IndexedDrive
@@ -30,6 +31,7 @@ async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> a
     core, drives = context.node.core, await _drives_in_sets(context.node)
     counts = [drive.missing_shards for drive in drives]
     lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS) if any(counts) else ([], True)
+    tiers = await read_tier_health(core)
     return api.RepairReport(
         **asdict(describe_background(core.background.switch.settings)),
         missing_shards=None if None in counts else sum(count or 0 for count in counts),
@@ -39,6 +41,8 @@ async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> a
         ],
         lost=lost,
         are_all_lost_shown=is_complete,
+        lost_copies=await list_lost_copies(core, tiers or {}),
+        lost_copy_count=None if tiers is None else sum(one.lost_count for one in tiers.values()),
     )
 
 
@@ -129,6 +133,7 @@ async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api
             api.DriveScrub(one.drive, one.node, one.node_name, one.path, **asdict(one.scrub))
             for one in drives
         ],
+        tiers=await describe_tier_scrubs(core),
     )
 
 

@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import asdict, astuple, replace
 
 from cluster.admin.api import status as api
+from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import describe_queues
 from cluster.admin.handlers.forks import describe_fork
 from cluster.admin.handlers.healing import describe_background, find_unreadable, summarize_scrubs
@@ -12,6 +13,7 @@ from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
 from cluster.admin.known_drives import describe_drives
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.base.supervision import run_together
@@ -48,18 +50,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     remaining = remaining_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
-    has_quorum = not node.core.describe_lost_quorum()
-    unreadable, queues = api.UnreadableCount(0, may_be_more=True), None
-
-    async def count_unreadable() -> None:
-        nonlocal unreadable
-        unreadable = await _count_unreadable(node, remaining)
-
-    async def measure_queues() -> None:
-        nonlocal queues
-        queues = await describe_queues(node.core, statuses)
-
-    await run_together(count_unreadable, *([measure_queues] if has_quorum else []))
+    unreadable, queues, tiers = await _read_registers(node, statuses, remaining)
     return api.ClusterStatus(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
@@ -69,7 +60,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         supported_level=layout.supported_level,
         ready=is_ready,
         reason=reason,
-        has_quorum=has_quorum,
+        has_quorum=not node.core.describe_lost_quorum(),
         tolerates=_describe_tolerance(remaining),
         unreadable=unreadable,
         nodes=describe_nodes(node),
@@ -79,10 +70,33 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         catching_up=catching_up,
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
         background=describe_background(node.core.background.switch.settings),
-        warnings=list_warnings(node, statuses, sets, queues),
+        warnings=list_warnings(node, statuses, sets, queues, tiers or ()),
         fork=describe_fork(layout),
         queues=queues,
+        tiers=tiers,
     )
+
+
+async def _read_registers(
+    node: Node, statuses: Sequence[DriveStatus], remaining: RemainingTolerance
+) -> tuple[api.UnreadableCount, api.QueueReport | None, list[TierScrub] | None]:
+    """Finds the parts of the status that need a quorum. They run concurrently, and each has its own time limit."""
+    unreadable, queues, tiers = api.UnreadableCount(0, may_be_more=True), None, None
+
+    async def count_unreadable() -> None:
+        nonlocal unreadable
+        unreadable = await _count_unreadable(node, remaining)
+
+    async def measure_queues() -> None:
+        nonlocal queues
+        queues = await describe_queues(node.core, statuses)
+
+    async def read_tiers() -> None:
+        nonlocal tiers
+        tiers = await describe_tier_scrubs(node.core)
+
+    await run_together(count_unreadable, measure_queues, read_tiers)
+    return unreadable, queues, tiers
 
 
 async def _count_unreadable(node: Node, remaining: RemainingTolerance) -> api.UnreadableCount:
@@ -189,6 +203,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
             copy=None
             if live.tiered is None
             else copy_name(node.layout.origin, live.tiered.copy_id),
+            copy_state=await find_copy_state(node.core, live),
         ),
         parts=[await _describe_part(node, part) for part in parts],
     )

@@ -11,6 +11,7 @@ from cluster.layout.document import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.spill.registers import locate_version
+from cluster.objects.tier_health import LostCopy
 from cluster.register.keys import system_row
 from cluster.register.mutations import DeleteVersion, find_version
 from cluster.register.records import Version
@@ -53,7 +54,9 @@ async def remove_task(table: Table, ref: RegisterRef) -> None:
     await table.commit(ref, DeleteVersion())
 
 
-async def find_referrer(table: Table, task: TierTask) -> tuple[RegisterRef, Version] | None:
+async def find_referrer(
+    table: Table, task: TierTask | LostCopy
+) -> tuple[RegisterRef, Version] | None:
     """Returns the version that refers to a task's copy in a chosen state, and its register. Raises ClusterError."""
     try:
         holder, state = await locate_version(

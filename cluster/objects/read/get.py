@@ -4,6 +4,7 @@ import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 import trio
@@ -30,6 +31,7 @@ from cluster.objects.settings import SMALL_WORK
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref
 from cluster.objects.spill.registers import find_register, locate_version
+from cluster.objects.tier_health import report_loss
 from cluster.register.keys import owner_row
 from cluster.register.mutations import find_version
 from cluster.register.records import BodyId, KeyState, Part, Version, decode_parts
@@ -92,7 +94,8 @@ class StoredObject:
 
     def as_cold(self) -> ColdObject:
         """Returns the object through which a cold version is read."""
-        return ColdObject(self._context, self.version, self._body, self._require_current)
+        on_loss = partial(report_loss, self._context, self._ref, self.version.version_id)
+        return ColdObject(self._context, self.version, self._body, self._require_current, on_loss)
 
     async def fetch_inline(self) -> None:
         """Fetches the bytes of an inline object now, because an overwrite removes them without a grace period.

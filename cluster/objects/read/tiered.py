@@ -2,13 +2,14 @@
 
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 
 import attrs
 import trio
 
 from cluster.base.errors import ClusterError, CorruptError, OverloadedError, UnavailableError
+from cluster.base.ids import DataId
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Reader
 from cluster.objects.settings import SMALL_WORK
@@ -18,6 +19,8 @@ from cluster.register.records import PartOutline, Tiered, Version
 
 # Looks a version up again. It raises SupersededError if the version no longer exists.
 FindCurrent = Callable[[], Awaitable[Version]]
+# Is told that a copy is missing or corrupt, and why. It does not raise.
+OnLoss = Callable[[Tiered, str], Awaitable[None]]
 
 _STALL_SECONDS = 15.0  # for each frame; less than the read timeouts of clients
 _CLIENT_SECONDS = 5.0  # a client that accepts no block for this long loses its stream to the tier
@@ -31,6 +34,7 @@ class ColdObject:
     version: Version
     _read_body: Callable[[], Awaitable[bytes]]
     _find_current: FindCurrent
+    _on_loss: OnLoss
 
     async def parts(self) -> tuple[PartOutline, ...]:
         """See Object."""
@@ -39,11 +43,18 @@ class ColdObject:
 
     async def open(self, start: int, stop: int) -> Reader:
         """See Object."""
-        return await open_copy(self._context, self.version, start, stop, self._find_current)
+        return await open_copy(
+            self._context, self.version, start, stop, self._find_current, self._on_loss
+        )
 
 
 async def open_copy(
-    context: StoreContext, version: Version, start: int, stop: int, find_current: FindCurrent | None
+    context: StoreContext,
+    version: Version,
+    start: int,
+    stop: int,
+    find_current: FindCurrent | None,
+    on_loss: OnLoss | None = None,
 ) -> Reader:
     """Opens a reader for the bytes [start, stop) of a tiered version, and verifies the first block.
 
@@ -53,7 +64,7 @@ async def open_copy(
         UnavailableError: The tier cannot be reached, or has too many downloads.
         CorruptError: The copy is missing or corrupt.
     """
-    reader = _start_reading(context, version, start, stop, find_current)
+    reader = _start_reading(context, version, start, stop, find_current, on_loss)
     try:
         reader.give_back(list(await reader.next() or ()))
     except BaseException:
@@ -69,12 +80,42 @@ async def verify_copy(context: StoreContext, version: Version) -> None:
             pass
 
 
+async def probe_copy(context: StoreContext, version: Version) -> None:
+    """Checks that a version's copy exists and is long enough, by reading its last byte. See `open_copy` for errors."""
+    assert version.tiered is not None
+    frames = Frames(version.tiered, version.size)
+    await _read_byte(
+        context, frames.tiered.tier, frames.tiered.copy_id, frames.offset(frames.count) - 1
+    )
+
+
+async def probe_tier(context: StoreContext, tier: str) -> None:
+    """Raises UnavailableError unless a tier answers a request for a copy that does not exist."""
+    with suppress(CorruptError):
+        await _read_byte(context, tier, context.draw_data_id(), 0)
+
+
+async def _read_byte(context: StoreContext, tier: str, copy_id: DataId, offset: int) -> None:
+    with trio.move_on_after(_STALL_SECONDS):
+        async with context.tiers.storage.read(tier, copy_id, offset, offset + 1) as pieces:
+            if not await anext(pieces, b""):
+                raise CorruptError(f"the copy {copy_id.hex()} in the tier {tier} is too short")
+            await anext(pieces, None)  # its end frees the connection for reuse
+        return
+    raise TierUnavailableError(tier, f"no answer within {_STALL_SECONDS:.0f} seconds")
+
+
 def _start_reading(
-    context: StoreContext, version: Version, start: int, stop: int, find_current: FindCurrent | None
+    context: StoreContext,
+    version: Version,
+    start: int,
+    stop: int,
+    find_current: FindCurrent | None,
+    on_loss: OnLoss | None = None,
 ) -> "_CopyReader":
     assert version.tiered is not None
     download = _Download(context, Frames(version.tiered, version.size), start, stop, find_current)
-    context.nursery.start_soon(download.run)
+    context.nursery.start_soon(download.run, on_loss)
     return _CopyReader(download)
 
 
@@ -98,8 +139,9 @@ class _Download:
         self._send, self.blocks = trio.open_memory_channel[memoryview](0)
         self.scope = trio.CancelScope()
         self.error: Exception | None = None
+        self._is_lost = False
 
-    async def run(self) -> None:
+    async def run(self, on_loss: OnLoss | None) -> None:
         """Runs until the range is complete, or has failed. Errors are saved, because no request owns this task."""
         with self.scope, self._send:
             try:
@@ -109,6 +151,8 @@ class _Download:
                 self.error = error
         result = "ok" if self.error is None else "failed"
         TIER_OPERATIONS.add(1, (self._frames.tiered.tier, "read", result))
+        if on_loss is not None and self._is_lost:
+            await on_loss(self._frames.tiered, str(self.error))
 
     async def _continue(self) -> None:
         begun_at = self._at
@@ -117,6 +161,7 @@ class _Download:
         except CorruptError:
             moved = None if self._find_current is None else (await self._find_current()).tiered
             if moved is None or moved.copy_id == self._frames.tiered.copy_id:
+                self._is_lost = True
                 raise
             self._frames = Frames(moved, self._frames.size)
         except UnavailableError:

@@ -50,6 +50,11 @@ export function failedDrives(status, drives = status.drives) {
   return drives.filter((drive) => drive.set !== null && hasFailedAlone(drive));
 }
 
+/** Returns how many copies on tiers are known to be missing or corrupt. */
+export function lostCopies({ tiers }) {
+  return (tiers ?? []).reduce((count, tier) => count + tier.lost, 0);
+}
+
 /** Returns the health of the cluster as a `tone`, a short `label`, and one `sentence`. */
 export function verdict(status) {
   const faults = describeFaults(status);
@@ -104,6 +109,10 @@ function outageVerdict(status, faults) {
       "Data unreadable",
       `${mayBeMore ? "at least " : ""}${plural(objects, "object")} cannot be read`,
     );
+  }
+  if (lostCopies(status)) {
+    const copies = plural(lostCopies(status), "copy on a tier is", "copies on tiers are");
+    return judge("danger", "Data lost", `${copies} missing or corrupt`);
   }
   if (!status.has_quorum)
     return outage("No quorum", "the cluster has lost its quorum and refuses writes");

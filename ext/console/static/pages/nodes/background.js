@@ -3,7 +3,7 @@
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatCount, formatDuration, formatPercent, plural } from "../../lib/format.js";
-import { hasFailed } from "../../lib/health.js";
+import { hasFailed, lostCopies } from "../../lib/health.js";
 import { may } from "../../lib/session.js";
 import { button } from "../../ui/button.js";
 import { formDialog, openDialog } from "../../ui/dialog.js";
@@ -50,12 +50,13 @@ export function repairCard({ status, drives }) {
       ],
     },
     unreadableBanner(status),
+    lostCopiesBanner(lostCopies(status)),
     working.length ? working.map(progress) : emptyState(idle),
   );
 }
 
 /** Returns the card with the progress of verifying all data. */
-export function scrubCard({ status: { scrub, background } }) {
+export function scrubCard({ status: { scrub, background, tiers } }) {
   const start = () => change("/scrub/start", {}, "The scrub of all drives has been started.");
   return card(
     {
@@ -83,6 +84,10 @@ export function scrubCard({ status: { scrub, background } }) {
         scrub.checked_ms === null ? "Not known" : timeAgo(scrub.checked_ms, scrub.now_ms),
       ],
       ["Corruptions found", formatCount(scrub.corruptions)],
+      ...(tiers ?? []).map(({ tier, checked_ms: checked }) => [
+        `Tier ${tier} checked`,
+        checked === null ? "Not yet" : timeAgo(checked, scrub.now_ms),
+      ]),
     ]),
   );
 }
@@ -171,6 +176,36 @@ async function showUnreadable() {
         empty: emptyState({ title: "None was found" }),
       }),
       !isComplete && h("p.hint", "There may be more, because the search was cut short."),
+    ],
+  });
+}
+
+function lostCopiesBanner(count) {
+  if (!count) return null;
+  return banner(
+    "danger",
+    h("p", `${plural(count, "copy on a tier is", "copies on tiers are")} missing or corrupt.`),
+    may("admin:GetRepairStatus") &&
+      button("List the copies", { kind: "small", onclick: showLostCopies }),
+  );
+}
+
+async function showLostCopies() {
+  const { lost_copies: rows, lost_copy_count: count } = await api.get("/heal");
+  const columns = [
+    { title: "Key", wide: true, cell: (one) => keyText(one.key) },
+    { title: "Bucket", cell: (one) => one.bucket },
+    { title: "Version", cell: (one) => h("span.mono", one.version_id) },
+    { title: "Tier", cell: (one) => one.tier },
+  ];
+  const empty = emptyState({ title: "None was found" });
+  openDialog({
+    title: "Lost copies",
+    kind: "wide",
+    body: [
+      h("p", "Put the copies back on the remote and scrub, or upload these objects again."),
+      table({ label: "Lost copies", columns, rows, empty }),
+      count > rows.length && h("p.hint", "The others are in the log, as TierCopyLost."),
     ],
   });
 }

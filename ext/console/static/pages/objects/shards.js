@@ -16,6 +16,10 @@ export async function shards({ bucket, key, signal }) {
     may("admin:ListDrives") ? api.get("/drives", {}, { signal }) : [],
   ]);
   const { parts, version, home_set: home } = placement;
+  if (version.tier && !parts.length && version.copy_state !== "present") {
+    const text = `The copy on the tier ${version.tier} is ${version.copy_state}.`;
+    return banner("danger", h("p", text));
+  }
   if (version.tier && !parts.length) {
     return banner("info", h("p", `The data of this object has moved to the tier ${version.tier}.`));
   }

@@ -48,6 +48,11 @@ export function tiersTable(rows, empty) {
         numeric: true,
         cell: ({ cleanups }) => formatCount(cleanups) + (cleanups < MOST_COUNTED ? "" : "+"),
       },
+      {
+        title: "Lost copies",
+        numeric: true,
+        cell: ({ scrub: { lost } }) => (lost ? badge("danger", formatCount(lost)) : "0"),
+      },
       { title: "Actions", actions: true, cell: actions },
     ],
   });

@@ -1,0 +1,109 @@
+"""Describes the scrubs of the tiers and their lost copies, for the operations that report on health."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+
+import trio
+
+from cluster.admin.api.tiers import LostCopyInfo, TierScrub
+from cluster.base.errors import ClusterError, CorruptError, UnavailableError
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.node.core import Core
+from cluster.objects.read.tiered import probe_copy
+from cluster.objects.tier_format import copy_name
+from cluster.objects.tier_health import TierHealth, health_of_tiers
+from cluster.register.keys import bucket_of, object_key
+from cluster.register.records import Version
+
+_READ_SECONDS = 3.0
+
+
+async def read_tier_health(core: Core) -> Mapping[str, TierHealth] | None:
+    """Returns the health of all tiers, or None if it cannot be read within three seconds."""
+    tiers = core.store.context.tiers
+    if not tiers.is_connected:
+        return {}
+    if not core.describe_lost_quorum():
+        with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
+            names = await tiers.storage.list_tiers()
+            known = await health_of_tiers(core.table).read() if names else {}
+            return {name: known.get(name, TierHealth()) for name in names}
+    return None
+
+
+async def describe_tier_scrubs(core: Core) -> list[TierScrub] | None:
+    """Returns the scrubs of all tiers. See read_tier_health."""
+    found = await read_tier_health(core)
+    return None if found is None else [describe_tier_scrub(core, *one) for one in found.items()]
+
+
+def describe_tier_scrub(core: Core, tier: str, health: TierHealth) -> TierScrub:
+    """Returns the scrub of one tier."""
+    scrub, problem = health.scrub, health.outage or None
+    is_requested = scrub.request < core.background.switch.scrub_request
+    if core.layout.feature_level < SECOND_LEVEL:
+        problem = "tiers are scrubbed only after `storectl cluster upgrade`"
+    elif is_requested:
+        problem = None  # the new pass tries again
+    return TierScrub(
+        tier=tier,
+        is_running=is_requested or scrub.bucket is not None,
+        checked_ms=health.checked_ms or None,
+        copies=scrub.copies,
+        verified_bytes=scrub.verified_bytes,
+        unchecked=scrub.unchecked,
+        lost=health.lost_count,
+        problem=problem,
+        warnings=list(_warn_of(tier, health, problem)),
+    )
+
+
+async def list_lost_copies(core: Core, tiers: Mapping[str, TierHealth]) -> list[LostCopyInfo]:
+    """Returns the listed losses of these tiers."""
+    names: dict[bytes, str] = {}
+    if any(health.lost for health in tiers.values()):
+        with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
+            names = {bucket.bucket_id: bucket.name for bucket in await core.store.list_buckets()}
+    return [
+        LostCopyInfo(
+            tier=tier,
+            bucket=names.get(bucket_of(one.owner), bucket_of(one.owner).hex()),
+            key=object_key(one.owner).decode(errors="replace"),
+            version_id=one.version_id.hex() if one.version_id else "null",
+            copy=copy_name(core.layout.origin, one.copy_id),
+            reason=one.reason,
+        )
+        for tier, health in tiers.items()
+        for one in health.lost
+    ]
+
+
+async def find_copy_state(core: Core, version: Version) -> str | None:
+    """Returns the state of a version's copy as `object inspect` shows it, or None if it has none."""
+    if version.tiered is None:
+        return None
+    health = (await read_tier_health(core) or {}).get(version.tiered.tier, TierHealth())
+    if known := next((one for one in health.lost if one.copy_id == version.tiered.copy_id), None):
+        return f"lost: {known.reason}"
+    try:
+        await probe_copy(core.store.context, version)
+    except CorruptError as error:
+        return f"lost: {error}"
+    except UnavailableError as error:
+        return f"unreachable: {error}"
+    return "present"
+
+
+def _warn_of(tier: str, health: TierHealth, problem: str | None) -> Iterator[str]:
+    if health.lost_count:
+        yield (
+            f"tier {tier} has missing or corrupt copies ({health.lost_count:,}), whose versions cannot be read unless "
+            "they are restored: `storectl heal status` lists them"
+        )
+    if problem:
+        yield f"the copies on tier {tier} are not being checked: {problem}"
+    if health.scrub.unchecked:
+        yield (
+            f"the scrub could not read some copies on tier {tier} ({health.scrub.unchecked:,}), such as that of "
+            f"{health.scrub.problem}"
+        )
