@@ -5,6 +5,7 @@ import random
 import socket
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import attrs
@@ -127,7 +128,10 @@ class ChaosCluster:
             raise StartError("the store is unhealthy before any fault was injected")
 
     def wait_recovered(self) -> float | None:
-        """Waits until the store is as healthy as before the faults. Returns the time, or None on timeout."""
+        """Waits until the store is as healthy as before the faults. Returns the time, or None on timeout.
+
+        A scrub yields to the clients, so on a small machine it is given more time for as long as it advances.
+        """
 
         def has_recovered(status: ClusterStatus) -> bool:
             return (
@@ -136,7 +140,14 @@ class ChaosCluster:
                 and bool(status.tolerates == self._baseline)
             )
 
-        return self.wait(has_recovered)
+        progress = 0.0
+        while (recovered := self.wait(has_recovered)) is None and self._scrubs_before is not None:
+            before = progress
+            with suppress(OSError):  # no node answers
+                progress = self.status().scrub.progress or 0.0
+            if progress <= before:
+                break
+        return recovered
 
 
 def _is_healthy(status: ClusterStatus) -> bool:
