@@ -93,6 +93,8 @@ class Backlog(msgspec.Struct, frozen=True, array_like=True):
     oldest_hint_ms: Uint63 = 0
     # Also 0 if a shard was found corrupt or missing, and is not just late.
     oldest_repair_ms: Uint63 = 0
+    # That is when the upload began. None of these writes was committed before this time, which is 0 if unknown.
+    oldest_commit_ms: Uint63 = 0
 
 
 class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):

@@ -2,7 +2,7 @@
 
 A write does not wait for the slowest drive. Under constant load, some drive therefore nearly always lacks one of the
 latest writes, and gets it seconds later. Such a write is reported separately, as catching up. It counts as missing if
-it is older than RECENT_MS, or if it is from before a drive's return to service.
+it was committed more than RECENT_MS ago, or if it began before a drive's return to service.
 """
 
 from collections.abc import Callable, Sequence
@@ -36,11 +36,11 @@ class RecentWrites:
         """See discount_recent_writes."""
         now_ms = self._sample()
 
-        def recent_after(drive: DriveId) -> int:
-            return max(now_ms - RECENT_MS, self._out_at.get(drive, now_ms) + _NOTICE_MS)
+        def in_service_since(drive: DriveId) -> int:
+            return self._out_at.get(drive, now_ms) + _NOTICE_MS
 
         sets = [[one.drive for one in some.positions] for some in self._core.layout.sets]
-        return discount_recent_writes(drives, sets, recent_after)
+        return discount_recent_writes(drives, sets, in_service_since, now_ms - RECENT_MS)
 
     def _sample(self) -> int:
         core, before = self._core, self._out_at
@@ -57,19 +57,24 @@ class RecentWrites:
 def discount_recent_writes(
     drives: Sequence[DriveStatus],
     sets: Sequence[Sequence[DriveId]],
-    recent_after: Callable[[DriveId], int],
+    in_service_since: Callable[[DriveId], int],
+    recent_ms: int = 0,
 ) -> tuple[list[DriveStatus], int]:
     """Returns the statuses without the backlogs that consist only of recent writes, and about how many those are. Pure.
 
-    `recent_after` returns the hybrid time after which a write that a drive lacks is merely on its way.
+    A write that a drive lacks is merely on its way if it began after the hybrid time that `in_service_since` returns,
+    and was committed after `recent_ms`.
     """
     by_id, catching_up = {drive.drive: drive for drive in drives}, 0
     for members in sets:
-        hints_after = max(map(recent_after, members))  # a hint may be for any drive of the set
+        # A hint may be for any drive of the set.
+        hints_after = max(recent_ms, *map(in_service_since, members))
         repairs = hints = 0
         for drive in [by_id[one] for one in members if one in by_id]:
             backlog, discounted = drive.backlog, drive
-            if drive.missing_shards and backlog.oldest_repair_ms > recent_after(drive.drive):
+            is_recent = max(backlog.oldest_repair_ms, backlog.oldest_commit_ms) > recent_ms
+            was_in_service = backlog.oldest_repair_ms > in_service_since(drive.drive)
+            if drive.missing_shards and is_recent and was_in_service:
                 repairs += drive.missing_shards
                 discounted = replace(discounted, missing_shards=0)
             if drive.holds_hints and backlog.oldest_hint_ms > hints_after:

@@ -11,7 +11,7 @@ from cluster.drives.drive import Backlog, DriveState
 from cluster.layout.document import SYSTEM
 from cluster.node.recent_writes import RecentWrites, discount_recent_writes
 from cluster.topology.changes.system_set import begin_system_change
-from tests.objects.local_store import put_request
+from tests.objects.local_store import Bytes, put_request
 from tests.sim.cluster import NODES
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
@@ -118,6 +118,30 @@ async def test_a_slow_drive_under_constant_writes_is_only_catching_up(world, cor
     assert set(seen) <= {(True, False, True), (False, False, False)}
 
 
+class SlowBytes(Bytes):
+    async def readinto(self, buffer):
+        await trio.sleep(1)
+        return await super().readinto(buffer)
+
+
+@pytest.mark.long
+@in_quiet_world
+async def test_a_long_upload_is_recent_when_it_ends(world, core):
+    recent, bucket = RecentWrites(core), await core.store.get_bucket("sim")
+    recent.discount([])
+    await trio.sleep(5)
+    world.drives[3].faults.commit_seconds = 1.5
+    data, seen = bytes(36 << 17), set()
+    await core.store.put(
+        bucket, b"long", replace(put_request(data), source=SlowBytes(data, 1 << 17))
+    )
+    for _ in range(40):
+        raw = await core.drive_statuses()
+        seen.add((any(one.missing_shards for one in raw), has_backlog(recent.discount(raw)[0])))
+        await trio.sleep(0.2)
+    assert seen == {(True, False), (False, False)}
+
+
 @in_quiet_world
 async def test_what_a_drive_has_missed_in_an_outage_counts_at_once(world, core):
     async def interrupt():
@@ -143,3 +167,14 @@ def test_a_backlog_with_an_old_write_or_a_corrupt_shard_counts_in_full(backlog, 
     drive = replace(status(0, repair=7, hints=True), backlog=backlog)
     shown, catching_up = discount_recent_writes([drive], [[drive.drive]], lambda _: 100)
     assert (has_backlog(shown), catching_up) == ((False, 8) if is_discounted else (True, 0))
+
+
+@pytest.mark.parametrize(
+    ("begun", "committed", "is_discounted"), [(60, 101, True), (60, 100, False), (50, 101, False)]
+)
+def test_a_shard_counts_if_its_commit_is_old_or_its_upload_began_in_an_outage(
+    begun, committed, is_discounted
+):
+    drive = replace(status(0, repair=1), backlog=Backlog(0, 0, begun, committed))
+    shown, _ = discount_recent_writes([drive], [[drive.drive]], lambda _: 50, 100)
+    assert has_backlog(shown) != is_discounted

@@ -16,6 +16,7 @@ from cluster.drives.drive import SHARD_MISSING, Backlog, DriveError
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import NOT_STAGED, IndexReads, ShardRow
+from cluster.drives.rows.queues.repair_queue import measure_backlog
 from cluster.drives.rows.registers import Registers
 from cluster.erasure.shard_format import ShardHeader
 
@@ -155,7 +156,7 @@ class ShardRows:
         """
         await self.commit_deferred()
         return await self.read(
-            lambda index: (index.count_missing_shards(without), index.backlog(without))
+            lambda index: (index.count_missing_shards(without), measure_backlog(index, without))
         )
 
     async def collect(

@@ -40,6 +40,7 @@ from cluster.drives.index.rows import Batch, ShardRow
 from cluster.drives.rows.layout_copy import LayoutCopy, adopt_position, state_by_vote
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
+from cluster.drives.rows.queues.repair_queue import measure_backlog
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
 from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
@@ -461,7 +462,7 @@ class MemoryDrive:
             reason=self.reason, usage=DriveUsage(total=1 << 40, free=1 << 39, available=1 << 39),
             missing_shards=self.disk.index.count_missing_shards(self._forgiven),
             holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
-            backlog=self.disk.index.backlog(self._forgiven),
+            backlog=measure_backlog(self.disk.index, self._forgiven),
         )  # fmt: skip
 
 

@@ -1,15 +1,17 @@
 """The durable queue of a drive's missing and corrupt shards. An entry is removed when its shard is rebuilt."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
-from cluster.base.ids import DataId
+from cluster.base.ids import NO_DATA_ID, DataId, data_id_hlc
+from cluster.drives.drive import Backlog
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, IndexReads
-from cluster.register.acceptor import Acceptor
+from cluster.register.acceptor import Acceptor, all_parts
 from cluster.register.anti_entropy import (
     CheckPage,
     DropMissingShards,
@@ -21,8 +23,10 @@ from cluster.register.anti_entropy import (
     MissingShardPage,
 )
 from cluster.register.messages import Done, Failed, Reply, ReplyTo
+from cluster.register.records import decode_state
 from cluster.register.remote_bodies import ReferenceCheck
 
+_DATED_ENTRIES = 64  # at most, for one status
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 
 
@@ -72,6 +76,25 @@ class RepairQueue:
             reply(found or Failed(error))
 
         self._reads.submit(partial(_answer, request), on_read)
+
+
+def measure_backlog(index: IndexReads, without: Collection[DataId]) -> Backlog:
+    """Returns IndexReads.backlog with the time of the oldest commit, which for a long upload is far from its start."""
+    backlog, commits = index.backlog(without), list[int]()
+    if not backlog.oldest_repair_ms:
+        return backlog
+    page = index.missing_shards_after(NO_DATA_ID, _DATED_ENTRIES)
+    for data_id, owner, _ in page:
+        if commits and data_id_hlc(data_id) >= min(commits):
+            break  # the queue is ordered by the starts of uploads
+        if data_id not in without:
+            head = index.heads([owner]).get(owner)
+            parts = () if head is None else all_parts(decode_state(head.state))
+            known = (part.intro.hlc for part in parts if part.data_id == data_id)
+            commits.append(next(known, data_id_hlc(data_id)))
+    if len(page) == _DATED_ENTRIES:
+        commits.append(data_id_hlc(page[-1][0]))  # for all later entries
+    return replace(backlog, oldest_commit_ms=min(commits, default=0))
 
 
 def _answer(request: ListMissingShards | FindLacking | ListChecks, index: IndexReads) -> Reply:
