@@ -43,7 +43,7 @@ class ChaosCluster:
     def __init__(self, root: Path, rng: random.Random) -> None:
         (root / faults.MARK).touch()
         self.rng = rng
-        ports = _free_ports(2 * NODES)
+        ports = find_free_ports(2 * NODES)
         self.nodes = [
             LocalNode(
                 root, number + 1, f"127.0.0.1:{ports[2 * number]}", f"127.0.0.1:{ports[2 * number + 1]}", _SETTINGS
@@ -161,7 +161,7 @@ def _is_healthy(status: ClusterStatus) -> bool:
     )
 
 
-def _free_ports(count: int) -> list[int]:
+def find_free_ports(count: int) -> list[int]:
     """Returns ports that are currently free for both TCP and UDP."""
     taken: list[socket.socket] = []
     ports: list[int] = []

@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from cli.chaos import faults
 from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive
+from cli.chaos.copied_node import start_copy
 from cli.chaos.full_drive import fill_drive
 from cli.chaos.rolling_restart import restart_all_nodes
 from cli.client import send_request
@@ -135,5 +136,6 @@ SCENARIOS: Mapping[str, Scenario] = {
     "kill node": Scenario("node", _kill_node),
     "kill gateway": Scenario("node", _kill_gateways),
     "cut off node": Scenario("node", _cut_off_node),
+    "copy node": Scenario("node", start_copy),
     "rolling restart": Scenario("cluster", restart_all_nodes, is_planned=True),
 }

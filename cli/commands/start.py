@@ -87,6 +87,13 @@ from cli.target import refuse_remote
     "form a cluster, or join it. STORECTL_CLUSTER_SECRET can hold the secret instead.",
 )
 @click.option(
+    "--take-over-from",
+    metavar="HOST:PORT",
+    default="",
+    help="Declare that the node which had this peer address is gone for good, so that an outdated copy of its drives "
+    "may take its place at another address.",
+)
+@click.option(
     "--allow-root",
     is_flag=True,
     help="Let root start another user's store. That user then needs `chown -R` to start it again.",
@@ -114,6 +121,7 @@ def node_start(
     seeds: tuple[str, ...],
     token_file: Path | None,
     secret_file: Path | None,
+    take_over_from: str,
     allow_root: bool,
     memory: bool,
     config_file: Path | None,
@@ -139,7 +147,7 @@ def node_start(
         "allow_root": allow_root or None,
     }
     if memory:
-        others = [bootstrap, seeds, token_file, secret_file, config_file]
+        others = [bootstrap, seeds, token_file, secret_file, take_over_from, config_file]
         if any([*(flags | {"listen": None}).values(), *others]):
             fail("--memory can only be combined with --listen", exits.USAGE)
         _run_in_memory(listen or "127.0.0.1:0")
@@ -154,6 +162,7 @@ def node_start(
         seeds=seeds,
         token_file=token_file,
         secret_file=secret_file,
+        take_over_from=take_over_from,
     )
 
 

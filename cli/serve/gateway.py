@@ -23,6 +23,7 @@ from cluster.membership.monitor import PeerChanged
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel, GatewayTransport
 from cluster.node.gateways.core import AskStorage, GatewayCore
 from cluster.node.gateways.messages import (
+    AnswerChallenge,
     CheckHealth,
     GatewayReport,
     GatewayRequest,
@@ -34,7 +35,8 @@ from cluster.node.queries import EncodedQuery
 from cluster.node.running import core_settings
 from cluster.objects.write_counts import WriteCounts
 from cluster.state.config import Config
-from cluster.transport.base import TransportError
+from cluster.transport.base import PeerDownError, TransportError
+from cluster.transport.claims import CLAIMS, Claim
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials
 from ext.api import Extension, connect_consumers, connect_queries
@@ -140,6 +142,7 @@ class _Gateway:
                         is_gateway=True,
                     )
                 )
+                self._network.use_claims(self._claim)
             await self._apply(self._update)
             services = {
                 "store": core.run,
@@ -208,6 +211,12 @@ class _Gateway:
             return await self._channel.ask(request, _REPLIES)
         except TransportError:
             return StorageReply(ok=False, reason="the storage process of this node does not answer")
+
+    async def _claim(self, challenge: int) -> Claim:
+        reply = await self._ask(AnswerChallenge(challenge))
+        if not reply.ok:
+            raise PeerDownError(reply.reason)
+        return CLAIMS.decode(reply.response)
 
     def _emit(self, event: object) -> None:
         if not isinstance(event, PeerChanged):  # the storage process logs these for the whole node

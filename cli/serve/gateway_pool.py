@@ -20,6 +20,7 @@ from cluster.base.supervision import keep_running
 from cluster.drives.drive import ANSWERING
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
 from cluster.node.gateways.messages import (
+    AnswerChallenge,
     CheckHealth,
     ExecuteAdmin,
     GatewayReport,
@@ -31,6 +32,7 @@ from cluster.node.gateways.messages import (
 )
 from cluster.node.health import NodeHealth
 from cluster.state.config import Config
+from cluster.transport.claims import CLAIMS
 from s3.http.certificate import Certificate
 
 _RETRY_SECONDS = 1.0  # restart delay for a gateway that exited before it ever answered
@@ -231,6 +233,9 @@ class GatewayPool:
         if isinstance(request, ExecuteAdmin):
             return await self._service.answer_gateway(request)
         core = self._node.core
+        if isinstance(request, AnswerChallenge):
+            claim = await core.copies.claim(request.challenge)
+            return StorageReply(ok=True, response=CLAIMS.encode(claim))
         try:
             await core.store.context.use_sets(request.set_ids)
         except UnavailableError as error:

@@ -39,7 +39,7 @@ _ERRORS = frozenset({
     "storage_process_ended", "AccessLogRecordsLost", "TierCopyLost",
 })  # fmt: skip
 _WARNINGS = frozenset({
-    "CopyRefused", "DestinationUnavailable", "KeyNotReplicated",
+    "CopyRefused", "DestinationUnavailable", "KeyNotReplicated", "NodeTakenOver", "PeerWatermarksUnusable",
     "CallMalformed", "CertificateExpires", "ClockInDoubt", "ConnectionsRefused", "DirectoryLeftOut", "ExpiryFailed",
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import attrs
 import trio
 
 from cli.exits import exit_on_error
@@ -55,6 +56,7 @@ def start_node(
     seeds: tuple[str, ...],
     token_file: Path | None,
     secret_file: Path | None,
+    take_over_from: str = "",
 ) -> None:
     """Runs a node until it is stopped."""
     defer_sighup()
@@ -62,6 +64,7 @@ def start_node(
     tune_malloc()
     with exit_on_error():
         options = _options(bootstrap, seeds, token_file, secret_file)
+        options = attrs.evolve(options, take_over_from=take_over_from)
         settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
         config = settings.current
         extensions = load_extensions(

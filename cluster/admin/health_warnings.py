@@ -31,7 +31,9 @@ def list_warnings(
         return [EXCLUDED]
     if node.is_removed:
         return [REMOVED]
-    warnings = [*core.clock_watch.problems().values()]
+    if node.copy_refusal:
+        return [node.copy_refusal]
+    warnings = [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
     warnings += [
         f"set {one.set} is out of space, so a PUT gets 507: {one.refusal}"

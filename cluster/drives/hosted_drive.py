@@ -5,6 +5,7 @@ from typing import Protocol
 
 from cluster.base.ids import DataId
 from cluster.drives.drive import CommitWatermark, Drive
+from cluster.drives.index.incarnations import Incarnations
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
@@ -40,8 +41,8 @@ class HostedDrive(Drive, Protocol):
         ...
 
     @property
-    def watermark(self) -> CommitWatermark | None:
-        """The last durable commit. Peers store it, so that they can detect a drive that reopens with fewer commits."""
+    def incarnations(self) -> Incarnations | None:
+        """Which opening of the drive has made which commits. Peers store the last one, to detect an old copy."""
         ...
 
     def exclude_unreferenced(self, bodies: Collection[DataId]) -> None:

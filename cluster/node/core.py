@@ -31,6 +31,7 @@ from cluster.layout.document import Layout
 from cluster.membership.addresses import AddressBook
 from cluster.node.clock_watch import ClockWatch
 from cluster.node.coordinator import Coordinator, CoreSettings
+from cluster.node.copy_guard import CopyGuard
 from cluster.node.gateways.group import GatewayGroup
 from cluster.node.gateways.messages import NodeState
 from cluster.node.maintenance import Maintenance
@@ -82,6 +83,10 @@ class Core(Coordinator):
         )
         self._set_usage, self._state_numbers = SetUsage(self.agreement, self.table), count()
         self.gateways = GatewayGroup(self._describe_node)
+        self.copies = CopyGuard(
+            me, self.addresses, own, lambda node: self.peers.node(node).watermarks, runtime,
+            process=self._identity.start,
+        )  # fmt: skip
         self.clock_watch = ClockWatch(
             me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
         )

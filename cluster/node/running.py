@@ -43,10 +43,12 @@ from cluster.node.core import Core
 from cluster.node.drive_return import is_needed, wait_for_open_drive
 from cluster.node.drives import NodeDrives
 from cluster.node.join.admission import Admission, StartOptions, forget_admission
+from cluster.node.join.copy_refusal import find_refusal, inquire_of_peers
 from cluster.node.join.first_start import enter_cluster
 from cluster.node.join.key_copies import copy_node_key
-from cluster.node.join.member import ClusterMember, open_peer_port
+from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
 from cluster.node.join.own_entry import keep_own_entry
+from cluster.node.join.peer_watermarks import PeerWatermarks
 from cluster.node.join.token_uses import add_uses
 from cluster.node.preparation import open_state_directory, prepare_drives, write_node_record
 from cluster.node.recent_writes import RecentWrites
@@ -104,6 +106,7 @@ class Node:
         self.table, self.store = core.table, core.store
         self.recent_writes = RecentWrites(core)
         self.waits: NodeWaits | None = None
+        self.copy_refusal = ""  # why the peers take this node for a copy, if they do
         self._emit = emit
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
         slots.is_given_up = lambda one: one in core.layout.given_up
@@ -191,6 +194,8 @@ class Node:
 
     def describe_refusal(self) -> str:
         """Returns why all requests get 503, for the log, or an empty string if they are served."""
+        if self.copy_refusal:
+            return self.copy_refusal
         return (
             ""
             if self.waits is None
@@ -199,6 +204,8 @@ class Node:
 
     def describe_absence(self) -> str:
         """Returns why this node itself serves nothing, or an empty string if it serves. The text is public."""
+        if self.copy_refusal:
+            return "the other nodes refuse this node as a copy"
         if self.waits is not None:
             return f"waiting for {self.waits.what}"
         return "this node was removed from the cluster" if self.is_removed else ""
@@ -208,6 +215,17 @@ class Node:
         await self.core.excluded.wait()
         self.set_waiting(ConfigError(EXCLUDED))
         await trio.sleep_forever()
+
+    async def stop_while_refused(self) -> None:
+        """Serves no clients while the peers refuse this node as a copy. Runs until cancelled."""
+        while True:
+            before, self.copy_refusal = (
+                self.copy_refusal,
+                find_refusal(self.core, self.copy_refusal),
+            )
+            if self.copy_refusal and not before:
+                self._emit(NodeWaits("the operator: this node is a copy", self.copy_refusal))
+            await trio.sleep(RETRY_SECONDS)
 
     async def ready(self) -> tuple[bool, str]:
         """Returns whether the node is ready for requests, and a one-line explanation, which is public."""
@@ -282,6 +300,7 @@ async def open_node(
         await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
         layout = _find_layout(plan, slots, admission, config.node_name)
         addresses = AddressBook(plan.node, lambda: layout, options.seeds)
+        peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
         port = await stack.enter_async_context(
             open_peer_port(
                 config, state, plan.node, addresses, runtime, slots.find_open_directories()
@@ -301,9 +320,9 @@ async def open_node(
             background=background,
             writes=counted,
         )
-        await _open_core(core, state)
-        nursery.start_soon(core.run)
-        nursery.start_soon(core.agreement.fail_when_too_old)
+        # No task has run since the port was opened, so no peer has connected without a challenge.
+        await _guard_port(core, port, peer_watermarks, options.take_over_from)
+        await _start_core(core, state, slots, nursery)
         shares = KeyShares(slots.find_open_directories, profile.k, runtime.rng)
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
@@ -333,6 +352,8 @@ async def open_node(
                 "joining": member.serve_joining,
                 "own entry": member.keep_entry,
                 "certificate": member.renew,
+                "watermarks of peers": partial(peer_watermarks.keep, core),
+                "refusal as a copy": node.stop_while_refused,
             }
         else:
             services["own entry"] = partial(keep_own_entry, core, name=config.node_name)
@@ -403,9 +424,33 @@ class _Start(msgspec.Struct, frozen=True):
                 self.node.set_waiting(error)
 
 
-async def _open_core(core: Core, state: StateDirectory) -> None:
+async def _guard_port(
+    core: Core, port: PeerPort | None, peer_watermarks: PeerWatermarks, take_over_from: str
+) -> None:
+    """Makes the transport refuse copies of other nodes. Raises ConfigError if this process is a copy itself."""
+    if port is None:
+        return
+    if take_over_from and take_over_from == core.addresses.own:
+        raise ConfigError(
+            f"--take-over-from names this node's own address, {take_over_from}: a node that answers at the original's "
+            "address takes its place without that option"
+        )
+    core.copies.takes_over_from = take_over_from
+    peer_watermarks.recall(core)
+    port.transport.use_claims(core.copies.claim, core.copies)
+    await inquire_of_peers(core, port.transport)
+
+
+async def _start_core(
+    core: Core, state: StateDirectory, slots: DriveSlots, nursery: trio.Nursery
+) -> None:
     await core.agreement.open()
+    for drive in slots.drives:
+        if drive.incarnations is not None:
+            drive.incarnations.record()  # so that the first ping already learns of all commits
     await core.clock_watch.persist_jumps_in(state.path / CLOCK_JUMP_FILE)
+    nursery.start_soon(core.run)
+    nursery.start_soon(core.agreement.fail_when_too_old)
 
 
 def _drive_settings(

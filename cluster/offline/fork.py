@@ -31,6 +31,7 @@ from cluster.state.directory import (
     ENDPOINT_FILE,
     FORK_FILE,
     LAST_BACKUP_FILE,
+    PEER_WATERMARKS_FILE,
     NodeRecord,
     StateDirectory,
 )
@@ -39,9 +40,10 @@ from cluster.state.fork_identity import ForkIdentity, read_fork_identity, write_
 from cluster.topology.agreement import read_copy
 from cluster.transport.tls.identity import Authority
 
-# The watermarks in MARKS_FILE may be newer than the copies of the drives, which would then count as rolled back.
+# The watermarks of the parent may be newer than the copies of the drives, which would then count as rolled back.
 _FILES_OF_THE_PARENT = (
     CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE, ENDPOINT_FILE, LAST_BACKUP_FILE, MARKS_FILE,
+    PEER_WATERMARKS_FILE,
 )  # fmt: skip
 
 

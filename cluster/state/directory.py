@@ -26,6 +26,7 @@ CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
 CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
 LAST_BACKUP_FILE = "last-backup"  # a fingerprint of the master key that was last backed up
+PEER_WATERMARKS_FILE = "peer-watermarks"  # the last commits seen of the drives of other nodes
 FORK_FILE = "fork.json"  # exists until `storectl cluster fork` has finished
 SOCKET = "admin.sock"
 ENDPOINT_FILE = "endpoint.json"  # the address for clients; exists while the node runs

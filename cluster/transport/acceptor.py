@@ -3,14 +3,24 @@
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
-import msgspec
 import trio
 from trio.abc import Stream
 
 from cluster.base.ids import NodeId
-from cluster.base.supervision import Background, Emit
+from cluster.base.supervision import Background
 from cluster.transport.base import Medium, PeerDirectory, TransportError
+from cluster.transport.claims import (
+    A_COPY,
+    CLAIMS,
+    AskNode,
+    ClaimJudge,
+    CopyError,
+    Holder,
+    challenge_client,
+    send_claim,
+)
 from cluster.transport.dedicated.pool import MAX_ACCEPTED
 from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.greeting import GREETING_SECONDS, GreetingError, Hello, answer, read_hello
@@ -26,7 +36,7 @@ from cluster.transport.tls.stream import TlsStream
 
 _REFUSAL_SECONDS = 1.0  # time for a refused client to read the reason
 
-_RunLink = Callable[[MuxLink, Hello, Medium, str], Awaitable[None]]
+_RunLink = Callable[[MuxLink, Hello, Holder | None, Medium, str], Awaitable[None]]
 _Verified = PeerName | ValidityError  # the result of verifying a client certificate
 _CLIENT_ERRORS = (
     IdentityError,
@@ -38,12 +48,6 @@ _CLIENT_ERRORS = (
 )
 
 
-class CopyRefused(msgspec.Struct, frozen=True):
-    """Event: a copy of this node was started, from copied drives or in a cloned machine, and has been refused."""
-
-    host: str  # from which it connected
-
-
 class PeerAcceptor:
     """The server side of the TLS handshake and the greeting."""
 
@@ -51,9 +55,9 @@ class PeerAcceptor:
         self,
         keyring: Keyring,
         background: Background,
-        emit: Emit,
         *,
         peers: PeerDirectory,
+        ask: AskNode,
         on_stream: Callable[[NodeId], OnStream],
         run_link: _RunLink,
         run_dedicated: Callable[[DedicatedStream, Hello], Awaitable[None]],
@@ -63,12 +67,13 @@ class PeerAcceptor:
         `run_link` and `run_dedicated` run an accepted connection until it ends. `on_stream` returns the callback for
         the streams that a given peer opens.
         """
-        self._keyring, self._background, self._emit = keyring, background, emit
+        self._keyring, self._background, self._ask = keyring, background, ask
         self._peers, self._on_stream, self._run_link = peers, on_stream, run_link
         self._run_dedicated, self._dedicated = run_dedicated, 0
         self._handshakes = FairSlots(MAX_HANDSHAKES, trio.CancelScope.cancel)
         self._joins = FairSlots(MAX_JOINING, trio.CancelScope.cancel)
         self.join_handler: JoinHandler | None = None  # None while the join server is not running
+        self.judge: ClaimJudge | None = None  # None while this process is not a member yet
 
     # -- QUIC
 
@@ -77,22 +82,22 @@ class PeerAcceptor:
         self._background.start_soon(self._serve_quic, link, on_accepted)
 
     async def _serve_quic(self, link: QuicLink, on_accepted: Callable[[], None]) -> None:
-        hello = None
+        hello = holder = None
         try:
             with trio.move_on_after(GREETING_SECONDS):
                 await link.wait_established()
-                hello = await self._answer_greeting(
+                hello, holder = await self._answer_greeting(
                     link, self._identify(link.core.peer_certificate), link.address[0]
                 )
         except _CLIENT_ERRORS as error:
             link.close(str(error))
         if hello is None:
             link.close("the greeting took too long")
-        elif hello.is_dedicated:
-            link.close("a dedicated connection must use TCP")
+        elif hello.is_dedicated or hello.question is not None:
+            link.close("a dedicated connection or a question must use TCP")
         else:
             on_accepted()
-            await self._serve_peer(link, hello, Medium.QUIC, join_address(*link.address))
+            await self._serve_peer(link, hello, holder, Medium.QUIC, join_address(*link.address))
 
     # -- TCP
 
@@ -105,12 +110,12 @@ class PeerAcceptor:
         if not self._handshakes.admits(host):
             return
         stream = TlsStream(tcp, self._keyring.server_context, server_side=True)
-        protocol = hello = None
+        protocol = hello = holder = None
         with _in_slot(self._handshakes, host, GREETING_SECONDS):
             await stream.do_handshake()
             protocol = stream.protocol
             if protocol == PEER_ALPN:
-                hello = await self._answer_greeting(
+                hello, holder = await self._answer_greeting(
                     stream, self._identify(stream.peer_certificate), host
                 )
         if hello is not None and hello.is_dedicated:
@@ -119,18 +124,20 @@ class PeerAcceptor:
                 await self._run_dedicated(DedicatedStream(tcp, stream, lambda _: None), hello)
             finally:
                 self._dedicated -= 1
-        elif hello is not None:
+        elif hello is not None and hello.question is None:
             pipe = SocketPipe(tcp, stream)
-            await self._serve_peer(pipe, hello, Medium.TCP, join_address(host, port))
+            await self._serve_peer(pipe, hello, holder, Medium.TCP, join_address(host, port))
         elif protocol == JOIN_ALPN and self.join_handler is not None and self._joins.admits(host):
             with _in_slot(self._joins, host, JOINING_SECONDS):
                 await serve_joining(stream, self._keyring.credentials.issuer, self.join_handler)
 
     # -- common
 
-    async def _serve_peer(self, pipe: Pipe, hello: Hello, medium: Medium, address: str) -> None:
+    async def _serve_peer(
+        self, pipe: Pipe, hello: Hello, holder: Holder | None, medium: Medium, address: str
+    ) -> None:
         link = MuxLink(pipe, self._on_stream(hello.caller.node), dialled=False)
-        await self._run_link(link, hello, medium, address)
+        await self._run_link(link, hello, holder, medium, address)
 
     def _identify(self, certificate_untrusted: bytes | None) -> _Verified:
         """Verifies a client certificate, and returns the node's name.
@@ -143,11 +150,14 @@ class PeerAcceptor:
         except ValidityError as error:
             return error
 
-    async def _answer_greeting(self, stream: Stream, verified: _Verified, host: str) -> Hello:
+    async def _answer_greeting(
+        self, stream: Stream, verified: _Verified, host: str
+    ) -> tuple[Hello, Holder | None]:
         """Receives and answers the Hello. If the client is refused, sends it the reason and raises GreetingError."""
         try:
             hello = await read_hello(stream)
             self._check_caller(hello, verified, host)
+            holder = await self._challenge(stream, hello, host)
         except GreetingError as error:
             await answer(stream, self._keyring.wall_ms(), str(error))
             with trio.move_on_after(_REFUSAL_SECONDS):
@@ -156,7 +166,25 @@ class PeerAcceptor:
             await stream.aclose()
             raise
         await answer(stream, self._keyring.wall_ms())
-        return hello
+        if hello.question is not None and self.judge is not None:
+            await send_claim(stream, self.judge.answer(hello.caller.node, hello.question))
+        return hello, holder
+
+    async def _challenge(self, stream: Stream, hello: Hello, host: str) -> Holder | None:
+        """Has the client show that it is no copy. Raises GreetingError.
+
+        A dedicated connection is exempt, because it lasts only as long as the client's connection for shards.
+        """
+        judge = self.judge
+        if judge is None or not judge.is_on or hello.is_dedicated or hello.question is not None:
+            return None
+        if isinstance(stream, QuicLink):
+            stream.max_greeting += CLAIMS.max_bytes
+        challenge = partial(challenge_client, stream, self._keyring.wall_ms())
+        try:
+            return await judge.admit(hello.caller.node, host, challenge, self._ask)
+        except CopyError as error:
+            raise GreetingError(str(error)) from error
 
     def _check_caller(self, hello: Hello, verified: _Verified, host: str) -> None:
         me, caller = self._keyring.name, hello.caller
@@ -172,9 +200,12 @@ class PeerAcceptor:
             )
         if hello.called != me.node:
             raise GreetingError(f"this is node {me.node}")
+        if hello.question is not None:
+            return  # it may come from a member that this node does not know yet
         if caller == me and not hello.gateway:
-            self._emit(CopyRefused(host))
-            raise GreetingError("it is a copy of this node")
+            if self.judge is not None:
+                self.judge.note_probe(host)
+            raise GreetingError(f"{A_COPY} of this node")
         if refusal := self._peers.why_refused(caller.node):
             raise GreetingError(refusal)
         if hello.is_dedicated and self._dedicated >= MAX_ACCEPTED:

@@ -45,8 +45,9 @@ class PeerRefusedError(PeerDownError):
     The message may quote the peer only if it has been authenticated, because callers act on what it says.
     """
 
-    def __init__(self, reason: str, wall_ms: int | None = None) -> None:
+    def __init__(self, reason: str, wall_ms: int | None = None, *, quoted: str = "") -> None:
         super().__init__(reason)
+        self.quoted = quoted  # the peer's own words, if it has refused the greeting
         self.wall_ms = wall_ms  # the peer's wall clock, if the peer is authenticated
 
 

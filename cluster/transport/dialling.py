@@ -17,8 +17,9 @@ from cluster.transport.base import (
     PeerRefusedError,
     Traffic,
 )
+from cluster.transport.claims import MUST_CLAIM, Claim, MakeClaim, answer_challenge, receive_claim
 from cluster.transport.dedicated.stream import DedicatedStream
-from cluster.transport.greeting import GREETING_SECONDS, Hello, send_hello
+from cluster.transport.greeting import GREETING_SECONDS, Hello, receive_answer, send_hello
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import SocketPipe
 from cluster.transport.quic.dial import dial_quic, find_path
@@ -28,6 +29,7 @@ from cluster.transport.tls.stream import TlsStream
 
 DIAL_SECONDS = 2.0  # until the first answer; the handshake may then take longer
 _PROBE_SECONDS = 5.0
+_INQUIRER = 2  # as Hello.gateway, so that the peer sends no RPCs; those of gateways are odd
 _INVALID_NODE = NodeId(0)  # never assigned to a node
 Preference = Literal["auto", "quic", "tcp"]
 _T = TypeVar("_T")
@@ -41,6 +43,7 @@ class Dialler:
         self, keyring: Keyring, background: Background, prefer: Preference, gateway: int = 0
     ) -> None:
         self._keyring, self._background, self._gateway = keyring, background, gateway
+        self.make_claim: MakeClaim | None = None  # None while this process is not a member yet
         self._protocols: list[tuple[Medium, _Dial]] = []
         if prefer != "tcp":
             self._protocols.append((Medium.QUIC, self._dial_quic))
@@ -84,11 +87,33 @@ class Dialler:
             return DedicatedStream(*await self._connect_tcp(hello, address), on_end)
         return None
 
+    async def ask(self, peer: NodeId, address: str, challenge: int) -> Claim | None:
+        """See AskNode. It takes at most five seconds, and uses TCP for the reason given in `is_running_at`."""
+        hello, claim = Hello(self._keyring.name, peer, Traffic.CALLS, question=challenge), None
+        with trio.move_on_after(_PROBE_SECONDS), suppress(PeerDownError):
+            _, stream = await self._connect_tcp(hello, address)
+            async with _closing_on_error(stream):
+                claim = await receive_claim(stream)
+            await trio.aclose_forcefully(stream)
+        return claim
+
+    async def inquire(self, peer: NodeId, address: str, make_claim: MakeClaim) -> str:
+        """Returns why the peer would refuse this process, or "" if it would accept it or does not answer."""
+        hello = Hello(self._keyring.name, peer, Traffic.CALLS, _INQUIRER)
+        try:
+            _, stream = await self._connect_tcp(hello, address, make_claim)
+        except PeerDownError as error:
+            return error.quoted if isinstance(error, PeerRefusedError) else ""
+        await trio.aclose_forcefully(stream)
+        return ""
+
     async def _dial_tcp(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
         pipe = SocketPipe(*await self._connect_tcp(hello, address))
         return MuxLink(pipe, on_stream, dialled=True)
 
-    async def _connect_tcp(self, hello: Hello, address: str) -> tuple[trio.SocketStream, TlsStream]:
+    async def _connect_tcp(
+        self, hello: Hello, address: str, make_claim: MakeClaim | None = None
+    ) -> tuple[trio.SocketStream, TlsStream]:
         host, port = split_address(address)
         try:
             tcp = await _reach(trio.open_tcp_stream, host, port)
@@ -97,7 +122,7 @@ class Dialler:
         stream = TlsStream(tcp, self._keyring.client_context)
         async with _closing_on_error(stream):
             await stream.do_handshake()
-            await self._check_and_greet(stream, stream.peer_certificate, hello, address)
+            await self._check_and_greet(stream, stream.peer_certificate, hello, address, make_claim)
         return tcp, stream
 
     async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
@@ -115,7 +140,12 @@ class Dialler:
         return MuxLink(link, on_stream, dialled=True)
 
     async def _check_and_greet(
-        self, stream: Stream, certificate: bytes | None, hello: Hello, address: str
+        self,
+        stream: Stream,
+        certificate: bytes | None,
+        hello: Hello,
+        address: str,
+        make_claim: MakeClaim | None = None,
     ) -> None:
         """Verifies the server's identity and sends the Hello. Raises PeerRefusedError if either side refuses."""
         try:
@@ -130,9 +160,13 @@ class Dialler:
         if name.node != hello.called:
             raise PeerRefusedError(f"the server at {address} is node {name.node}")
         answer = await send_hello(stream, hello)
+        make_claim = make_claim or self.make_claim
+        if answer.refusal == MUST_CLAIM and make_claim is not None:
+            await answer_challenge(stream, make_claim)
+            answer = await receive_answer(stream)
         if answer.refusal:
             reason = f"node {hello.called} refuses this node: {answer.refusal}"
-            raise PeerRefusedError(reason, answer.wall_ms)
+            raise PeerRefusedError(reason, answer.wall_ms, quoted=answer.refusal)
 
 
 async def is_running_at(keyring: Keyring, address: str) -> bool:

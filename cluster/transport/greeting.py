@@ -23,6 +23,7 @@ _ANSWER = struct.Struct(">qB")
 _MAGIC = b"STCL"
 _TRAFFIC_CODES = {(Traffic.CALLS, False): 1, (Traffic.SHARDS, False): 2, (Traffic.SHARDS, True): 3}
 _TRAFFIC_BY_CODE = {number: traffic for traffic, number in _TRAFFIC_CODES.items()}
+_QUESTION = 4  # in place of a traffic code; the challenge takes the place of the gateway
 _MAX_REASON = 255
 # For the TLS handshake and the greeting. A node that starts has a handshake with every process of the cluster at once,
 # which can take seconds of CPU time. If they timed out and were repeated, none might ever finish.
@@ -41,18 +42,19 @@ class Hello(msgspec.Struct, frozen=True):
     traffic: Traffic
     gateway: int = 0  # chosen at random when a gateway starts; 0 for a storage process
     is_dedicated: bool = False  # the connection has no multiplexer
+    question: int | None = None  # a challenge, if the client only asks about that; see claims.py
 
     def pack(self) -> bytes:
         """Encodes the Hello."""
-        name = self.caller
+        name, traffic = self.caller, _TRAFFIC_CODES[self.traffic, self.is_dedicated]
         return _HELLO.pack(
             _MAGIC,
             _VERSION,
-            _TRAFFIC_CODES[self.traffic, self.is_dedicated],
+            traffic if self.question is None else _QUESTION,
             name.cluster,
             name.node,
             self.called,
-            self.gateway,
+            self.gateway if self.question is None else self.question,
         )
 
 
@@ -73,16 +75,23 @@ def unpack_hello(data_untrusted: bytes) -> Hello:
             f"the client uses version {version} of the peer protocol, but the server uses {_VERSION}: "
             "install the same version of storectl on both"
         )
+    name = PeerName(ClusterId(cluster), NodeId(caller))
+    if traffic == _QUESTION:
+        return Hello(name, NodeId(called), Traffic.CALLS, question=gateway)
     if traffic not in _TRAFFIC_BY_CODE:
         raise GreetingError(f"unknown traffic class {traffic}")
     kind, is_dedicated = _TRAFFIC_BY_CODE[traffic]
-    name = PeerName(ClusterId(cluster), NodeId(caller))
     return Hello(name, NodeId(called), kind, gateway, is_dedicated)
 
 
 async def send_hello(stream: Stream, hello: Hello) -> HelloAnswer:
     """Sends the Hello, and receives the answer."""
     await stream.send_all(hello.pack())
+    return await receive_answer(stream)
+
+
+async def receive_answer(stream: ReceiveStream) -> HelloAnswer:
+    """Receives the server's answer."""
     wall_ms, length = _ANSWER.unpack(await receive_exactly(stream, _ANSWER.size))
     return HelloAnswer(wall_ms, (await receive_exactly(stream, length)).decode(errors="replace"))
 

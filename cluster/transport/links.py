@@ -14,6 +14,7 @@ import msgspec
 from cluster.base.ids import NodeId
 from cluster.layout.document import NOT_A_MEMBER
 from cluster.transport.base import PREFERRED_MEDIUM, Medium, Traffic
+from cluster.transport.claims import Holder
 from cluster.transport.mux.link import MuxLink
 
 SWEEP_SECONDS: Final = 1.0
@@ -46,6 +47,7 @@ class LinkEntry:
     address: str
     dialler: NodeId
     gateway: int = 0  # of the remote process; see Hello
+    holder: Holder | None = None  # the process that has dialled it, if it was challenged
     unused_sweeps: int = 0  # consecutive sweeps that found it redundant
 
     @property
@@ -92,9 +94,17 @@ class Links:
 
     def add(self, entry: LinkEntry) -> None:
         """Adds a connection. Of two dialled by the same node, the newer is used, since the node may have restarted."""
+        if entry.holder is not None:
+            self._displace(entry.peer, entry.holder)
         entries = self._entries.setdefault(entry.key, [])
         entries.insert(0, entry)
         entries.sort(key=lambda one: (one.is_fallback, one.dialler))
+
+    def _displace(self, peer: NodeId, holder: Holder) -> None:
+        """Closes the connections of any other process that has been accepted as this peer (I30)."""
+        for entry in self:
+            if entry.peer == peer and entry.holder is not None and holder.displaces(entry.holder):
+                entry.link.close(f"another process is node {peer} now")
 
     def remove(self, entry: LinkEntry) -> None:
         """Removes a connection that has ended."""

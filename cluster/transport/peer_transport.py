@@ -21,6 +21,7 @@ from cluster.transport.base import (
     StreamHandler,
     Traffic,
 )
+from cluster.transport.claims import Claim, ClaimJudge, Holder, MakeClaim
 from cluster.transport.dedicated.pool import DedicatedPool
 from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
@@ -97,8 +98,8 @@ class PeerTransport:
         self._acceptor = PeerAcceptor(
             keyring,
             self._background,
-            emit,
             peers=peers,
+            ask=self.ask,
             on_stream=self._stream_callback,
             run_link=self._run_accepted,
             run_dedicated=self._run_dedicated,
@@ -158,6 +159,18 @@ class PeerTransport:
         """Replaces the credentials for new connections. Established connections are not affected."""
         self._keyring.replace(credentials)
 
+    def use_claims(self, make_claim: MakeClaim, judge: ClaimJudge | None = None) -> None:
+        """Makes this process answer challenges. With a judge, it also challenges its peers."""
+        self._dialler.make_claim, self._acceptor.judge = make_claim, judge
+
+    async def ask(self, peer: NodeId, address: str, challenge: int) -> Claim | None:
+        """See AskNode."""
+        return await self._dialler.ask(peer, address, challenge)
+
+    async def inquire(self, peer: NodeId, make_claim: MakeClaim) -> str:
+        """See Dialler.inquire."""
+        return await self._dialler.inquire(peer, self._peers.address_of(peer) or "", make_claim)
+
     async def serve_joining(self, handler: JoinHandler) -> None:
         """Passes the connections of join clients to `handler` until cancelled. They can reach nothing else."""
         self._acceptor.join_handler = handler
@@ -198,9 +211,11 @@ class PeerTransport:
 
     async def _try_alternatives(self, peer: NodeId) -> None:
         """Tries a peer's other possible addresses. RPCs do not wait for this, since the peer is usually just down."""
-        entry = None
+        entry, judge = None, self._acceptor.judge
         try:
             for address in self._peers.alternatives(peer):
+                if judge is not None and not await judge.may_dial(peer, address, self.ask):
+                    continue
                 with suppress(PeerDownError):
                     entry = await self._connect(peer, Traffic.CALLS, address)
                     self._peers.confirm(peer, address)
@@ -241,12 +256,19 @@ class PeerTransport:
         return LinkEntry(link, peer, traffic, medium, address, dialler=self._keyring.name.node)
 
     async def _run_accepted(
-        self, link: MuxLink, hello: Hello, medium: Medium, address: str
+        self, link: MuxLink, hello: Hello, holder: Holder | None, medium: Medium, address: str
     ) -> None:
         peer = hello.caller.node
         await self._run_link(
             LinkEntry(
-                link, peer, hello.traffic, medium, address, dialler=peer, gateway=hello.gateway
+                link,
+                peer,
+                hello.traffic,
+                medium,
+                address,
+                dialler=peer,
+                gateway=hello.gateway,
+                holder=holder,
             )
         )
 

@@ -15,6 +15,7 @@ import psycopg
 
 from cluster.base.errors import ConfigError
 from cluster.drives.index.group_commit import COMMIT_SEQ
+from cluster.drives.index.incarnations import INCARNATIONS
 from cluster.drives.index.rows import Batch
 from cluster.drives.local.kinds.storage import SCRUB, DriveOpening, resume_commits
 from cluster.drives.os_errors import ErrorClass, classify_error
@@ -81,6 +82,7 @@ class PostgresStorage:
             )
             self.control, self.last_body = index.control(), index.last_body()
             self.scrub, self.has_changes = index.value(SCRUB), index.has_changes()
+            self.incarnations = index.value(INCARNATIONS)
             on_error.pop_all()
 
     def _take_ownership(self, opening: DriveOpening) -> None:

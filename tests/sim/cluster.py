@@ -52,14 +52,18 @@ class Process:
             Random(world.rng.getrandbits(64)), offset_ms=world.rng.randint(-2000, 2000),
             drift=world.rng.choice([0, 0, 0.01, -0.01]), calendar=world.calendar,
         )  # fmt: skip
-        self.own = {
-            d.drive_id: LocalFace(d, self.died) for d in world.hosted if world.node_of(d) == node
-        }
+        self.own = {d.drive_id: LocalFace(d, self.died) for d in self.find_drives()}
         self.core = Core(
-            node, world.layout, own=lambda: self.own, transport=ProcessTransport(self), runtime=self.runtime,
+            node, world.layout, own=lambda: self.own, transport=self.make_transport(), runtime=self.runtime,
             nursery=nursery, settings=world.settings,
         )  # fmt: skip
         self.store, self.peers = self.core.store, self.core.peers
+
+    def find_drives(self):
+        return [drive for drive in self.world.hosted if self.world.node_of(drive) == self.node]
+
+    def make_transport(self):
+        return ProcessTransport(self)
 
     async def run(self) -> None:
         with self.scope:

@@ -117,7 +117,7 @@ class Soak:
             return True
         if kind == "fill drive":  # it kills another node
             return drive.node is self._spared
-        if kind in {"kill node", "kill gateway"}:
+        if kind in {"kill node", "kill gateway", "copy node"}:
             return drive.node is not self._spared
         return kind != "rolling restart"
 

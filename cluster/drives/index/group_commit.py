@@ -83,7 +83,7 @@ class GroupCommit:
         self.seconds = 0.0  # exponential moving average of the commit latency
         self.batch = Batch()
         self.seq = durable + 1
-        self._incarnation, self._opened_at = incarnation, durable
+        self._incarnation = incarnation
         self.durable = durable
         self.last_with_work = 0  # the last batch that added background work
         self.failed = ""
@@ -94,12 +94,6 @@ class GroupCommit:
     def watermark(self) -> CommitWatermark:
         """The commit watermark, which peers store in order to detect a rollback of this drive."""
         return CommitWatermark(self._incarnation, self.durable)
-
-    def find_rollback(self, watermark: CommitWatermark) -> str:
-        """Describes the rollback that a watermark of an earlier incarnation proves, or returns "" if there is none."""
-        if watermark.incarnation == self._incarnation:
-            return ""
-        return describe_rollback(acknowledged=watermark.durable, found=self._opened_at)
 
     @property
     def is_full(self) -> bool:

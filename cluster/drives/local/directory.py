@@ -11,6 +11,7 @@ import apsw
 
 from cluster.base.ids import DriveId
 from cluster.drives.index.check import IndexCheck
+from cluster.drives.index.incarnations import INCARNATIONS
 from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import INDEX_FILE, Index
 from cluster.drives.local.ballast import Ballast
@@ -94,6 +95,7 @@ class DriveDirectory:
                 self.writer, self.apply, drive, acknowledged
             )
             self.scrub = self.writer.value(SCRUB)
+            self.incarnations = self.writer.value(INCARNATIONS)
             make_directories(root, files)  # fsck may have removed some
             # After a crash, any shard directory may contain files that have no row.
             reconciled = self.writer.value(RECONCILED) if self.was_clean else None

@@ -100,7 +100,7 @@ class RemoteNode:
         self._nursery: trio.Nursery | None = None
         self._states: dict[DriveId, DriveState] = {}
         self.dropped: set[DriveId] = set()  # requested drives that the peer no longer has
-        self._watermarks: rpc.Watermarks = {}
+        self.watermarks: rpc.Watermarks = {}  # replaced as a whole by each ping
         self.monitor = PeerMonitor(lambda: self.name, self.settings, runtime.emit)
         self.wait_up, self.while_up = self.monitor.wait_up, self.monitor.while_up
         self.wall_clock: ClockReading | None = None  # None if the last ping failed
@@ -159,8 +159,8 @@ class RemoteNode:
 
         The peer has already compared its drives with the old watermarks before replying.
         """
-        known = self._watermarks
-        self._watermarks = {
+        known = self.watermarks
+        self.watermarks = {
             drive: watermark._replace(
                 durable=max(watermark.durable, known.get(drive, watermark).durable)
             )
@@ -228,7 +228,7 @@ class RemoteNode:
     async def refresh_drives(self) -> None:
         """Refreshes the peer's drive states without waiting for the next ping. Errors leave them unchanged."""
         with suppress(*CALL_ERRORS), self.while_up():
-            reply = await self.ask(rpc.Ping(self._watermarks, self._me.is_gateway))
+            reply = await self.ask(rpc.Ping(self.watermarks, self._me.is_gateway))
             if isinstance(reply, rpc.Pong):
                 self._states = {DriveId(drive): state for drive, state in reply.states.items()}
 
@@ -349,7 +349,7 @@ class RemoteNode:
     async def _ping(self) -> None:
         asked_at, asked_ms = trio.current_time(), self._runtime.steady_ms()
         try:
-            pong = await self.ask(rpc.Ping(self._watermarks, self._me.is_gateway))
+            pong = await self.ask(rpc.Ping(self.watermarks, self._me.is_gateway))
             if not isinstance(pong, rpc.Pong):
                 raise WireError(f"{type(pong).__name__} is not a valid reply to a ping")
         except PeerDownError:

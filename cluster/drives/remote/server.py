@@ -249,7 +249,9 @@ class DriveServer:
                 drive.check_rollback(watermark)
         states = {bytes(drive_id): drive.state for drive_id, drive in drives.items()}
         watermarks = {
-            bytes(i): drive.watermark for i, drive in drives.items() if drive.watermark is not None
+            bytes(i): drive.incarnations.report()
+            for i, drive in drives.items()
+            if drive.incarnations is not None
         }
         return rpc.Pong(
             states, watermarks, self._runtime.wall_ms(), self._jumped_ms(), self._rumors_for(epoch)

@@ -21,7 +21,7 @@ class AbsentDrive:
     reference_checks = None
     outbox = None
     sync_checkpoints = None
-    watermark = None
+    incarnations = None
     is_in_sync = False
     fenced = BALLOT_ZERO
 

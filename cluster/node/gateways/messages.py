@@ -90,7 +90,13 @@ class ExecuteAdmin(msgspec.Struct, frozen=True, tag=True):
     caller: bytes  # an AdminCaller, as JSON
 
 
-GatewayRequest: TypeAlias = MarkSetsUsed | CheckHealth | ExecuteAdmin
+class AnswerChallenge(msgspec.Struct, frozen=True, tag=True):
+    """A request for the node's claim, with which a gateway answers the challenge of a peer."""
+
+    challenge: int
+
+
+GatewayRequest: TypeAlias = MarkSetsUsed | CheckHealth | ExecuteAdmin | AnswerChallenge
 
 
 class StorageReply(msgspec.Struct, frozen=True):
@@ -99,4 +105,4 @@ class StorageReply(msgspec.Struct, frozen=True):
     ok: bool
     reason: str = ""
     status: int = 503  # that of a failed admin operation
-    response: bytes = b""  # that of a successful one, as JSON
+    response: bytes = b""  # that of a successful one as JSON, or an encoded Claim

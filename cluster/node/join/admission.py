@@ -89,6 +89,7 @@ class StartOptions:
     bootstrap: int = 0  # the value of --bootstrap, or 0 if it was not given
     join: JoinOptions | None = None
     bootstrap_admin: BootstrapAdmin | None = None
+    take_over_from: str = ""  # the value of --take-over-from
 
     @property
     def seeds(self) -> tuple[str, ...]:

@@ -47,6 +47,7 @@ class QuicLink(Stream):
         self._is_held_up = False  # written bytes may be waiting for the peer's acknowledgements
         self._written = 0  # bytes written since the last call of `take_datagrams`
         self._greeting = bytearray()  # bytes received before `run` was called
+        self.max_greeting = _MAX_GREETING  # raised for a client that has to send a claim
         self._has_ended = False
         self._receive: Callable[[bytes], None] | None = None  # see `run`
         self._on_ready: Callable[[], None] | None = None
@@ -240,6 +241,6 @@ class QuicLink(Stream):
             self._receive(data)
             return
         self._greeting += data
-        if len(self._greeting) > _MAX_GREETING and not self.core.configuration.is_client:
+        if len(self._greeting) > self.max_greeting and not self.core.configuration.is_client:
             self.close("the peer sent too much data before it was accepted")
         self._note_change()

@@ -54,7 +54,12 @@ class QuicListener:
             self._by_id.pop(connection_id, None)
 
     def find(self, data_untrusted: bytes, address: Address) -> QuicLink | None:
-        """See Router. The packet formats are those of RFC 9000, sections 17.2 and 17.3."""
+        """See Router. Connections do not migrate: a clone of a running machine has their keys, too."""
+        link = self._route(data_untrusted, address)
+        return link if link is not None and link.address == address else None
+
+    def _route(self, data_untrusted: bytes, address: Address) -> QuicLink | None:
+        """The packet formats are those of RFC 9000, sections 17.2 and 17.3."""
         first = data_untrusted[0]
         if not first & 0x80:
             return self._by_id.get(data_untrusted[1 : 1 + _ID_BYTES])

@@ -36,6 +36,7 @@ from cluster.drives.index.group_commit import (
     describe_rollback,
 )
 from cluster.drives.index.group_read import Deliver, GroupRead, Read, Result
+from cluster.drives.index.incarnations import INCARNATIONS, Incarnations
 from cluster.drives.index.rows import Batch, ShardRow
 from cluster.drives.rows.layout_copy import LayoutCopy, adopt_position, state_by_vote
 from cluster.drives.rows.queues.outbox import Outbox
@@ -117,6 +118,9 @@ class MemoryDrive:
             partial(self._commit_failed, self._starts),
             incarnation=self._starts,
             durable=int(index.ctl.get(COMMIT_SEQ, b"0")),
+        )
+        self.incarnations = Incarnations(
+            self._commits, index.ctl.get(INCARNATIONS, b""), lambda: self.layout.data
         )
         self._reads = reads = GroupRead(partial(self._begin_reads, self._starts), self._soon)
         self._acceptor = Acceptor(
@@ -289,7 +293,7 @@ class MemoryDrive:
 
     @property
     def watermark(self) -> CommitWatermark:
-        """See HostedDrive."""
+        """The last durable commit."""
         return self._commits.watermark
 
     def exclude_unreferenced(self, bodies: Collection[DataId]) -> None:
@@ -302,7 +306,7 @@ class MemoryDrive:
 
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive."""
-        lost = self._commits.find_rollback(watermark)
+        lost = self.incarnations.find_rollback(watermark)
         if lost and self._state in ANSWERING:
             self._rollback = lost
             self.fail(lost)

@@ -27,6 +27,7 @@ from cluster.drives.drive import (
 )
 from cluster.drives.index.group_commit import ROLLBACK, GroupCommit, OnCommitted
 from cluster.drives.index.group_read import GroupRead
+from cluster.drives.index.incarnations import Incarnations
 from cluster.drives.index.rows import Batch, ShardRow
 from cluster.drives.index.threads import ReaderThread, WriterThread
 from cluster.drives.local.file_threads import FileThreads
@@ -90,6 +91,9 @@ class IndexedDrive(ABC):
             self._handle_commit_failure,
             incarnation=runtime.rng.getrandbits(63),
             durable=storage.durable,
+        )
+        self.incarnations = Incarnations(
+            self._commits, storage.incarnations or b"", lambda: self.layout.data
         )
         self._reads = GroupRead(
             lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
@@ -287,7 +291,7 @@ class IndexedDrive(ABC):
 
     @property
     def watermark(self) -> CommitWatermark:
-        """See HostedDrive."""
+        """The last durable commit."""
         return self._commits.watermark
 
     @property
@@ -311,7 +315,7 @@ class IndexedDrive(ABC):
 
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive."""
-        lost = self._commits.find_rollback(watermark)
+        lost = self.incarnations.find_rollback(watermark)
         if lost:
             # The loss is recorded on the drive itself, because its node may have no other drive.
             self.storage.rollback = lost

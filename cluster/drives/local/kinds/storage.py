@@ -9,6 +9,7 @@ from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drives.index.check import SqlChecks
 from cluster.drives.index.group_commit import COMMIT_SEQ, ROLLBACK, describe_rollback
+from cluster.drives.index.incarnations import INCARNATIONS
 from cluster.drives.index.queries import SqlIndex
 from cluster.drives.index.rows import Batch
 from cluster.drives.local.settings import DriveSettings
@@ -46,11 +47,12 @@ class DriveOpening:
 class DriveStorage(Protocol):
     """An open index that no other process can write. Its methods block, and `classify_error` knows their errors."""
 
-    control: Control  # this and the next five are the values at the time of opening
+    control: Control  # this and the next six are the values at the time of opening
     durable: int  # the number of the last commit
     last_body: int
     has_changes: bool  # whether any row holds changes for subscribers
     scrub: bytes | None
+    incarnations: bytes | None
     rollback: str  # describes the loss of acknowledged commits, or is empty
     is_out_of_space: bool  # the last batch did not fit
     may_retry: bool  # the last batch failed for a reason that says nothing about the drive
@@ -97,7 +99,7 @@ def resume_commits(
     """
     durable = int(index.value(COMMIT_SEQ) or 0)
     if (restart := restart_commits_at(index.value("layout") or b"", drive)) > durable:
-        apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b""}))
+        apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b"", INCARNATIONS: b""}))
         durable = restart
     rollback = (index.value(ROLLBACK) or b"").decode()
     if not rollback and (rollback := describe_rollback(acknowledged=acknowledged, found=durable)):

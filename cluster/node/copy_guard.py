@@ -1,0 +1,199 @@
+"""Decides which of the processes that have a node's keys is that node (I30).
+
+The process that answers at the node's address is the node. If none answers there, another one may take its place if
+its drives have every commit that this node knows of, or if the operator has declared that the original is gone.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from typing import TypeVar
+
+import msgspec
+import trio
+
+from cluster.base.ids import DriveId, NodeId
+from cluster.base.meters import CounterMeter
+from cluster.base.runtime import Runtime
+from cluster.drives.hosted_drive import HostedDrive
+from cluster.drives.remote.messages import Watermarks
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.names import name_of
+from cluster.membership.addresses import AddressBook
+from cluster.transport.claims import A_COPY, AskNode, Claim, CopyError, Holder, MakeClaim
+
+WARNING_SECONDS = 600.0  # how long the status shows a copy after its last attempt
+_MAX_CHALLENGES = 16_384  # more than all processes of a node can have open with all peers
+_MAX_COPIES = 256
+_REFUSED = CounterMeter(
+    "copies_refused_total",
+    "Attempts to connect by a copy of a node, such as one on restored drives or in a cloned machine.",
+    "peer",
+)
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+
+
+class CopyRefused(msgspec.Struct, frozen=True):
+    """Event: a copy of a node, on copied drives or in a cloned machine, has tried to connect and was refused."""
+
+    node: str  # the name of the node that was copied
+    origin: str  # where the copy was seen
+    reason: str
+
+
+class NodeTakenOver(msgspec.Struct, frozen=True):
+    """Event: outdated drives have taken the place of a node, because it was started with --take-over-from."""
+
+    node: str
+    host: str  # from which it has connected
+
+
+def are_current(claim: Claim, seen: Watermarks) -> bool:
+    """Returns whether the claimed drives have made the last commits that a peer has seen of their node."""
+    known = claim.drives.keys() & seen.keys()
+    if not known:
+        return not seen
+    return all(
+        dict(claim.drives[drive]).get(seen[drive].incarnation, -1) >= seen[drive].durable
+        for drive in known
+    )
+
+
+class CopyGuard:
+    """Makes this node's claims, and judges those of its peers. It is the ClaimJudge of the transport."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        addresses: AddressBook,
+        own: Callable[[], Mapping[DriveId, HostedDrive]],
+        seen: Callable[[NodeId], Watermarks],
+        runtime: Runtime,
+        *,
+        process: int,
+    ) -> None:
+        """`seen` returns the last watermarks of a peer's drives, and `process` is the random id of this process."""
+        self._me, self._addresses, self._own, self._seen = me, addresses, own, seen
+        self._runtime, self._process = runtime, process
+        self.takes_over_from = ""  # see Claim
+        self._challenges = OrderedDict[int, None]()  # those that this node has answered
+        # Why each process was refused. A running copy commits, too, and may come to look current.
+        self._refused = OrderedDict[tuple[NodeId, int, str], str]()
+        self._reported = OrderedDict[CopyRefused, float]()  # with the time of the last attempt
+
+    @property
+    def is_on(self) -> bool:
+        """Whether all members understand claims."""
+        return self._addresses.layout().feature_level >= SECOND_LEVEL
+
+    # -- this node's claims
+
+    async def claim(self, challenge: int) -> Claim:
+        """Answers a challenge that this process or one of its gateways was given."""
+        await trio.lowlevel.checkpoint()
+        _remember(self._challenges, challenge, None, _MAX_CHALLENGES)
+        return self._describe(challenge)
+
+    def answer(self, asker: NodeId, challenge: int) -> Claim:
+        """Tells a peer whether it has given the challenge to this node. A challenge of 0 only asks for the claim."""
+        if challenge in self._challenges:
+            return self._describe(challenge)
+        if challenge:
+            origin = f"node {name_of(self._addresses.layout(), asker)} has reported it"
+            self._report(self._me, origin, f"{A_COPY} of this node")
+        return self._describe(0)
+
+    def note_probe(self, host: str) -> None:
+        """Reports a copy that has looked for this node before starting."""
+        self._report(self._me, f"it connects from {host}", f"{A_COPY} of this node")
+
+    def _describe(self, challenge: int) -> Claim:
+        drives: dict[bytes, tuple[tuple[int, int], ...]] = {
+            drive_id: drive.incarnations.history
+            for drive_id, drive in self._own().items()
+            if drive.incarnations is not None
+        }
+        return Claim(self._process, challenge, drives, self.takes_over_from)
+
+    # -- the claims of peers
+
+    async def admit(
+        self, node: NodeId, host: str, challenge: MakeClaim, ask: AskNode
+    ) -> Holder | None:
+        """Judges a client with the keys of `node`. Returns None if it is acceptable, but has only inquired.
+
+        Raises:
+            CopyError: It is a copy.
+            PeerDownError: It has not answered the challenge.
+        """
+        seen = self._seen(node)  # taken first, because a ping may overtake the claim
+        number = self._runtime.rng.getrandbits(63) | 1
+        claim = await challenge(number)
+        address = self._addresses.address_of(node)
+        found = await ask(node, address, number) if address else None
+        is_at_address = found is not None and found.challenge == number
+        if not is_at_address:
+            self._check_newcomer(node, host, claim, seen, is_running=found is not None)
+        return None if claim.is_inquiry else Holder(claim.process, host, is_at_address)
+
+    async def may_dial(self, node: NodeId, address: str, ask: AskNode) -> bool:
+        """Returns whether the server at another address may stand for a node that does not answer at its own."""
+        if not self.is_on:
+            return True
+        seen = self._seen(node)
+        claim = await ask(node, address, 0)
+        if claim is None:
+            return False
+        try:
+            self._check_newcomer(node, address, claim, seen, is_running=False)
+        except CopyError:
+            return False
+        return True
+
+    def _check_newcomer(
+        self, node: NodeId, host: str, claim: Claim, seen: Watermarks, *, is_running: bool
+    ) -> None:
+        """Raises CopyError unless a process that does not answer at the node's address may take the node's place."""
+        address, process = self._addresses.address_of(node), (node, claim.process, host)
+        reason = self._refused.get(process, "")
+        if is_running:
+            reason = f"{A_COPY}, and the original is running at {address}"
+        elif not reason and not are_current(claim, seen):
+            reason = f"{A_COPY} whose drives lack commits of the original at {address}"
+        if not reason:
+            return
+        if is_running or claim.takes_over_from != address:
+            _remember(self._refused, process, reason, _MAX_COPIES)
+            self._report(node, f"it connects from {host}", reason)
+            raise CopyError(reason)
+        if not claim.is_inquiry:
+            self._runtime.emit(NodeTakenOver(name_of(self._addresses.layout(), node), host))
+
+    # -- reporting
+
+    def list_warnings(self) -> list[str]:
+        """Returns a warning for each node of which a copy was refused recently."""
+        since = trio.current_time() - WARNING_SECONDS
+        latest = {copy.node: copy for copy, last in self._reported.items() if last > since}
+        return [
+            f"a copy of node {copy.node} was refused ({copy.origin}). Stop it, or make it a "
+            "separate store with `storectl cluster fork`"
+            for copy in latest.values()
+        ]
+
+    def _report(self, node: NodeId, origin: str, reason: str) -> None:
+        """Counts every attempt, but logs only the first of a series, since a running copy never stops trying."""
+        now = trio.current_time()
+        event = CopyRefused(name_of(self._addresses.layout(), node), origin, reason)
+        _REFUSED.add(1, (event.node,))
+        last = self._reported.get(event)
+        _remember(self._reported, event, now, _MAX_COPIES)
+        if last is None or last <= now - WARNING_SECONDS:
+            self._runtime.emit(event)
+
+
+def _remember(recent: OrderedDict[_K, _V], key: _K, value: _V, limit: int) -> None:
+    recent[key] = value
+    recent.move_to_end(key)
+    if len(recent) > limit:
+        recent.popitem(last=False)

@@ -1,0 +1,92 @@
+"""Keeps the last commits that a node has seen of its peers' drives in its state directory.
+
+Without them, a node that restarts while a peer is down would take any old copy of that peer for current.
+"""
+
+from pathlib import Path
+
+import msgspec
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.drives.remote.messages import Watermarks
+from cluster.node.core import Core
+from cluster.state.directory import PEER_WATERMARKS_FILE
+from cluster.state.durable_files import write_private
+
+_POLL_SECONDS = 1.0
+_STORE_SECONDS = 30.0  # while no peer has reopened a drive
+_WRITE_SECONDS = 2.0  # the state directory may be on a disk that hangs
+_Content = dict[int, Watermarks]  # by node
+_DECODER = msgspec.msgpack.Decoder(_Content)
+
+
+class PeerWatermarksUnusable(msgspec.Struct, frozen=True):
+    """Event: the peers' watermarks cannot be read or stored, so an old copy of a peer may pass after a restart."""
+
+    path: str
+    reason: str
+
+
+class PeerWatermarks:
+    """The file with the watermarks of all peers."""
+
+    def __init__(self, state: Path) -> None:
+        """Reads the file. Blocking."""
+        self._path, self._writer = state / PEER_WATERMARKS_FILE, trio.CapacityLimiter(1)
+        self._stored: _Content = {}
+        self._problem = ""
+        try:
+            self._stored = _DECODER.decode(self._path.read_bytes())
+        except FileNotFoundError:
+            pass
+        except (OSError, msgspec.DecodeError) as error:
+            self._problem = str(error)
+
+    def recall(self, core: Core) -> None:
+        """Gives the stored watermarks to the clients for the peers. Call it before the first ping."""
+        if self._problem:
+            core.runtime.emit(PeerWatermarksUnusable(str(self._path), self._problem))
+        for node in self._stored.keys() & (set(core.layout.members) - {core.me}):
+            core.peers.node(NodeId(node)).watermarks = self._stored[node]
+
+    async def keep(self, core: Core) -> None:
+        """Stores the watermarks periodically, at once for a new incarnation, and finally when it is cancelled."""
+        stored_at = trio.current_time()
+        try:
+            while True:
+                await trio.sleep(_POLL_SECONDS)
+                is_due = trio.current_time() > stored_at + _STORE_SECONDS
+                if is_due or _list_incarnations(_collect(core)) != _list_incarnations(self._stored):
+                    stored_at = trio.current_time()
+                    await self._store(core)
+        finally:
+            await self._store(core)  # noqa: ASYNC102 - shielded in itself
+
+    async def _store(self, core: Core) -> None:
+        content = _collect(core)
+        if content == self._stored or not core.copies.is_on:
+            return
+        self._stored, problem = content, "its disk does not answer"
+        with trio.move_on_after(_WRITE_SECONDS, shield=True):
+            try:
+                await trio.to_thread.run_sync(
+                    write_private, self._path, msgspec.msgpack.encode(content),
+                    limiter=self._writer, abandon_on_cancel=True,
+                )  # fmt: skip
+                problem = ""
+            except (OSError, RuntimeError, MemoryError) as error:
+                problem = str(error)
+        if problem and problem != self._problem:
+            core.runtime.emit(PeerWatermarksUnusable(str(self._path), problem))
+        self._problem = problem
+
+
+def _collect(core: Core) -> _Content:
+    return {
+        node: core.peers.node(node).watermarks for node in core.layout.members if node != core.me
+    }
+
+
+def _list_incarnations(content: _Content) -> set[int]:
+    return {mark.incarnation for drives in content.values() for mark in drives.values()}
