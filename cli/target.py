@@ -63,7 +63,16 @@ def choose_state(context: click.Context, _: click.Parameter, state: Path | None)
     for variable in () if is_flag else (_VARIABLES["endpoint"], _VARIABLES["profile"]):
         if os.environ.get(variable):
             raise click.UsageError(f"STORECTL_STATE and {variable} are both set: unset one")
-    return state
+    return _find_state_within(state)
+
+
+def _find_state_within(directory: Path) -> Path:
+    """Returns the state directory in the DIR of `node start DIR`, or else the directory itself."""
+    from cluster.state.directory import DEFAULT_STATE, NODE_FILE, SOCKET  # noqa: PLC0415 - remote commands need not wait
+
+    is_state = any(os.access(directory / name, os.F_OK) for name in (NODE_FILE, SOCKET))
+    inner = directory / DEFAULT_STATE
+    return inner if not is_state and os.access(inner, os.F_OK) else directory
 
 
 def refuse_remote(reason: str) -> None:

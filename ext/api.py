@@ -16,7 +16,7 @@ from cluster.node.running import Node
 from ext.site import AdminSite, ListenerSite, S3PathHandler, S3PortSite
 from s3.operations import S3Operation
 from s3.request import DefaultCors
-from s3.service import HostClaim
+from s3.service import FrontPage, HostClaim
 
 if TYPE_CHECKING:
     from starlette.routing import BaseRoute
@@ -34,6 +34,8 @@ class Extension:
         s3_paths: For the beginning of a path on the S3 port, the function that answers all path-style requests to it,
             in every process. It must authenticate them itself. Such a path no longer reaches a bucket.
         s3_hosts: Takes over host names of the S3 port. It is called once in every process, and returns a HostClaim.
+        s3_front_page: Answers a GET of the path / on the S3 port that has neither a signature nor a query, or returns
+            None to leave it to S3.
         ignores_public_acls: Every new bucket starts with the Block Public Access setting IgnorePublicAcls.
         default_cors: Decides on the requests of browsers that concern no bucket with CORS rules.
         keeps_raw_metadata: Metadata beyond ASCII from a form is stored as UTF-8, and not as an encoded word.
@@ -57,6 +59,7 @@ class Extension:
     s3_operations: Sequence[S3Operation[Any]] = ()
     s3_paths: Mapping[bytes, S3PathHandler] = attrs.field(factory=dict)
     s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
+    s3_front_page: FrontPage | None = None
     ignores_public_acls: bool = False
     default_cors: DefaultCors | None = None
     keeps_raw_metadata: bool = False

@@ -73,6 +73,8 @@ RunAnonymously = Callable[[RequestHead], Awaitable[Response]]
 HostHandler = Callable[[RequestHead, RequestTrace, RunAnonymously], Awaitable[Response]]
 # Returns what answers all requests with this Host header instead of S3, or None. It is called for every request.
 HostClaim = Callable[[str], HostHandler | None]
+# Answers an unsigned GET of the path /, or returns None to have it refused as a ListBuckets.
+FrontPage = Callable[[RequestHead], Response | None]
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,7 +115,9 @@ class S3Service:
         sessions: SessionIssuer | None = None,
         paths: Mapping[bytes, ClaimedPath] | None = None,
         hosts: Sequence[HostClaim] = (),
+        front_pages: Sequence[FrontPage] = (),
     ) -> None:
+        self._front_pages = front_pages
         self._paths, self._hosts = paths or {}, hosts
         self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
         self._context = context
@@ -220,6 +224,8 @@ class S3Service:
         for prefix, answer in self._paths.items():
             if head.path.startswith(prefix) and host_bucket(head, domains) is None:
                 return await answer(head, body, trace)
+        if head.path == b"/" and (page := self._find_front_page(head)) is not None:
+            return page
         if self._sts and is_sts_request(head) and host_bucket(head, domains) is None:
             return await self._sts.answer(head, body, trace)
         sent, head = head, with_headers_of_query(head)
@@ -247,6 +253,13 @@ class S3Service:
             payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
         )  # fmt: skip
         return await self._run(head, route, body, verified, identity, identify, trace)
+
+    def _find_front_page(self, head: RequestHead) -> Response | None:
+        if head.method != "GET" or head.query or b"authorization" in head.headers:
+            return None
+        if host_bucket(head, self._settings.base_domains) is not None:
+            return None
+        return next(filter(None, (page(head) for page in self._front_pages)), None)
 
     async def _run_anonymously(self, trace: RequestTrace, head: RequestHead) -> Response:
         """See RunAnonymously. The trace keeps the route of the client's own request."""

@@ -1,17 +1,21 @@
 """The command `node start`. It imports no other command, because a node would keep them in memory while it runs."""
 
+import os
 import sys
 from pathlib import Path
 
+import attrs
 import click
+from click.core import ParameterSource
 
 from cli import exits
 from cli.commands.options import CONFIG_FILE, LOCAL_STATE
-from cli.exits import fail
+from cli.exits import exit_on_error, fail
 from cli.target import refuse_remote
 
 
 @click.command("start")
+@click.argument("directories", metavar="[DIR]...", nargs=-1)
 @click.option(
     "--drives",
     multiple=True,
@@ -30,7 +34,7 @@ from cli.target import refuse_remote
 @click.option(
     "--admin-listen",
     metavar="HOST:PORT",
-    help="The address of the admin API, the metrics and the console. By default they are not served.",
+    help="The address of the admin API, the metrics and the console. Without DIR, they are not served by default.",
 )
 @click.option(
     "--grpc-listen",
@@ -106,6 +110,7 @@ from cli.target import refuse_remote
 @CONFIG_FILE
 def node_start(
     *,
+    directories: tuple[str, ...],
     drives: tuple[str, ...],
     name: str | None,
     listen: str | None,
@@ -128,6 +133,9 @@ def node_start(
 ) -> None:
     """Start a node.
 
+    A DIR needs no other argument: the node keeps a drive and its state there, serves the console, and prints its
+    addresses. Each further DIR holds another drive. To name the drives themselves, use --drives.
+
     With a new state directory and empty drives, the node first forms a new store, or joins one. A restart needs neither
     --bootstrap nor --seed, but accepts them.
     """
@@ -147,14 +155,31 @@ def node_start(
         "allow_root": allow_root or None,
     }
     if memory:
-        others = [bootstrap, seeds, token_file, secret_file, take_over_from, config_file]
+        others = [
+            directories,
+            bootstrap,
+            seeds,
+            token_file,
+            secret_file,
+            take_over_from,
+            config_file,
+        ]
         if any([*(flags | {"listen": None}).values(), *others]):
             fail("--memory can only be combined with --listen", exits.USAGE)
         _run_in_memory(listen or "127.0.0.1:0")
         return
     # The other commands need not wait until a whole node is loaded.
+    from cli.serve.directories import launch_in  # noqa: PLC0415
+    from cli.serve.launch import PLAIN_LAUNCH  # noqa: PLC0415
     from cli.serve.start import start_node  # noqa: PLC0415
+    from ext.minio.launch.variables import unused_without_server  # noqa: PLC0415
 
+    launch = PLAIN_LAUNCH
+    if directories:
+        if click.get_current_context().get_parameter_source("state") is ParameterSource.ENVIRONMENT:
+            flags["state"] = None  # see cli.serve.directories
+        with exit_on_error():
+            launch = launch_in(directories)
     start_node(
         config_file,
         flags,
@@ -163,6 +188,7 @@ def node_start(
         token_file=token_file,
         secret_file=secret_file,
         take_over_from=take_over_from,
+        launch=attrs.evolve(launch, events=unused_without_server(os.environ)),
     )
 
 

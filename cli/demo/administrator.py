@@ -1,7 +1,6 @@
 """Gives the user of `make start` or `make cluster` a way into the console, without any default password."""
 
 import secrets
-import socket
 from pathlib import Path
 
 from cli.client import send_request
@@ -11,15 +10,6 @@ from cluster.state.durable_files import write_private
 
 _USER, _POLICY = "admin", "consoleAdmin"
 _PASSWORD_FILE = "console-password"  # noqa: S105 - the name of a file
-
-
-def loopback_address(port: int) -> str:
-    """Returns the address for an admin listener: this port if it is free, and otherwise any free port."""
-    try:
-        with socket.create_server(("127.0.0.1", port)):
-            return f"127.0.0.1:{port}"
-    except OSError:
-        return "127.0.0.1:0"
 
 
 def ensure_administrator(directory: Path, state: Path) -> str:

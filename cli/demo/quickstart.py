@@ -11,14 +11,14 @@ import time
 from pathlib import Path
 
 from cli import exits
-from cli.demo.administrator import ensure_administrator, loopback_address
+from cli.demo.administrator import ensure_administrator
+from cli.serve.launch import ADMIN_PORT, free_address
 from cluster.state.directory import CREDENTIALS_FILE, ENDPOINT_FILE
 from cluster.state.durable_files import create_directory, write_private
 from storectl.__main__ import STORECTL_COMMAND
 
 _DIRECTORY = Path("storectl-data")
 _START_SECONDS = 60.0
-ADMIN_PORT = 9900
 
 
 def main() -> int:
@@ -26,7 +26,7 @@ def main() -> int:
     root = _DIRECTORY.absolute()
     state = root / "storectl-state"
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
-    admin = os.environ.get("STORECTL_ADMIN_LISTEN") or loopback_address(ADMIN_PORT)
+    admin = os.environ.get("STORECTL_ADMIN_LISTEN") or free_address(ADMIN_PORT)
     make_demo_directory(root)
     command = [*STORECTL_COMMAND, "node", "start", "--listen", listen, "--admin-listen", admin]
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603

@@ -1,4 +1,4 @@
-"""Applies the file that `apply.file` names: when the node starts, at SIGHUP, and again until that succeeds.
+"""Applies a declaration, such as the file `apply.file`: when the node starts, at SIGHUP, and again until that succeeds.
 
 All nodes of a cluster may have the same file. A node that loses the race for a step plans again, and finds it done.
 """
@@ -11,7 +11,9 @@ import trio
 
 from cli.declared.files import read_declaration
 from cli.declared.planning import plan_declaration
+from cli.declared.steps import PlanStep
 from cli.s3_client import S3Refusal
+from cli.serve.launch import Planner
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
 from cluster.base.supervision import Emit, keep_all_running
@@ -22,24 +24,30 @@ _TRANSIENT_STATUSES = frozenset({409, 503})
 
 
 class DeclarationApplied(msgspec.Struct, frozen=True):
-    """Event: the store has the state that `apply.file` declares."""
+    """Event: the store has the state that `file` declares, which is `apply.file` or the name of some variables."""
 
     file: str
     changes: int
 
 
 class DeclarationRefused(msgspec.Struct, frozen=True):
-    """Event: `apply.file` could not be applied, and will be tried again. It is published once for each reason."""
+    """Event: a declaration could not be applied, and will be tried again. It is published once for each reason."""
 
     file: str
     reason: str
 
 
+def plan_file(file: Path, state: Path) -> list[PlanStep]:
+    """The Planner of a file."""
+    return plan_declaration(state, read_declaration(file), file.parent)
+
+
 @attrs.define
 class DeclarationApplier:
-    """Applies `file` through the admin socket in the directory `state`. It never deletes."""
+    """Runs the steps of `plan` through the admin socket in the directory `state`. `name` is for the log."""
 
-    _file: Path
+    _name: str
+    _plan: Planner
     _state: Path
     _emit: Emit
     _is_settled: trio.Event = attrs.field(init=False, factory=trio.Event)
@@ -47,7 +55,7 @@ class DeclarationApplier:
     _scope: trio.CancelScope = attrs.field(init=False, factory=trio.CancelScope)
 
     def apply_again(self) -> None:
-        """Makes `run` read the file again."""
+        """Makes `run` plan again."""
         self._is_due.set()
 
     async def wait_settled(self) -> None:
@@ -72,13 +80,13 @@ class DeclarationApplier:
                 self._apply, abandon_on_cancel=True
             )
             if not reason:
-                self._emit(DeclarationApplied(str(self._file), changes))
+                self._emit(DeclarationApplied(self._name, changes))
                 self._is_settled.set()
                 delay, last_reason = _FIRST_DELAY_SECONDS, ""
                 await self._is_due.wait()
                 continue
             if reason != last_reason and (status not in _TRANSIENT_STATUSES or delay > 2):
-                self._emit(DeclarationRefused(str(self._file), reason))
+                self._emit(DeclarationRefused(self._name, reason))
                 self._is_settled.set()
                 last_reason = reason
             with trio.move_on_after(delay):
@@ -89,7 +97,7 @@ class DeclarationApplier:
         """Returns the number of changes, an HTTP status, and the reason of a failure, which is "" on success."""
         subject = ""
         try:
-            steps = plan_declaration(self._state, read_declaration(self._file), self._file.parent)
+            steps = self._plan(self._state)
             for step in steps:
                 subject = f"{step.subject}: "
                 step.run()

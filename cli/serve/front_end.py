@@ -102,6 +102,7 @@ class FrontEnd:
                 for path, answer in one.s3_paths.items()
             },
             hosts=[one.s3_hosts(site) for one in extensions if one.s3_hosts is not None],
+            front_pages=[one.s3_front_page for one in extensions if one.s3_front_page is not None],
         )
         self._server = HttpServer(
             self._service, self._server_settings(config), emit=machine.emit, certificate=certificate,

@@ -45,6 +45,8 @@ _WARNINGS = frozenset({
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",
     "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
     "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored",
+    "MinioSettingUnused", "MinioRootMissing", "MinioFilesNotServed", "RootKeyPairReplaced", "RootSecretWellKnown",
+    "NodeStaysRoot",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "EventsNeverSent",
 })  # fmt: skip

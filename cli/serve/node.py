@@ -6,8 +6,9 @@ import json
 import os
 import random
 import signal
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,6 +20,7 @@ from cli.serve.diagnosis.operation import diagnosis_operation
 from cli.serve.front_end import FrontEnd, load_certificate
 from cli.serve.gateway_pool import GatewayPool, SupervisorClient
 from cli.serve.idle_memory import free_memory_when_idle
+from cli.serve.launch import Launch, describe_node
 from cli.serve.log import Log, open_log
 from cli.serve.loop_lag import measure_loop_lag
 from cli.serve.machine import (
@@ -53,6 +55,7 @@ if TYPE_CHECKING:
     from cli.serve.declaration import DeclarationApplier
     from cli.serve.web.site import AdminListener
 
+_STDOUT = 1
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _MAX_ADMIN_CONNECTIONS = 16  # concurrent connections to the admin socket
 _DRIVES_SECONDS = 20.0  # time to close the drives after the last request
@@ -63,6 +66,7 @@ async def serve(
     options: StartOptions,
     shared: SharedState,
     extensions: Mapping[str, Extension],
+    launch: Launch,
     supervisor: SupervisorClient | None = None,
 ) -> None:
     """Runs a node until SIGINT or SIGTERM. SIGHUP reloads its certificate and its reloadable settings.
@@ -79,7 +83,7 @@ async def serve(
             ExitStack() as stopping,
         ):
             async with trio.open_nursery() as nursery:
-                running = _Running(config, log, stopping, shared, extensions, supervisor)
+                running = _Running(config, log, stopping, shared, extensions, launch, supervisor)
                 nursery.start_soon(running.stop_at, signals)
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "reloads": functools.partial(running.reload_at, sighups, settings),
@@ -100,10 +104,11 @@ class _Running:
         stopping: ExitStack,
         shared: SharedState,
         extensions: Mapping[str, Extension],
+        launch: Launch,
         supervisor: SupervisorClient | None,
     ) -> None:
         self._config, self._log, self._stopping = config, log, stopping
-        self._shared, self._supervisor = shared, supervisor
+        self._shared, self._launch, self._supervisor = shared, launch, supervisor
         self._extensions, self._emit = extensions, connect_consumers(log, extensions.values())
         self._machine = Machine(self._emit, shared.boot_ns)
         self._recorder = Recorder(log, self._emit, self._machine)
@@ -122,7 +127,7 @@ class _Running:
         self._front_end: FrontEnd | None = None
         self._s3_servers: list[FrontEnd | GatewayPool] = []
         self._admin_listener: AdminListener | None = None
-        self._applier: DeclarationApplier | None = None
+        self._appliers: list[DeclarationApplier] = []
         self._is_stopping = trio.Event()
         self._systemd = ServiceManager(os.environ)
         self._stage = "starting"  # the status for systemd; empty while the node accepts clients
@@ -148,8 +153,8 @@ class _Running:
                 await self._front_end.configure(config)
             if self._admin_listener is not None:
                 self._admin_listener.configure(config)
-            if self._applier is not None:
-                self._applier.apply_again()
+            for applier in self._appliers:
+                applier.apply_again()
             self._emit(outcome)
 
     async def stop_at(self, signals: AsyncIterator[int]) -> None:
@@ -217,7 +222,7 @@ class _Running:
         self._s3_servers = self._make_s3_servers(service, front_end)
         async with front_end.running_extensions(), trio.open_nursery() as nursery:
             await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
-            await self._start_applier(nursery)
+            await self._start_appliers(nursery)
             for server in self._s3_servers:
                 copies = [trio.SocketListener(listener.socket.dup()) for listener in listeners]
                 await nursery.start(server.serve, copies)
@@ -231,22 +236,29 @@ class _Running:
             for listener in listeners:
                 listener.socket.close()
             tune_garbage_collector()
+            if self._launch.greets:
+                _print_in_background(describe_node(self._s3_url, admin_url, self._state))
             await self._is_stopping.wait()
-            for one in (self._applier, admin, self._admin_listener, *self._s3_servers):
+            for one in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
                 if one is not None:
                     one.stop()
             # The drives stay open for the uploads of other nodes that are in flight.
             await node.core.maintenance.drain(self._config.stop_seconds)
 
-    async def _start_applier(self, nursery: trio.Nursery) -> None:
-        """Starts applying `apply.file` if that is set, and waits for the first outcome."""
-        if not self._config.apply_file:
+    async def _start_appliers(self, nursery: trio.Nursery) -> None:
+        """Starts applying the declarations of the command and `apply.file`, and waits for their first outcomes."""
+        planners, file = dict(self._launch.planners), self._config.apply_file
+        if not planners and not file:
             return
-        from cli.serve.declaration import DeclarationApplier  # noqa: PLC0415 - other nodes need not load it
+        from cli.serve.declaration import DeclarationApplier, plan_file  # noqa: PLC0415 - other nodes need not load it
 
-        self._applier = DeclarationApplier(Path(self._config.apply_file), self._state, self._emit)
-        nursery.start_soon(self._applier.run)
-        await self._applier.wait_settled()
+        if file:
+            planners[file] = functools.partial(plan_file, Path(file))
+        for name, plan in planners.items():
+            applier = DeclarationApplier(name, plan, self._state, self._emit)
+            self._appliers.append(applier)
+            nursery.start_soon(applier.run)
+            await applier.wait_settled()
 
     async def _start_admin_listener(
         self, service: AdminService, front_end: FrontEnd, nursery: trio.Nursery
@@ -348,6 +360,16 @@ async def _open_port(address: tuple[str, int], setting: str) -> Sequence[trio.So
         raise OSError(
             f"cannot listen at {host or 'all addresses'}, port {port} ({setting}): {why}"
         ) from error
+
+
+def _print_in_background(text: str) -> None:
+    """Prints to standard output, whose reader may be stalled or gone."""
+
+    def write() -> None:
+        with suppress(OSError):
+            os.write(_STDOUT, os.fsencode(text))
+
+    threading.Thread(target=write, daemon=True).start()
 
 
 def _give_up(log: Log, root: trio.lowlevel.Task) -> None:

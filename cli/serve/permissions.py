@@ -5,6 +5,7 @@ at every mount, and secrets are mounted read-only with mode 0444 or 0644. The wr
 the files that root creates in another user's store would be unreadable for that user.
 """
 
+import ctypes
 import os
 import pwd
 import shlex
@@ -26,12 +27,73 @@ from cluster.state.secrets import describe_exposure
 # An empty file that root creates in the state directory. As long as the store's owner cannot read it, the owner is
 # assumed to be unable to read root's files on the drives as well.
 _ROOT_MARKER = "written-by-root"
+_PR_SET_DUMPABLE = 4  # <linux/prctl.h>
+
+
+class NodeStaysRoot(msgspec.Struct, frozen=True):
+    """Event: the node runs as root in spite of `node.run_as_owner`."""
+
+    reason: str
 
 
 class SecretExposed(msgspec.Struct, frozen=True):
     """Event: other users of this machine can read a file that holds a secret."""
 
     warning: str
+
+
+def become_owner(
+    state: Path, drives: Sequence[Path], files: Sequence[Path]
+) -> NodeStaysRoot | None:
+    """Turns root into the user who owns the store or, for a new one, the directory in which its state is created.
+
+    The process stays root if that user could not read `files` or create the drives, or if it may not change its user.
+    """
+    if os.geteuid():
+        return None
+    home = _nearest_existing(state).stat()
+    user = _find_owner(state, drives) or home.st_uid
+    if not user:
+        return NodeStaysRoot(f"root owns {_nearest_existing(state)}")
+    group, old_group, old_groups = (
+        home.st_gid if home.st_uid == user else user,
+        os.getegid(),
+        os.getgroups(),
+    )
+    try:
+        os.setgroups([one for one in old_groups if one])
+        os.setresgid(group, group, group)
+        os.setresuid(user, user, 0)  # the saved id keeps the way back open
+    except OSError as error:  # a container without CAP_SETUID or CAP_SETGID
+        obstacle = f"take over this process ({error.strerror})"
+    else:
+        obstacle = _find_obstacle(state, drives, files)
+        os.setresuid(*[0 if obstacle else user] * 3)
+    # After a change of its user, a process cannot read all its own files in /proc; see prctl(2).
+    ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, 1)
+    if not obstacle:
+        return None
+    with suppress(OSError):
+        os.setresgid(old_group, old_group, old_group)
+        os.setgroups(old_groups)
+    return NodeStaysRoot(f"the user {_user_name(user)} cannot {obstacle}")
+
+
+def _find_obstacle(state: Path, drives: Sequence[Path], files: Sequence[Path]) -> str:
+    """Returns what the real user of this process cannot do, or an empty string."""
+    own = [path for path in (state / NODE_FILE, state / _ROOT_MARKER) if os.access(path, os.F_OK)]
+    for path in (*own, *files):
+        if not os.access(path, os.R_OK):
+            return f"read {path}"
+    # In an existing store, a drive that cannot be written has failed, which is no reason to be root.
+    for path in map(_nearest_existing, [state] if own else [state, *drives]):
+        if not os.access(path, os.W_OK | os.X_OK):
+            return f"write to {path}"
+    return ""
+
+
+def _nearest_existing(path: Path) -> Path:
+    return next(one for one in (path, *path.parents) if os.access(one, os.F_OK))
 
 
 def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False) -> None:

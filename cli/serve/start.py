@@ -6,7 +6,6 @@ import socket
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +13,10 @@ import attrs
 import trio
 
 from cli.exits import exit_on_error
+from cli.serve.directories import check_directories, link_state
 from cli.serve.gateway import run_gateway
 from cli.serve.gateway_pool import SupervisorClient
+from cli.serve.launch import PLAIN_LAUNCH, Launch
 from cli.serve.log import open_log
 from cli.serve.machine import (
     raise_open_file_limit,
@@ -25,7 +26,7 @@ from cli.serve.machine import (
     use_batch_scheduling,
 )
 from cli.serve.node import serve
-from cli.serve.permissions import check_user, protect_secrets
+from cli.serve.permissions import become_owner, check_user, protect_secrets
 from cli.serve.records.targets import check_audit_settings
 from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
@@ -42,10 +43,10 @@ from cluster.node.running import RETRY_SECONDS, NodeWaits, find_state_directory
 from cluster.state.config import Config, expand_drives, expand_range, load_config
 from cluster.state.directory import NODE_FILE, StateDirectory
 from cluster.state.locations import DriveLocation, only_directories
-from cluster.state.secrets import read_private, root_key_files
+from cluster.state.secrets import read_private, read_root_key_pair, root_key_files
 from ext.api import Extension
 from ext.loading import load_extensions
-from ext.minio.environment import MinioVariablesIgnored, translate_variables
+from ext.minio.environment import MinioVariablesIgnored, root_key_variables, translate_variables
 
 
 def start_node(
@@ -57,6 +58,7 @@ def start_node(
     token_file: Path | None,
     secret_file: Path | None,
     take_over_from: str = "",
+    launch: Launch = PLAIN_LAUNCH,
 ) -> None:
     """Runs a node until it is stopped."""
     defer_sighup()
@@ -64,33 +66,38 @@ def start_node(
     tune_malloc()
     with exit_on_error():
         options = _options(bootstrap, seeds, token_file, secret_file)
-        options = attrs.evolve(options, take_over_from=take_over_from)
-        settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
+        options = attrs.evolve(
+            options, take_over_from=take_over_from, adopts_root=launch.adopts_root
+        )
+        settings = LiveConfig(lambda: launch.adjust(load_config(config_file, os.environ, flags)))
         config = settings.current
         extensions = load_extensions(
             config.enabled_extensions, config.extension_settings, config.disabled_extensions
-        )
+        ) | dict(launch.extensions)
+        _read_root_variables(config, has_minio="minio" in extensions)
+        _log_events(config, *launch.events)
         shared = SharedState(choose_workers(config))
         drives = expand_drives(config.drives)
         state = find_state_directory(config, drives)
         if token_file is not None and not seeds and not (state / NODE_FILE).exists():
             raise ConfigError("to join with --token-file, name a node of the cluster with --seed")
         _wait_for_disks(config, drives)
-        check_user(state, only_directories(drives), allow_root=config.allow_root)
+        if launch.directories:
+            link_state(state, os.environ)
+        _choose_user(config, state, only_directories(drives))
+        check_directories(launch.directories, state)
         open_state_directory(state).lock()
         check_audit_settings(config)
         _warn_of_exposed_secrets(config, state, token_file, secret_file)
-        if "minio" not in extensions and translate_variables(os.environ):
-            _log_events(config, MinioVariablesIgnored())
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
         os.umask(0o077)  # the index holds small objects in plaintext
         use_batch_scheduling()
         raise_open_file_limit()
         if shared.gateways:
-            _run_with_gateways(settings, options, shared, extensions)
+            _run_with_gateways(settings, options, shared, extensions, launch)
         else:
-            trio.run(serve, settings, options, shared, extensions)
+            trio.run(serve, settings, options, shared, extensions, launch)
 
 
 def _run_with_gateways(
@@ -98,12 +105,13 @@ def _run_with_gateways(
     options: StartOptions,
     shared: SharedState,
     extensions: Mapping[str, Extension],
+    launch: Launch,
 ) -> None:
     """Runs the storage process and the gateways as children, and exits with the status of the storage process."""
 
     def storage(parent: socket.socket) -> None:
         with exit_on_error():
-            trio.run(serve, settings, options, shared, extensions, SupervisorClient(parent))
+            trio.run(serve, settings, options, shared, extensions, launch, SupervisorClient(parent))
 
     def gateway(number: int, sockets: list[socket.socket]) -> None:
         with exit_on_error():
@@ -115,6 +123,32 @@ def _run_with_gateways(
         with open_log(as_json=settings.current.log_format == "json", requests="none") as log:
             log.line("storage_process_ended", reason=describe_exit(status))
     sys.exit(status if status >= 0 else 128 - status)
+
+
+def _read_root_variables(config: Config, *, has_minio: bool) -> None:
+    """Adopts MinIO's variables for the root key pair, and checks the pair before anything is written."""
+    allowed = config.allow_well_known_secret
+    if has_minio:
+        os.environ.update(root_key_variables(os.environ, allow_well_known=allowed))
+    elif translate_variables(os.environ):
+        _log_events(config, MinioVariablesIgnored())
+    read_root_key_pair(os.environ, allow_well_known=allowed)
+
+
+def _choose_user(config: Config, state: Path, drives: Sequence[Path]) -> None:
+    """Becomes the owner of the store if the settings ask for that. Raises ConfigError for the wrong user."""
+    stays_root = None
+    if config.run_as_owner:
+        named = (
+            config.tls_certificate,
+            config.tls_key,
+            config.apply_file,
+            config.audit_webhook_token_file,
+        )
+        files = [*(Path(name) for name in named if name), *root_key_files(os.environ)]
+        if stays_root := become_owner(state, drives, files):
+            _log_events(config, stays_root)
+    check_user(state, drives, allow_root=config.allow_root or stays_root is not None)
 
 
 def _warn_of_exposed_secrets(config: Config, state: Path, *files: Path | None) -> None:

@@ -21,7 +21,7 @@ from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
 from cluster.state.directory import KEY_BYTES, StateDirectory
 from cluster.state.key_shares import KeyShares
-from cluster.state.secrets import KeyPair, Vault, draw_key_pair, seal, unseal
+from cluster.state.secrets import ALLOW_WELL_KNOWN, KeyPair, Vault, draw_key_pair, seal, unseal
 
 # The system register that holds the master key for nodes that lack it, encrypted with the members' shared secret.
 ESCROW_DOCUMENT = b"master-key"
@@ -38,6 +38,20 @@ class MasterKeyRecovered(msgspec.Struct, frozen=True):
     """The event that a missing or wrong master key in the state directory was restored from the drives."""
 
     path: str
+
+
+class RootKeyPairReplaced(msgspec.Struct, frozen=True):
+    """The event that the root key pair was replaced by the different one that the operator has supplied."""
+
+    access_key: str
+
+
+class RootSecretWellKnown(msgspec.Struct, frozen=True):
+    """The event that the node runs with a well-known root secret key, because a setting allows that."""
+
+    advice: str = (
+        "anyone who reaches this node can read and delete everything: use it only for development"
+    )
 
 
 def master_key_made(directory: StateDirectory) -> MasterKeyMade:
@@ -63,6 +77,9 @@ class ClusterKeys:
     _shares: KeyShares | None = None  # shares of the master key on this node's drives
     # Returns a secret that all members share. It may block.
     _members_secret: Callable[[], bytes | None] = lambda: None
+    # Whether `given` replaces a different pair, if the node has no peers that could be given another.
+    _adopts_given: bool = attrs.field(default=False, kw_only=True)
+    _allows_well_known: bool = attrs.field(default=False, kw_only=True)
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _saved: KeyPair | None = attrs.field(default=None, init=False)
     _sharing: trio.Lock = attrs.field(factory=trio.Lock, init=False)
@@ -80,7 +97,8 @@ class ClusterKeys:
 
         Raises:
             SealedError: The master key is missing or wrong.
-            ConfigError: The operator supplied a root key pair that is not the cluster's.
+            ConfigError: The operator supplied a root key pair that is not the cluster's, or the cluster's is
+                well-known.
             UnavailableError: There is no quorum, or the keys do not exist yet and `may_make` is false.
         """
         known = await self._table.read_document(ROOT)
@@ -90,11 +108,16 @@ class ClusterKeys:
             key, pair = await self._make()
         else:
             key, pair = await self._load_keys(known[0])
-        if self.given not in {None, pair}:
-            raise ConfigError(
-                "the root key pair that was given is not this cluster's (was it rotated?): leave "
-                "STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY out, or give the right ones"
-            )
+        if self.given is not None and self.given != pair:
+            if has_peers or not self._adopts_given:
+                raise ConfigError(
+                    "the root key pair that was given is not this cluster's (was it rotated?): leave "
+                    "STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY out, or give the right ones"
+                )
+            pair = self.given
+            await self._access.access_keys.write_root(seal(pair, key, self._runtime.rng))
+            self._runtime.emit(RootKeyPairReplaced(pair.access_key))
+        self._check_well_known(pair)
         self._vault.open(key)
         await self._save(pair)
         await self._share(key)
@@ -143,6 +166,16 @@ class ClusterKeys:
         async with self._sharing:
             if self._shares is not None and self._shared is not None:
                 await self._shares.keep(self._shared)
+
+    def _check_well_known(self, pair: KeyPair) -> None:
+        if not pair.is_well_known:
+            return
+        if not self._allows_well_known:
+            raise ConfigError(
+                f"the root secret key of this store is a well-known default: start it with {ALLOW_WELL_KNOWN}, "
+                "and replace the key with `storectl key rotate --root`"
+            )
+        self._runtime.emit(RootSecretWellKnown())
 
     async def _make(self) -> tuple[bytes, KeyPair]:
         if self.directory.has_key:  # an earlier start was interrupted

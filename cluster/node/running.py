@@ -58,7 +58,7 @@ from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.objects.write_counts import WriteCounts
 from cluster.register.mutations import HeadIs
 from cluster.state.config import BUFFERS_MIB, Config, expand_drives
-from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory
+from cluster.state.directory import CLOCK_JUMP_FILE, DEFAULT_STATE, StateDirectory
 from cluster.state.key_shares import KeyShares
 from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import KeyPair, read_root_key_pair
@@ -245,7 +245,7 @@ def find_state_directory(config: Config, paths: Sequence[DriveLocation]) -> Path
     if config.state:
         state = Path(config.state).absolute()
     elif isinstance(paths[0], Path):
-        state = paths[0].parent / "storectl-state"
+        state = paths[0].parent / DEFAULT_STATE
     else:
         raise ConfigError(
             f"the node's master key is not stored in {paths[0]}: name a directory for it with --state DIR"
@@ -279,7 +279,8 @@ async def open_node(
     options = options if options is not None else StartOptions()
     paths = expand_drives(config.drives)
     state = open_state_directory(find_state_directory(config, paths))
-    given, files = read_root_key_pair(environment), FileOps()
+    given = read_root_key_pair(environment, allow_well_known=config.allow_well_known_secret)
+    files = FileOps()
     admission = await enter_cluster(config, options, paths, state, runtime)
     names = admission.names if admission is not None else None
     plan = await runtime.offload(
@@ -326,7 +327,7 @@ async def open_node(
         shares = KeyShares(slots.find_open_directories, profile.k, runtime.rng)
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
-            state.members_secret,
+            state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_secret,
         )  # fmt: skip
         await keyring.recall()
         member = (

@@ -99,6 +99,11 @@ class Config:
     allow_root: bool = _setting(
         "node.allow_root", False, "Whether root may start a store that another user has written."
     )
+    run_as_owner: bool = _setting(
+        "node.run_as_owner",
+        False,
+        "Whether a node that root starts becomes the user who owns its store or, if that is new, its directory.",
+    )
     erasure: str = _setting(
         "node.erasure",
         "",
@@ -238,6 +243,11 @@ class Config:
         "access.outage_seconds",
         60.0,
         "How long a known access key is still accepted while too few drives respond to verify it.",
+    )
+    allow_well_known_secret: bool = _setting(
+        "access.allow_well_known_secret",
+        False,
+        "Whether the root secret key may be a well-known default, such as minioadmin. Only for development.",
     )
     buffer_mib: int = _setting(
         "memory.buffer_mib",

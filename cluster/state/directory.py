@@ -20,6 +20,7 @@ from cluster.state.durable_files import write_private
 from cluster.state.locations import DriveLocation, parse_location
 from cluster.state.secrets import KeyPair, read_private
 
+DEFAULT_STATE = "storectl-state"  # the name of a state directory that the operator has not named
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
 CREDENTIALS_FILE = "root-credentials.json"

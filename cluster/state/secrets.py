@@ -18,6 +18,7 @@ from cluster.base.errors import ConfigError, SealedError
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _SECRET_ALPHABET = string.ascii_letters + string.digits
 _WELL_KNOWN = frozenset({"minioadmin", "admin", "password", "secret", "changeme", "storectl"})
+ALLOW_WELL_KNOWN = "STORECTL_ACCESS_ALLOW_WELL_KNOWN_SECRET=true"
 
 
 @attrs.frozen(kw_only=True)
@@ -26,6 +27,11 @@ class KeyPair:
 
     access_key: str
     secret_key: str = attrs.field(repr=False)
+
+    @property
+    def is_well_known(self) -> bool:
+        """Whether the secret is one that every attacker tries first."""
+        return self.secret_key.lower() in _WELL_KNOWN
 
 
 def draw_key_pair(rng: Random) -> KeyPair:
@@ -38,7 +44,9 @@ def draw_key_pair(rng: Random) -> KeyPair:
     return KeyPair(access_key=f"SK{access}", secret_key=secret)
 
 
-def read_root_key_pair(environment: Mapping[str, str]) -> KeyPair | None:
+def read_root_key_pair(
+    environment: Mapping[str, str], *, allow_well_known: bool = False
+) -> KeyPair | None:
     """Returns the root key pair that the environment supplies, directly or in files, or None. Raises ConfigError."""
     access = _given(environment, "STORECTL_ROOT_ACCESS_KEY")
     secret = _given(environment, "STORECTL_ROOT_SECRET_KEY")
@@ -50,11 +58,15 @@ def read_root_key_pair(environment: Mapping[str, str]) -> KeyPair | None:
         )
     if not re.fullmatch(r"[A-Za-z0-9._+=@-]{3,128}", access):
         raise ConfigError("STORECTL_ROOT_ACCESS_KEY must be 3 to 128 letters, digits or ._+=@-")
-    if len(secret) < 8 or secret.lower() in _WELL_KNOWN:
+    if len(secret) < 8:
+        raise ConfigError("STORECTL_ROOT_SECRET_KEY must have at least 8 characters")
+    pair = KeyPair(access_key=access, secret_key=secret)
+    if pair.is_well_known and not allow_well_known:
         raise ConfigError(
-            "STORECTL_ROOT_SECRET_KEY must have at least 8 characters, and must not be a well-known default"
+            "STORECTL_ROOT_SECRET_KEY must not be a well-known default, because anyone who reaches the port could "
+            f"read and delete everything. Choose another, or, for development only, set {ALLOW_WELL_KNOWN}"
         )
-    return KeyPair(access_key=access, secret_key=secret)
+    return pair
 
 
 def root_key_files(environment: Mapping[str, str]) -> list[Path]:

@@ -7,10 +7,8 @@ import msgspec
 from cluster.base.errors import ConfigError
 from cluster.state.secrets import read_root_key_pair
 
-_OUR_NAMES = {
-    "MINIO_ROOT_USER": "STORECTL_ROOT_ACCESS_KEY",
-    "MINIO_ROOT_PASSWORD": "STORECTL_ROOT_SECRET_KEY",
-}
+ROOT_NAMES = ("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD")
+_OUR_NAMES = ("STORECTL_ROOT_ACCESS_KEY", "STORECTL_ROOT_SECRET_KEY")
 
 
 class MinioVariablesIgnored(msgspec.Struct, frozen=True):
@@ -21,27 +19,34 @@ class MinioVariablesIgnored(msgspec.Struct, frozen=True):
     )
 
 
-def translate_variables(environment: Mapping[str, str]) -> dict[str, str]:
+def translate_variables(
+    environment: Mapping[str, str], names: tuple[str, str] = ROOT_NAMES
+) -> dict[str, str]:
     """Returns those of MinIO's variables that are set, including their _FILE forms, under our names."""
     return {
         ours + suffix: environment[theirs + suffix]
-        for theirs, ours in _OUR_NAMES.items()
+        for theirs, ours in zip(names, _OUR_NAMES, strict=True)
         for suffix in ("", "_FILE")
         if theirs + suffix in environment
     }
 
 
-def root_key_variables(environment: Mapping[str, str]) -> dict[str, str]:
+def root_key_variables(
+    environment: Mapping[str, str],
+    names: tuple[str, str] = ROOT_NAMES,
+    *,
+    allow_well_known: bool = False,
+) -> dict[str, str]:
     """Returns the variables to add to the environment. Raises ConfigError for an unusable or ambiguous key pair."""
-    translated = translate_variables(environment)
+    translated = translate_variables(environment, names)
     try:
-        pair = read_root_key_pair(translated)
+        pair = read_root_key_pair(translated, allow_well_known=allow_well_known)
     except ConfigError as error:
         message = str(error)
-        for theirs, ours in _OUR_NAMES.items():
+        for theirs, ours in zip(names, _OUR_NAMES, strict=True):
             message = message.replace(ours, theirs)
         raise ConfigError(message) from None
-    own = read_root_key_pair(environment)
+    own = read_root_key_pair(environment, allow_well_known=allow_well_known)
     if pair and own and pair != own:
         raise ConfigError(
             "MINIO_ROOT_* and STORECTL_ROOT_* give different key pairs: unset one of them"

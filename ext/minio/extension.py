@@ -11,7 +11,6 @@ from cluster.node.running import Node
 from ext.api import Extension
 from ext.minio.bucket_list import MINIO_LIST_BUCKETS
 from ext.minio.cors import MinioCors
-from ext.minio.environment import root_key_variables
 from ext.minio.events import MINIO_EVENTS
 from ext.minio.lifecycle import MINIO_PUT_LIFECYCLE
 from ext.minio.server import MINIO_HEALTH_PREFIX, MinioAdminServer, answer_minio_health
@@ -42,8 +41,7 @@ class MinioSettings(msgspec.Struct, frozen=True):
 
 
 def setup_minio(settings: MinioSettings) -> Extension:
-    """Returns the extension, and adopts MinIO's variables for the root key pair. Raises ConfigError."""
-    os.environ.update(root_key_variables(os.environ))
+    """Returns the extension."""
     admin = dict.fromkeys(MINIO_PATHS, MinioAdminServer().answer)
     origins = settings.cors_allow_origin
     if origins is None:

@@ -90,6 +90,7 @@ class StartOptions:
     join: JoinOptions | None = None
     bootstrap_admin: BootstrapAdmin | None = None
     take_over_from: str = ""  # the value of --take-over-from
+    adopts_root: bool = False  # whether a single node stores a root key pair that has changed
 
     @property
     def seeds(self) -> tuple[str, ...]:

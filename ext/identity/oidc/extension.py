@@ -1,7 +1,10 @@
 """The built-in extension `oidc`, which lets people sign in to the console through OpenID Connect providers."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from ext.api import Extension
 from ext.site import AdminSite
@@ -10,12 +13,23 @@ if TYPE_CHECKING:
     from starlette.routing import BaseRoute
 
 
-def setup() -> Extension:
+class OidcSettings(msgspec.Struct, frozen=True):
+    """The table `[ext.oidc]`.
+
+    Attributes:
+        redirect_uris: By provider, the redirect URI that is registered there, if it is not the provider's callback.
+            Whatever serves it must send the browser on to that callback. A path is relative to the console.
+    """
+
+    redirect_uris: dict[str, str] = {}
+
+
+def setup(settings: OidcSettings) -> Extension:
     """Returns the extension. Web identities on the S3 port do not depend on it."""
-    return Extension(routes=_routes)
+    return Extension(routes=partial(_routes, settings))
 
 
-def _routes(site: AdminSite) -> Sequence["BaseRoute"]:
+def _routes(settings: OidcSettings, site: AdminSite) -> Sequence["BaseRoute"]:
     from ext.identity.oidc.sign_in import ProviderSignIn  # noqa: PLC0415 - it imports Starlette
 
-    return ProviderSignIn(site).routes()
+    return ProviderSignIn(site, settings.redirect_uris).routes()

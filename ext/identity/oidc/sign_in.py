@@ -8,6 +8,7 @@ import base64
 import hashlib
 import hmac
 import re
+from collections.abc import Mapping
 from urllib.parse import urlencode
 
 import attrs
@@ -72,7 +73,8 @@ class _Flow:
 class ProviderSignIn:
     """Serves the list of providers, and the two steps of a sign-in with each of them."""
 
-    def __init__(self, site: AdminSite) -> None:
+    def __init__(self, site: AdminSite, redirect_uris: Mapping[str, str]) -> None:
+        self._redirect_uris = redirect_uris
         self._site, self._core = site, site.node.core
         self._web = WebIdentities(self._core)
         self._authenticator = Authenticator(
@@ -111,7 +113,7 @@ class ProviderSignIn:
         query = {
             "response_type": "code",
             "client_id": provider.client_id,
-            "redirect_uri": _redirect_uri(request, provider, flow),
+            "redirect_uri": self._redirect_uri(request, provider, flow),
             "scope": " ".join(dict.fromkeys(("openid", *provider.scopes))),
             "state": flow.derive(f"state {provider.name}"),
             "nonce": flow.derive("nonce"),
@@ -174,7 +176,7 @@ class ProviderSignIn:
         client, sealed = await self._web.client_of(provider), provider.client_secret
         token = await client.redeem(
             request.query_params["code"],
-            redirect_uri=_redirect_uri(request, provider, flow),
+            redirect_uri=self._redirect_uri(request, provider, flow),
             verifier=flow.derive("verifier"),
             secret=self._core.vault.unseal(sealed).secret_key if sealed else "",
         )
@@ -185,6 +187,11 @@ class ProviderSignIn:
             raise IdTokenError("the token was issued to another client")
         return await self._web.origin_of(provider, claims)
 
+    def _redirect_uri(self, request: Request, provider: Provider, flow: _Flow) -> str:
+        uri = self._redirect_uris.get(provider.name, f"{_PATH}/{provider.name}/callback")
+        console = f"{request.url.scheme}://{request.url.netloc}{flow.base.rstrip('/')}"
+        return console + uri if uri.startswith("/") else uri
+
     async def _find_provider(self, request: Request) -> Provider:
         for provider in await self._core.credentials.find_providers():
             if provider.name == request.path_params["provider"] and provider.client_id:
@@ -194,11 +201,6 @@ class ProviderSignIn:
 
 def _checked_base(path: str) -> str:
     return path if _BASE.fullmatch(path) else "/"
-
-
-def _redirect_uri(request: Request, provider: Provider, flow: _Flow) -> str:
-    origin = f"{request.url.scheme}://{request.url.netloc}"
-    return f"{origin}{flow.base.rstrip('/')}{_PATH}/{provider.name}/callback"
 
 
 def _to_console(failure: str) -> Response:

@@ -1,0 +1,35 @@
+"""The command `server`, which starts a node from MinIO's command line and environment. See ext.minio.launch."""
+
+import click
+
+from cli.target import refuse_remote
+from storectl import __version__
+
+_UNPARSED = {"ignore_unknown_options": True}
+
+
+@click.command(context_settings=_UNPARSED)
+@click.argument("arguments", metavar="[DIR]...", nargs=-1, type=click.UNPROCESSED)
+def server(arguments: tuple[str, ...]) -> None:
+    """Start a node with the command line and the environment of `minio server`.
+
+    It takes MinIO's options --address, --console-address, --certs-dir, --json and --quiet, and its MINIO_* variables.
+    The log names those that have no effect. The extension `minio` is enabled, and each DIR is used as by `node start`.
+    """
+    _run(("server", *arguments))
+
+
+@click.command(hidden=True, context_settings=_UNPARSED)
+@click.version_option(__version__, "--version", "-v")
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def minio(arguments: tuple[str, ...]) -> None:
+    """Stands for the program in `minio server DIR`. See `storectl server --help`."""
+    _run(arguments)
+
+
+def _run(arguments: tuple[str, ...]) -> None:
+    # The help of the program imports every command, and need not wait until a whole node is loaded.
+    from cli.serve.minio_start import start_as_minio  # noqa: PLC0415
+
+    refuse_remote("it starts a node on this machine")
+    start_as_minio(arguments)

@@ -1,0 +1,103 @@
+"""Keeps a whole node in the directories of `node start DIR...`. Everything here blocks.
+
+    DIR/storectl-drive/    in each directory
+    DIR/storectl-state/    in the first one
+
+Whatever else a directory holds is left alone. STORECTL_STATE does not move the state out of it, because an image sets
+that variable to a path that may not outlive the container. That path gets a link instead, which commands follow.
+"""
+
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import attrs
+
+from cli.serve.launch import ADMIN_PORT, Launch, free_address
+from cluster.base.errors import ConfigError
+from cluster.drives.local.directory_calls import call_for_directories
+from cluster.drives.local.format import COPIES
+from cluster.state.config import Config, expand_range
+from cluster.state.directory import DEFAULT_STATE, NODE_FILE
+from cluster.state.durable_files import create_directory
+from cluster.state.locations import is_url
+from ext.minio.launch.volumes import refuse_minio_data
+
+_DRIVE = "storectl-drive"
+
+
+def launch_in(patterns: Sequence[str]) -> Launch:
+    """Returns the launch of a node in these directories, with a console on this machine. Raises ConfigError."""
+    if any(map(is_url, patterns)):
+        raise ConfigError("DIR must be a directory: name a URL with --drives")
+    directories = [Path(path).absolute() for pattern in patterns for path in expand_range(pattern)]
+    refuse_minio_data(directories)
+    for directory in _holding(COPIES[0], directories):
+        raise ConfigError(f"{directory} is a drive: start its node with --drives")
+    drives = tuple(str(directory / _DRIVE) for directory in directories)
+    state, admin = _find_state(directories, os.environ), free_address(ADMIN_PORT)
+
+    def adjust(config: Config) -> Config:
+        if config.drives:
+            raise ConfigError("give DIR or the drives (--drives, node.drives), not both")
+        return attrs.evolve(
+            config,
+            drives=drives,
+            state=config.state or str(state),
+            admin_listen=config.admin_listen or admin,
+        )
+
+    return Launch(directories=directories, adjust=adjust, greets=True)
+
+
+def link_state(state: Path, environment: Mapping[str, str]) -> None:
+    """Lets the commands that use STORECTL_STATE find this state directory, if that path can be written."""
+    named = Path(environment.get("STORECTL_STATE") or state).absolute()
+    link = named / DEFAULT_STATE
+    if state not in {named, link}:
+        with suppress(OSError):
+            if link.is_symlink():
+                link.unlink()
+            link.symlink_to(state)
+
+
+def check_directories(directories: Sequence[Path], state: Path) -> None:
+    """Creates the directories of a new store, and checks that this user can write to them. Raises ConfigError.
+
+    An existing store needs only its state directory, because it can run without some of its drives.
+    """
+    if os.access(state / NODE_FILE, os.R_OK):
+        return
+    for directory in directories:
+        try:
+            create_directory(directory)
+        except OSError as error:
+            raise ConfigError(
+                f"cannot create the directory {directory}: {error.strerror}. In a container, mount a volume there"
+            ) from error
+        if os.statvfs(directory).f_flag & os.ST_RDONLY:
+            raise ConfigError(f"{directory} is read-only: mount a writable volume there")
+        if not os.access(directory, os.W_OK | os.X_OK):
+            found = directory.stat()
+            raise ConfigError(
+                f"the user {os.geteuid()} cannot write to {directory}, which belongs to the user {found.st_uid}. "
+                f'Run the node as that user (in a compose file: user: "{found.st_uid}:{found.st_gid}"), or hand '
+                f"the directory over (chown -R {os.geteuid()}). With SELinux, a bind mount also needs the option :Z"
+            )
+
+
+def _find_state(directories: Sequence[Path], environment: Mapping[str, str]) -> Path:
+    """Prefers a state directory that exists, so that no new store takes the place of an old one."""
+    for directory in _holding(DEFAULT_STATE, directories):
+        return directory / DEFAULT_STATE
+    named = environment.get("STORECTL_STATE")
+    if named and os.access(Path(named, NODE_FILE), os.F_OK):
+        return Path(named)
+    return directories[0] / DEFAULT_STATE
+
+
+def _holding(name: str, directories: Sequence[Path]) -> list[Path]:
+    """Returns the directories that have an entry of this name, without those whose disks hang."""
+    found = call_for_directories(lambda one: os.access(one / name, os.F_OK), directories)
+    return [directory for directory in directories if found.get(directory)]

@@ -1,0 +1,67 @@
+"""What a short form of the start command adds to the settings of a node: `node start DIR`, or `server`."""
+
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import attrs
+
+from cluster.state.config import Config
+from cluster.state.directory import CREDENTIALS_FILE
+
+if TYPE_CHECKING:
+    from cli.declared.steps import PlanStep
+    from ext.api import Extension
+
+ADMIN_PORT = 9900
+# Given the state directory of a running node, returns the steps of a declaration. See cli.declared.planning.
+Planner = Callable[[Path], Sequence["PlanStep"]]
+
+
+@attrs.frozen(kw_only=True)
+class Launch:
+    """The additions of one command.
+
+    Attributes:
+        directories: The directories that hold the drives and the state. See cli.serve.directories.
+        adjust: Completes the settings whenever they have been loaded. Raises ConfigError.
+        extensions: Further extensions, by name.
+        planners: The declarations to apply before the node serves clients, by their names in the log.
+        events: What the command wants to have logged.
+        adopts_root: Whether a single node stores a root key pair that has changed, instead of refusing it.
+        greets: Whether the node prints its addresses to standard output.
+    """
+
+    directories: Sequence[Path] = ()
+    adjust: Callable[[Config], Config] = lambda config: config
+    extensions: Mapping[str, "Extension"] = attrs.field(factory=dict)
+    planners: Mapping[str, Planner] = attrs.field(factory=dict)
+    events: Sequence[object] = ()
+    adopts_root: bool = False
+    greets: bool = False
+
+
+PLAIN_LAUNCH = Launch()
+
+
+def free_address(port: int) -> str:
+    """Returns a loopback address for a listener: with this port if it is free, and otherwise with any free port."""
+    try:
+        with socket.create_server(("127.0.0.1", port)):
+            return f"127.0.0.1:{port}"
+    except OSError:
+        return "127.0.0.1:0"
+
+
+def describe_node(endpoint: str, admin_url: str | None, state: Path) -> str:
+    """Returns the text with which a node greets."""
+    console = (
+        f'  console    {admin_url}  (sign in with "Access key" and the root keys)\n'
+        if admin_url
+        else ""
+    )
+    return (
+        f"\nstorectl is running.\n\n  endpoint   {endpoint}\n{console}"
+        f"  root keys  in {state / CREDENTIALS_FILE}\n\n"
+    )

@@ -1,0 +1,54 @@
+"""Implements `storectl server`: starts the node into which ext.minio.launch translates MinIO's command line."""
+
+import os
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import attrs
+import msgspec
+
+from cli import exits
+from cli.declared.current import read_buckets
+from cli.declared.model import Declaration
+from cli.declared.planning import plan_declaration
+from cli.declared.steps import PlanStep
+from cli.serve.directories import launch_in
+from cli.serve.start import start_node
+from cluster.base.errors import ConfigError
+from ext.minio.launch.command_line import UsageError, parse_command_line
+from ext.minio.launch.declarations import Provision
+from ext.minio.launch.translation import translate_server
+
+
+def start_as_minio(arguments: Sequence[str]) -> None:
+    """Runs a node until it is stopped. `arguments` are those of the program `minio`."""
+    try:
+        line = parse_command_line(arguments)
+    except UsageError as error:
+        exits.fail(str(error), exits.USAGE)
+    with exits.exit_on_error():
+        server = translate_server(line, os.environ)
+        os.environ.clear()
+        os.environ.update(server.environment)
+        plain = launch_in(server.volumes)
+    launch = attrs.evolve(
+        plain,
+        adjust=lambda config: attrs.evolve(plain.adjust(config), **server.settings),
+        extensions={"minio-console": server.console},
+        planners={one.name: partial(_plan, one) for one in server.provisions},
+        events=server.events,
+        adopts_root=True,  # MinIO stores no root password, so its users change it in the environment
+        greets=not (line.quiet or line.json),
+    )
+    start_node(
+        None, {}, bootstrap=None, seeds=server.seeds, token_file=None, secret_file=None, launch=launch
+    )  # fmt: skip
+
+
+def _plan(provision: Provision, state: Path) -> list[PlanStep]:
+    try:
+        declaration = msgspec.convert(provision.declare(partial(read_buckets, state)), Declaration)
+    except msgspec.ValidationError as error:
+        raise ConfigError(str(error)) from error
+    return plan_declaration(state, declaration, state, environment=provision.secrets)

@@ -1,0 +1,63 @@
+"""Reads MinIO's directory of certificates: public.crt, private.key, and the authorities in CAs/. It blocks."""
+
+import os
+import ssl
+from pathlib import Path
+
+import attrs
+
+from cluster.base.errors import ConfigError
+from ext.minio.launch.variables import MinioSettingUnused
+
+_CERTIFICATE, _KEY, _AUTHORITIES = "public.crt", "private.key", "CAs"
+
+
+@attrs.frozen(kw_only=True)
+class Certificates:
+    """The fields of Config for HTTPS, the further authorities to trust in PEM, and what has no effect."""
+
+    settings: dict[str, str]
+    authorities: bytes
+    unused: list[MinioSettingUnused]
+
+
+def read_certificates(directory: Path, *, is_named: bool) -> Certificates:
+    """Reads the directory, which need not exist. `is_named` is false for the default one. Raises ConfigError."""
+    if not is_named and not os.access(directory, os.F_OK):
+        return Certificates(settings={}, authorities=b"", unused=[])
+    try:
+        certificate, key = directory / _CERTIFICATE, directory / _KEY
+        has_certificate, has_key = certificate.exists(), key.exists()
+        files = [one for one in sorted(directory.glob(f"{_AUTHORITIES}/*")) if one.is_file()]
+        authorities = b"\n".join(one.read_bytes() for one in files)
+        # Kubernetes keeps a mounted secret in hidden directories.
+        others = sorted(directory.glob(f"[!.]*/{_CERTIFICATE}"))
+    except OSError as error:
+        raise ConfigError(
+            f"the certificates cannot be read: {error.filename}: {error.strerror}"
+        ) from error
+    if has_certificate != has_key:
+        raise ConfigError(f"{directory} must have both {_CERTIFICATE} and {_KEY}, or neither")
+    unused = [
+        MinioSettingUnused(str(one.parent), f"only {certificate} is served: give it all names")
+        for one in others
+        if one.parent.name != _AUTHORITIES
+    ]
+    if is_named and not has_certificate:
+        unused.append(
+            MinioSettingUnused(str(directory), f"it has no {_CERTIFICATE}, so HTTPS is off")
+        )
+    settings = {"tls_certificate": str(certificate), "tls_key": str(key)} if has_certificate else {}
+    return Certificates(settings=settings, authorities=authorities, unused=unused)
+
+
+def trust_also(authorities: bytes, environment: dict[str, str]) -> None:
+    """Makes OpenSSL trust these authorities in addition to those of the system, by setting SSL_CERT_FILE.
+
+    The file is in memory, because the file system may be read-only. Forked processes inherit it. Raises OSError.
+    """
+    system = ssl.get_default_verify_paths().cafile
+    descriptor = os.memfd_create("authorities")
+    with os.fdopen(descriptor, "wb", closefd=False) as file:
+        file.write((Path(system).read_bytes() if system else b"") + b"\n" + authorities)
+    environment["SSL_CERT_FILE"] = f"/proc/self/fd/{descriptor}"

@@ -1,0 +1,54 @@
+"""Leads browsers from the addresses at which they found MinIO's console to ours."""
+
+import re
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from cluster.admin.api.base import API_PREFIX
+from ext.api import Extension
+from ext.site import AdminSite
+from s3.protocol.messages import RequestHead, Response
+
+if TYPE_CHECKING:
+    from starlette.routing import BaseRoute
+
+CALLBACK_PATH = (
+    "/oauth_callback"  # the redirect URI that is registered at a provider for MinIO's console
+)
+_HOST = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\])(:[0-9]+)?", re.ASCII)
+
+
+def console_extension(*, url: str, port: int, provider: str) -> Extension:
+    """Returns the extension that redirects.
+
+    Args:
+        url: The public address of the console, if it has one.
+        port: Otherwise its port on the host of the S3 port. With neither, browsers at the S3 port are not redirected.
+        provider: The provider whose sign-ins end at CALLBACK_PATH, if any.
+    """
+    return Extension(
+        s3_front_page=partial(_redirect_browser, url, port) if url or port else None,
+        routes=partial(_callback_routes, provider) if provider else None,
+    )
+
+
+def _redirect_browser(url: str, port: int, head: RequestHead) -> Response | None:
+    host = _HOST.fullmatch(head.host)
+    if host is None or "text/html" not in (head.headers.get(b"accept") or ""):
+        return None
+    location = url or f"{head.scheme}://{host[1]}:{port}"
+    if location.rstrip("/") == head.origin:  # a proxy sends the console's address to the S3 port
+        return None
+    return Response(status=307, headers=[(b"Location", location.encode())])
+
+
+def _callback_routes(provider: str, _: AdminSite) -> Sequence["BaseRoute"]:
+    from starlette.requests import Request  # noqa: PLC0415 - see Extension.routes
+    from starlette.responses import RedirectResponse  # noqa: PLC0415
+    from starlette.routing import Route  # noqa: PLC0415
+
+    async def forward(request: Request) -> RedirectResponse:
+        return RedirectResponse(f".{API_PREFIX}/oidc/{provider}/callback?{request.url.query}", 303)
+
+    return [Route(CALLBACK_PATH, forward)]

@@ -1,0 +1,171 @@
+"""Turns MinIO's variables for buckets, webhooks and OpenID Connect into declarations, as for `storectl apply`.
+
+Each kind is a declaration of its own, so that a provider that is down keeps no bucket from being created.
+"""
+
+import base64
+import re
+import ssl
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any
+from urllib.parse import unquote
+
+import attrs
+
+from cluster.base.errors import ConfigError
+from ext.minio.launch.variables import Variables
+from s3.errors import S3Error
+from s3.policies.language import ARN
+from s3.protocol.names import check_bucket_name
+
+_Json = dict[str, Any]
+_BUCKETS, _WEBHOOK, _OPENID = (
+    "MINIO_DEFAULT_BUCKETS",
+    "MINIO_NOTIFY_WEBHOOK",
+    "MINIO_IDENTITY_OPENID",
+)
+_DISCOVERY_SECONDS = 5.0
+# The actions on a bucket and on its objects that each mode of `mc anonymous set` allows to everybody.
+_READ = (["s3:GetBucketLocation", "s3:ListBucket"], ["s3:GetObject"])
+_WRITE = (
+    ["s3:GetBucketLocation", "s3:ListBucketMultipartUploads"],
+    ["s3:AbortMultipartUpload", "s3:DeleteObject", "s3:ListMultipartUploadParts", "s3:PutObject"],
+)
+_MODES = {
+    "": [],
+    "none": [],
+    "private": [],
+    "download": [_READ],
+    "upload": [_WRITE],
+    "public": [_READ, _WRITE],
+}
+
+
+@attrs.frozen
+class Provision:
+    """A declaration that a node applies at every start.
+
+    Attributes:
+        name: The variables that it comes from.
+        declare: Returns the declaration, given a function that lists the buckets. It blocks, and raises ConfigError.
+        secrets: The variables that the declaration names as its secrets.
+    """
+
+    name: str
+    declare: Callable[[Callable[[], Collection[str]]], _Json]
+    secrets: Mapping[str, str] = attrs.field(factory=dict, repr=False)
+
+
+def provide_buckets(variables: Variables, directories: Sequence[str]) -> Provision | None:
+    """Reads `NAME[:MODE],...`. A bucket that exists is left alone, so that a restart never opens it again."""
+    modes = dict.fromkeys(directories, "")
+    for item in filter(None, re.split(r"[,;\s]+", variables.take(_BUCKETS))):
+        name, _, mode = item.partition(":")
+        try:
+            check_bucket_name(name)
+        except S3Error as error:
+            raise ConfigError(f"{_BUCKETS}: {name}: {error.message}") from error
+        if mode not in _MODES:
+            raise ConfigError(
+                f"{_BUCKETS}: {item}: the mode must be none, download, upload or public"
+            )
+        modes[name] = mode
+    missing: set[str] = (
+        set()
+    )  # kept between attempts, because one may create a bucket and then fail
+
+    def declare(list_buckets: Callable[[], Collection[str]]) -> _Json:
+        missing.update(modes.keys() - list_buckets())
+        return {"buckets": {name: _declare_bucket(name, modes[name]) for name in sorted(missing)}}
+
+    return Provision(_BUCKETS, declare) if modes else None
+
+
+def _declare_bucket(name: str, mode: str) -> _Json:
+    statements = [
+        {
+            "Effect": "Allow",
+            "Principal": {"AWS": ["*"]},
+            "Action": sorted({action for rights in _MODES[mode] for action in rights[index]}),
+            "Resource": [f"{ARN}{resource}"],
+        }
+        for index, resource in enumerate((name, f"{name}/*"))
+    ]
+    return {"policy": {"Version": "2012-10-17", "Statement": statements}} if _MODES[mode] else {}
+
+
+def provide_webhooks(variables: Variables) -> list[Provision]:
+    """Returns a target for each enabled webhook. It is named by its ID, which is `_` for variables without one."""
+    provisions = []
+    for suffix in variables.suffixes(f"{_WEBHOOK}_ENABLE"):
+        if not variables.is_on(f"{_WEBHOOK}_ENABLE{suffix}"):
+            continue
+        endpoint = f"{_WEBHOOK}_ENDPOINT{suffix}"
+        if not (url := variables.take(endpoint)):
+            raise ConfigError(f"{_WEBHOOK}_ENABLE{suffix} is on, so {endpoint} must be set")
+        token = variables.take(f"{_WEBHOOK}_AUTH_TOKEN{suffix}")
+        provisions.append(_provide_webhook(endpoint, suffix[1:] or "_", url, token))
+    return provisions
+
+
+def _provide_webhook(variable: str, name: str, url: str, token: str) -> Provision:
+    if found := re.fullmatch(r"(\w+://)([^/?]*)@(.*)", url):  # a target's URL holds no credentials
+        user, _, password = found[2].partition(":")
+        basic = base64.b64encode(f"{unquote(user)}:{unquote(password)}".encode()).decode()
+        url, token = found[1] + found[3], token or f"Basic {basic}"
+    target: _Json = {"settings": {"kind": "webhook", "url": url}}
+    target |= {"token": {"env": "token"}} if token else {}
+    return Provision(variable, lambda _: {"targets": {name: target}}, {"token": token})
+
+
+def provide_providers(variables: Variables) -> dict[str, Provision]:
+    """Returns the OpenID Connect providers by name, which is `openid` for variables without one."""
+    return {
+        suffix[1:] or "openid": _provide_provider(variables, suffix)
+        for suffix in variables.suffixes(f"{_OPENID}_CONFIG_URL")
+        if variables.is_on(f"{_OPENID}_ENABLE{suffix}", default=True)
+    }
+
+
+def _provide_provider(variables: Variables, suffix: str) -> Provision:
+    def take(key: str) -> str:
+        return variables.take(f"{_OPENID}_{key}{suffix}")
+
+    url, secret, roles = take("CONFIG_URL"), take("CLIENT_SECRET"), _split(take("ROLE_POLICY"))
+    settings: _Json = {
+        "client_id": take("CLIENT_ID"),
+        "label": take("DISPLAY_NAME"),
+        "allow_http": url.startswith("http://"),
+    }
+    if not settings["client_id"]:
+        raise ConfigError(
+            f"{_OPENID}_CONFIG_URL{suffix} is set, so {_OPENID}_CLIENT_ID{suffix} must be, too"
+        )
+    if roles:
+        settings["grants"] = [{"policy": policy, "claims": {"sub": "*"}} for policy in roles]
+    else:
+        settings["policy_claim"] = take("CLAIM_PREFIX") + (take("CLAIM_NAME") or "policy")
+    if scopes := _split(take("SCOPES")):
+        settings["scopes"] = [scope for scope in scopes if scope != "openid"]
+
+    def declare(_: object) -> _Json:
+        provider: _Json = {"settings": settings | {"issuer": _fetch_issuer(url)}}
+        provider |= {"client_secret": {"env": "secret"}} if secret else {}
+        return {"oidc_providers": {suffix[1:] or "openid": provider}}
+
+    return Provision(f"{_OPENID}_CONFIG_URL{suffix}", declare, {"secret": secret})
+
+
+def _fetch_issuer(url: str) -> str:
+    """Asks the provider, because the URL of its discovery document does not tell whether the issuer ends in a slash."""
+    import httpx2  # noqa: PLC0415 - a node without a provider need not load it
+
+    try:
+        answer = httpx2.get(url, timeout=_DISCOVERY_SECONDS, verify=ssl.create_default_context())
+        return str(answer.raise_for_status().json()["issuer"])
+    except (httpx2.HTTPError, httpx2.InvalidURL, ValueError, LookupError, TypeError) as error:
+        raise ConfigError(f"{url} gives no discovery document: {error!r}") from error
+
+
+def _split(text: str) -> list[str]:
+    return [item for item in re.split(r"[,\s]+", text) if item]

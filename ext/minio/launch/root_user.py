@@ -1,0 +1,67 @@
+"""Finds the root key pair among the variables and secret files that MinIO's image reads. It blocks."""
+
+import os
+from pathlib import Path
+
+import msgspec
+
+from cluster.state.secrets import ALLOW_WELL_KNOWN, read_root_key_pair
+from ext.minio.environment import ROOT_NAMES, root_key_variables
+from ext.minio.launch.variables import Variables
+
+_OLD_NAMES = ("MINIO_ACCESS_KEY", "MINIO_SECRET_KEY")
+_SECRETS = Path("/run/secrets")  # where relative file names begin
+_DEFAULT_FILES = ("access_key", "secret_key")
+_DEFAULT = "minioadmin"
+
+
+class MinioRootMissing(msgspec.Struct, frozen=True):
+    """Event: no root key pair is given, where MinIO would use its default."""
+
+    advice: str = (
+        f"{_DEFAULT} is not accepted. The root keys are in root-credentials.json in the state directory. To choose "
+        f"them, set {ROOT_NAMES[0]} and {ROOT_NAMES[1]}, or, for development only, {ALLOW_WELL_KNOWN}"
+    )
+
+
+def translate_root(variables: Variables, *, allow_well_known: bool) -> dict[str, str]:
+    """Returns the environment with the pair under our names, if there is one, and no longer under MinIO's.
+
+    Files are read now, because the node may not be able to after it has changed its user. Raises ConfigError.
+    """
+    environment = {
+        name: value
+        for name, value in variables.environment.items()
+        if name.removesuffix("_FILE") not in ROOT_NAMES
+    }
+    names, given = _take_variables(variables)
+    if (
+        not given
+        and allow_well_known
+        and not read_root_key_pair(environment, allow_well_known=True)
+    ):
+        given = dict.fromkeys(names, _DEFAULT)
+    own = {name: value for name, value in environment.items() if name.startswith("STORECTL_")}
+    translated = root_key_variables(own | given, names, allow_well_known=allow_well_known)
+    if pair := read_root_key_pair(translated, allow_well_known=True):
+        environment["STORECTL_ROOT_ACCESS_KEY"] = pair.access_key
+        environment["STORECTL_ROOT_SECRET_KEY"] = pair.secret_key
+    return environment
+
+
+def _take_variables(variables: Variables) -> tuple[tuple[str, str], dict[str, str]]:
+    """Returns the names that are in use, and their variables. A file takes precedence over a value."""
+    for names in (ROOT_NAMES, _OLD_NAMES):
+        given = {}
+        for name in names:
+            if file := variables.take(f"{name}_FILE"):
+                given[f"{name}_FILE"] = str(_SECRETS / file)
+            elif value := variables.take(name):
+                given[name] = value
+        if given:
+            return names, given
+    files = {
+        f"{name}_FILE": str(_SECRETS / file)
+        for name, file in zip(ROOT_NAMES, _DEFAULT_FILES, strict=True)
+    }
+    return ROOT_NAMES, files if all(os.access(path, os.F_OK) for path in files.values()) else {}

@@ -1,0 +1,176 @@
+"""Puts together what a node needs in order to stand in for `minio server`. It blocks."""
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import attrs
+
+from cluster.base.errors import ConfigError
+from cluster.state.config import Config, load_config
+from cluster.state.secrets import read_root_key_pair
+from ext.api import Extension
+from ext.minio.launch.certificates import read_certificates, trust_also
+from ext.minio.launch.command_line import CommandLine
+from ext.minio.launch.console import CALLBACK_PATH, console_extension
+from ext.minio.launch.declarations import (
+    Provision,
+    provide_buckets,
+    provide_providers,
+    provide_webhooks,
+)
+from ext.minio.launch.root_user import MinioRootMissing, translate_root
+from ext.minio.launch.variables import CORS_VARIABLE, MinioSettingUnused, Variables
+from ext.minio.launch.volumes import PEER_PORT, find_bucket_directories, place_node
+
+_S3_PORT, _CONSOLE_PORT = 9000, 9001
+
+
+@attrs.frozen(kw_only=True)
+class MinioServer:
+    """The translation of one command line and its environment.
+
+    Attributes:
+        volumes: The directories of this node.
+        seeds: The peer addresses of the cluster, or none for a single node.
+        environment: The environment in which the node is to run.
+        settings: Fields of Config, which override those of the environment.
+        console: An extension that leads browsers to the console.
+        provisions: What the node declares at every start.
+        events: What it logs first.
+    """
+
+    volumes: Sequence[str]
+    seeds: tuple[str, ...]
+    environment: Mapping[str, str] = attrs.field(repr=False)
+    settings: Mapping[str, Any]
+    console: Extension
+    provisions: Sequence[Provision]
+    events: Sequence[object]
+
+
+def translate_server(line: CommandLine, environment: Mapping[str, str]) -> MinioServer:
+    """Translates without writing anything. Raises ConfigError for what cannot be served."""
+    variables = Variables(environment)
+    config = load_config(None, variables.environment, {})
+    placement = place_node(
+        _find_volumes(line, variables),
+        peer_address=config.peer_address,
+        has_secret="STORECTL_CLUSTER_SECRET" in variables.environment,
+    )
+    translated = translate_root(variables, allow_well_known=config.allow_well_known_secret)
+    named = line.certs_dir or ("/certs" if variables.take("MINIO_SCHEME") == "https" else "")
+    default = Path(environment.get("HOME", "/"), ".minio/certs")
+    certificates = read_certificates(Path(named) if named else default, is_named=bool(named))
+    if certificates.authorities:
+        trust_also(certificates.authorities, translated)
+
+    settings = _translate_settings(line, variables, config) | certificates.settings
+    if placement.seeds:
+        settings |= {"peer_listen": f":{PEER_PORT}", "peer_address": placement.peer_address}
+    providers = provide_providers(variables)
+    console = _translate_console(variables, list(providers), settings)
+    directories, not_served = find_bucket_directories(Path(placement.volumes[0]))
+    buckets = provide_buckets(variables, directories)
+    provisions = [*filter(None, [buckets]), *provide_webhooks(variables), *providers.values()]
+
+    events: list[object] = [MinioSettingUnused(*one) for one in line.unused.items()]
+    events += [*certificates.unused, *variables.unused(), *not_served]
+    if read_root_key_pair(translated, allow_well_known=True) is None:
+        events.append(MinioRootMissing())
+    return MinioServer(
+        volumes=placement.volumes, seeds=placement.seeds, environment=translated, settings=settings,
+        console=console, provisions=provisions, events=events,
+    )  # fmt: skip
+
+
+def _find_volumes(line: CommandLine, variables: Variables) -> Sequence[str]:
+    """Without any in the command, these are the volumes of Bitnami's image, which has no command either."""
+    # If these two were ignored, each node of a cluster would form a store of its own.
+    if line.config or variables.take("MINIO_CONFIG"):
+        raise ConfigError(
+            "MinIO's YAML configuration is not read: give its pools and addresses as arguments"
+        )
+    if variables.is_on("MINIO_DISTRIBUTED_MODE_ENABLED"):
+        raise ConfigError(
+            "instead of MINIO_DISTRIBUTED_MODE_ENABLED, name the drives of all nodes, as in "
+            "`server http://minio{1...4}/data`, or use the Helm chart of storectl"
+        )
+    if volumes := line.volumes or variables.take("MINIO_VOLUMES", "MINIO_DATA_DIR").split():
+        return volumes
+    return ["/bitnami/minio/data" if os.access("/bitnami", os.F_OK) else "/data"]
+
+
+def _translate_settings(line: CommandLine, variables: Variables, config: Config) -> dict[str, Any]:
+    listen = line.address or _take_address(variables, "MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")
+    listen = listen or variables.environment.get("STORECTL_NODE_LISTEN") or f":{_S3_PORT}"
+    host, _, port = listen.rpartition(":")
+    console = line.console_address or _take_address(
+        variables, "MINIO_CONSOLE_ADDRESS", "MINIO_CONSOLE_PORT_NUMBER"
+    )
+    if not console:
+        console_port = (config.admin_address or ("", _CONSOLE_PORT))[1]
+        console_host = config.admin_listen.rpartition(":")[0] or host
+        console = f"{console_host}:{0 if str(console_port) == port else console_port}"
+    settings: dict[str, Any] = {
+        "listen": listen,
+        "admin_listen": console,
+        "extensions": (*config.extensions, "minio"),
+    }
+    variables.take(CORS_VARIABLE)
+    if line.json:
+        settings["log_format"] = "json"
+    if region := variables.take("MINIO_SITE_REGION", "MINIO_REGION", "MINIO_REGION_NAME"):
+        settings["region"] = region
+    if domains := variables.take("MINIO_DOMAIN").lower().replace(",", " ").split():
+        # For MinIO, the host minio.DOMAIN is the server itself, and not a bucket.
+        settings["domains"] = (*config.domains, *(f"minio.{one}" for one in domains), *domains)
+    if url := variables.take("MINIO_SERVER_URL"):
+        settings["public_url"] = url
+    if variables.take("MINIO_PROMETHEUS_AUTH_TYPE").lower() == "public":
+        settings["metrics_public"] = True
+    if not variables.is_on("MINIO_BROWSER", default=True):
+        settings["admin_listen"] = ""
+    return settings
+
+
+def _take_address(variables: Variables, address: str, port: str) -> str:
+    value = variables.take(address, port)
+    return f":{value}" if value.isdecimal() else value
+
+
+def _translate_console(
+    variables: Variables, providers: Sequence[str], settings: dict[str, Any]
+) -> Extension:
+    """Returns the console's redirects, and adds to `settings` the redirect URI that the provider already knows.
+
+    Several providers keep their own callbacks, because a shared one allows mix-up attacks (RFC 9700, 4.4).
+    """
+    if not settings["admin_listen"]:
+        return Extension()
+    url = variables.take("MINIO_BROWSER_REDIRECT_URL")
+    if url and not re.fullmatch(r"https?://[!-~]+", url):
+        raise ConfigError(
+            "MINIO_BROWSER_REDIRECT_URL must be a URL such as https://console.example.com"
+        )
+    provider = providers[0] if len(providers) == 1 else ""
+    if provider:
+        names = [f"MINIO_IDENTITY_OPENID_REDIRECT_URI{suffix}" for suffix in (f"_{provider}", "")]
+        is_dynamic = any(variables.is_on(name.replace("_URI", "_URI_DYNAMIC", 1)) for name in names)
+        fixed = (
+            ""
+            if is_dynamic
+            else variables.take(*names) or (url and url.rstrip("/") + CALLBACK_PATH)
+        )
+        settings["extension_settings"] = {
+            "oidc": {"redirect_uris": {provider: fixed or CALLBACK_PATH}}
+        }
+    port = settings["admin_listen"].rpartition(":")[2]
+    redirects = variables.is_on("MINIO_BROWSER_REDIRECT", default=True)
+    return console_extension(
+        url=url if redirects else "",
+        port=int(port) if redirects and port.isdecimal() else 0,
+        provider=provider,
+    )

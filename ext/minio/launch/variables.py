@@ -1,0 +1,112 @@
+"""Reads MINIO_* variables, and remembers which were read, so that all the others can be named in the log."""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from cluster.base.errors import ConfigError
+from ext.minio.environment import ROOT_NAMES
+
+CORS_VARIABLE = "MINIO_API_CORS_ALLOW_ORIGIN"  # the extension reads it itself
+
+_ON, _OFF = {"on", "true", "yes", "1", "enable", "enabled"}, {"off", "false", "no", "0", "disable", "disabled"}  # fmt: skip
+_ENVIRONMENT_FILE = "MINIO_CONFIG_ENV_FILE"
+# What to do instead of setting a variable, by the beginning of its name. The first match applies.
+_ADVICE = {
+    r"(ACCESS|SECRET)_KEY": "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD take precedence",
+    r"AUDIT_": "there is no audit log until you set STORECTL_AUDIT_WEBHOOK or STORECTL_AUDIT_FILE",
+    r"COMPRESS": "objects are not compressed",
+    r"IDENTITY_LDAP": "LDAP users cannot sign in: put an OpenID Connect provider in front of the directory",
+    r"IDENTITY_OPENID": "see `storectl oidc set --help`; only `storectl oidc remove` removes a provider",
+    r"KMS_AUTO_ENCRYPTION": "objects are NOT encrypted unless their bucket says so: `mc encrypt set sse-s3`",
+    r"KMS_": "SSE-S3 and SSE-KMS use the store's own master key; see `storectl encryption-key`",
+    r"NOTIFY_WEBHOOK_QUEUE": "events always wait on the drives until they are delivered",
+    r"NOTIFY_WEBHOOK": "a target needs ENABLE=on and an ENDPOINT; only `storectl target remove` removes one",
+    r"NOTIFY_": "add targets for NATS, Redis and Kafka with `storectl target add`",
+    r"PROMETHEUS_": "the metrics are at /metrics on the console's port",
+    r"STORAGE_CLASS_": "choose the erasure code of a new store with STORECTL_NODE_ERASURE, such as 4+2",
+    r"UPDATE": "storectl never looks for updates",
+}
+
+
+class MinioSettingUnused(msgspec.Struct, frozen=True):
+    """Event: a variable or an option of MinIO has no effect. Its value is not logged, because it may be a secret."""
+
+    name: str
+    advice: str
+
+
+class Variables:
+    """An environment, together with the file that MINIO_CONFIG_ENV_FILE names. An empty variable counts as unset."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        """Raises ConfigError."""
+        self.environment = dict(environment)
+        self._read: set[str] = set()
+        if path := self.take(_ENVIRONMENT_FILE):
+            self.environment |= _read_environment_file(Path(path))
+
+    def take(self, *names: str) -> str:
+        """Returns the value of the first of these variables that is set, or "". Only that one counts as read."""
+        for name in names:
+            if value := self.environment.get(name):
+                self._read.add(name)
+                return value
+        return ""
+
+    def is_on(self, name: str, *, default: bool = False) -> bool:
+        """Returns the value of a switch. Raises ConfigError."""
+        value = self.take(name).lower()
+        if value and value not in _ON | _OFF:
+            raise ConfigError(f"{name} must be on or off")
+        return value in _ON if value else default
+
+    def suffixes(self, name: str) -> list[str]:
+        """Returns "" if the variable is set, and "_ID" for each variable NAME_ID that is."""
+        found = (
+            re.fullmatch(f"{name}(_.+)?", one) for one, value in self.environment.items() if value
+        )
+        return sorted(match[1] or "" for match in found if match)
+
+    def unused(self) -> list[MinioSettingUnused]:
+        """Returns an event for each of MinIO's variables that is set and has not been read."""
+        names = {
+            name for name, value in self.environment.items() if name.startswith("MINIO_") and value
+        }
+        return [MinioSettingUnused(name, _advise(name)) for name in sorted(names - self._read)]
+
+
+def unused_without_server(environment: Mapping[str, str]) -> list[MinioSettingUnused]:
+    """Returns an event for each variable that `node start` does not read, even with the extension."""
+    return [
+        MinioSettingUnused(
+            name, "`node start` reads only the root user; `storectl server` reads more"
+        )
+        for name in sorted(environment)
+        if name.startswith("MINIO_")
+        and name.removesuffix("_FILE") not in {*ROOT_NAMES, CORS_VARIABLE}
+    ]
+
+
+def _advise(name: str) -> str:
+    matching = (text for start, text in _ADVICE.items() if re.match(f"MINIO_{start}", name))
+    return next(matching, "`storectl config show` lists the settings that exist here")
+
+
+def _read_environment_file(path: Path) -> dict[str, str]:
+    """Reads lines of the form `[export] NAME=VALUE`. As for MinIO, the file need not exist."""
+    try:
+        lines = path.read_text().splitlines()
+    except FileNotFoundError:
+        return {}
+    except (OSError, UnicodeDecodeError) as error:
+        raise ConfigError(f"{_ENVIRONMENT_FILE}: {path} cannot be read: {error}") from error
+    values = {}
+    for number, line in enumerate(map(str.strip, lines), 1):
+        if found := re.fullmatch(r"""(?:export\s+)?(\w+)\s*=\s*(["']?)(.*)\2""", line):
+            values[found[1]] = found[3]
+        elif line and not line.startswith("#"):
+            raise ConfigError(f"{_ENVIRONMENT_FILE}: line {number} of {path} is not NAME=VALUE")
+    return values

@@ -1,0 +1,128 @@
+"""Finds this node's volumes among MinIO's arguments, and looks at what they hold. Everything here blocks."""
+
+import os
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import attrs
+import msgspec
+
+from cluster.base.errors import ConfigError
+from cluster.drives.local.directory_calls import call_for_directories
+from cluster.drives.local.format import SYSTEM_ENTRIES
+from cluster.state.config import expand_range
+from s3.errors import S3Error
+from s3.protocol.names import check_bucket_name
+
+PEER_PORT = 4000
+_OWN_PREFIX = "storectl-"  # of the entries that a node creates in a volume
+
+
+class MinioFilesNotServed(msgspec.Struct, frozen=True):
+    """Event: a directory in a volume has become a bucket, but the files in it are not objects."""
+
+    path: str
+    advice: str = "the files are left alone; upload them, for example with `mc mirror`"
+
+
+@attrs.frozen(kw_only=True)
+class Placement:
+    """The volumes of this node. In a cluster, `peer_address` is its own address among the `seeds`."""
+
+    volumes: Sequence[str]
+    peer_address: str = ""
+    seeds: tuple[str, ...] = ()
+
+
+def place_node(patterns: Sequence[str], *, peer_address: str, has_secret: bool) -> Placement:
+    """Reads directories, or the URLs of a cluster's drives. `peer_address` is that setting. Raises ConfigError."""
+    volumes = [volume for pattern in patterns for volume in expand_range(pattern)]
+    if not any("://" in volume for volume in volumes):
+        return Placement(volumes=volumes)
+    try:
+        urls = [urlsplit(volume) for volume in volumes]
+    except ValueError as error:
+        raise ConfigError(f"the URL of a drive is invalid: {error}") from error
+    if not all(
+        url.scheme in {"http", "https"} and url.hostname and url.path.strip("/") for url in urls
+    ):
+        raise ConfigError("give either directories, or only URLs of the form http://HOST/DIRECTORY")
+    hosts = list(dict.fromkeys(url.hostname or "" for url in urls))
+    if len({url.netloc for url in urls}) > len(hosts):
+        raise ConfigError(
+            "several nodes on one host need peer ports of their own. Start each with: storectl node start DIR "
+            f"--listen :PORT --peer-listen {hosts[0]}:PEER_PORT --seed {hosts[0]}:PEER_PORT... --secret-file FILE"
+        )
+    if len(hosts) == 1:
+        return Placement(volumes=[url.path for url in urls])
+    if not has_secret:
+        raise ConfigError(
+            f"these URLs describe a cluster of {len(hosts)} nodes, which needs a secret of its own, because a root "
+            "password can be guessed. Make one with `openssl rand -hex 32`, and give it to every node as "
+            f"STORECTL_CLUSTER_SECRET. The nodes must reach each other at port {PEER_PORT}, over TCP and UDP"
+        )
+    own = _find_own_host(hosts, peer_address.rpartition(":")[0].strip("[]"))
+    addresses = {
+        host: f"[{host}]:{PEER_PORT}" if ":" in host else f"{host}:{PEER_PORT}" for host in hosts
+    }
+    return Placement(
+        volumes=[url.path for url in urls if url.hostname == own],
+        peer_address=addresses[own],
+        seeds=tuple(addresses.values()),
+    )
+
+
+def _find_own_host(hosts: Sequence[str], named: str) -> str:
+    """Tries the host name first, because the DNS name of a pod may not resolve yet."""
+    name = socket.gethostname().lower().partition(".")[0]
+    found = [host for host in hosts if (host == named if named else host.partition(".")[0] == name)]
+    if len(found) != 1 and not named:
+        found = [host for host in hosts if _is_own_address(host)]
+    if len(found) != 1:
+        raise ConfigError(
+            f"cannot tell which of {', '.join(hosts)} this node is: give it that host name, or set "
+            f"STORECTL_NODE_PEER_ADDRESS=HOST:{PEER_PORT}"
+        )
+    return found[0]
+
+
+def _is_own_address(host: str) -> bool:
+    with suppress(OSError, UnicodeError):
+        family, kind, _, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)[0]
+        with socket.socket(family, kind) as probe:
+            probe.bind(address)
+        return True
+    return False
+
+
+def refuse_minio_data(volumes: Sequence[Path]) -> None:
+    """Raises ConfigError if MinIO has used one of the volumes. An empty store there would look like lost data."""
+    found = call_for_directories(lambda one: os.access(one / ".minio.sys", os.F_OK), volumes)
+    for volume in filter(found.get, volumes):
+        raise ConfigError(
+            f"{volume} holds MinIO's data, which storectl cannot read. Nothing was changed. To keep the data, run "
+            "MinIO on this volume and storectl on a new one, and copy it with `storectl migrate http://OLD:9000 "
+            'http://NEW:9000`; the guide "Migrating from MinIO" has the steps. To start empty, use a new volume'
+        )
+
+
+def find_bucket_directories(volume: Path) -> tuple[list[str], list[MinioFilesNotServed]]:
+    """Returns the directories that MinIO would show as buckets, which start scripts create with `mkdir`."""
+    return call_for_directories(_list_directories, [volume]).get(volume, ([], []))
+
+
+def _list_directories(volume: Path) -> tuple[list[str], list[MinioFilesNotServed]]:
+    names, events = [], []
+    with suppress(OSError):  # the node reports a volume that it cannot use
+        for entry in sorted(volume.iterdir()):
+            if entry.name in SYSTEM_ENTRIES or entry.name.startswith(_OWN_PREFIX):
+                continue
+            with suppress(S3Error, OSError):
+                check_bucket_name(entry.name)
+                has_files = any(not one.name.startswith(".") for one in entry.iterdir())
+                names.append(entry.name)
+                events += [MinioFilesNotServed(str(entry))] if has_files else []
+    return names, events

@@ -1,0 +1,162 @@
+"""Real nodes that are started as MinIO is."""
+
+import contextlib
+import json
+import os
+import shutil
+
+import httpx2
+import pytest
+
+from tests.admin.conftest import certificates  # noqa: F401
+from tests.e2e.client import Client, trusting_context
+from tests.e2e.cluster import free_port
+from tests.e2e.forking import run_forked
+from tests.e2e.short_start import running_in
+from tests.identity.provider import running_provider
+from tests.notifications.receivers import Receiver, rules_xml
+
+pytestmark = pytest.mark.e2e
+ROOT = {"MINIO_ROOT_USER": "the-root", "MINIO_ROOT_PASSWORD": "the-root-password"}
+ANY_PORTS = ("--address", "127.0.0.1:0", "--console-address", "127.0.0.1:0")
+ALLOW = {"STORECTL_ACCESS_ALLOW_WELL_KNOWN_SECRET": "true"}
+
+
+def connect(node, keys=ROOT):
+    return contextlib.closing(Client(node.endpoint, *keys.values()))
+
+
+def test_the_variables_provide_buckets_and_a_webhook_and_a_restart_undoes_nothing(tmp_path):
+    data, console = tmp_path / "data", free_port()
+    (data / "made-by-mkdir").mkdir(parents=True)
+    line = (
+        "minio",
+        "server",
+        str(data),
+        "--address=127.0.0.1:0",
+        f"--console-address=127.0.0.1:{console}",
+    )
+    with Receiver() as hook:
+        environment = ROOT | {
+            "MINIO_DEFAULT_BUCKETS": "site:download,inbox",
+            "MINIO_DOMAIN": "example.com",
+            "MINIO_NOTIFY_WEBHOOK_ENABLE_PRIMARY": "on",
+            "MINIO_NOTIFY_WEBHOOK_ENDPOINT_PRIMARY": hook.url,
+            "MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN_PRIMARY": "the-token",
+            "MINIO_COMPRESSION_ENABLE": "on",
+        }
+        with running_in(data, line, environment) as node, connect(node) as s3:
+            assert s3.ask("PUT", "/site", rules_xml("PRIMARY:webhook"), "notification")[0] == 200
+            for bucket in ("site", "inbox", "made-by-mkdir"):
+                assert s3.ask("PUT", f"/{bucket}/a", b"text")[0] == 200
+            hook.records(1)
+            assert hook.accepted[0].headers["authorization"] == "Bearer the-token"
+            assert (
+                httpx2.get(f"{node.endpoint}/a", headers={"host": "site.example.com"}).text
+                == "text"
+            )
+            assert (
+                httpx2.get(f"{node.endpoint}/site/a", headers={"host": "minio.example.com"}).text
+                == "text"
+            )
+            assert httpx2.get(f"{node.endpoint}/inbox/a").status_code == 403
+            assert httpx2.put(f"{node.endpoint}/site/b").status_code == 403
+            assert httpx2.get(node.endpoint).status_code == 403
+            browser = httpx2.get(node.endpoint, headers={"accept": "text/html"})
+            assert browser.headers["location"] == node.admin_url
+            assert s3.ask("DELETE", "/site", query="policy")[0] == 204
+        assert "MinioSettingUnused name=MINIO_COMPRESSION_ENABLE" in node.output()
+        assert node.output().count("MinioSettingUnused") == 1
+
+        changed = ROOT | {"MINIO_ROOT_PASSWORD": "another-password"}
+        with (
+            running_in(data, line, environment | changed) as node,
+            connect(node) as old,
+            connect(node, changed) as new,
+        ):
+            assert (old.ask("GET", "/site/a")[0], new.ask("GET", "/site/a")[0]) == (403, 200)
+            assert httpx2.get(f"{node.endpoint}/site/a").status_code == 403
+        assert "RootKeyPairReplaced" in node.output()
+        assert "DeclarationRefused" not in node.output()
+
+
+@pytest.mark.parametrize("command", [("server",), ("node", "start")])
+def test_a_volume_of_minio_is_never_touched(tmp_path, command):
+    (tmp_path / "data2/.minio.sys").mkdir(parents=True)
+    done = run_forked((*command, f"{tmp_path}/data{{1...2}}"), os.environ | ROOT)
+    assert done.returncode == 3
+    assert "storectl migrate" in done.stderr
+    assert [path.name for path in tmp_path.rglob("*")] == ["data2", ".minio.sys"]
+
+
+@pytest.mark.long
+def test_a_well_known_secret_works_only_while_the_setting_allows_it(tmp_path):
+    data, defaults = tmp_path / "data", dict.fromkeys(ROOT, "minioadmin")
+    line = ("server", str(data), *ANY_PORTS)
+    with running_in(data, line, {}) as node, connect(node, defaults) as s3:
+        assert s3.ask("GET", "/")[0] == 403
+    assert "MinioRootMissing" in node.output()
+    with running_in(data, line, ALLOW) as node, connect(node, defaults) as s3:
+        assert s3.ask("GET", "/")[0] == 200
+    assert "RootSecretWellKnown" in node.output()
+    done = run_forked(line, os.environ)
+    assert (done.returncode, "well-known" in done.stderr) == (3, True)
+
+
+@pytest.mark.long
+def test_four_volumes_outlast_the_loss_of_the_one_with_the_state(tmp_path):
+    line, body = ("server", f"{tmp_path}/data{{1...4}}", *ANY_PORTS), os.urandom(300_000)
+    with running_in(tmp_path / "data1", line, ROOT) as node, connect(node) as s3:
+        assert s3.ask("PUT", "/bucket")[0] == s3.ask("PUT", "/bucket/a", body)[0] == 200
+    shutil.rmtree(tmp_path / "data1")
+    with running_in(tmp_path / "data1", line, ROOT) as node, connect(node) as s3:
+        assert s3.ask("GET", "/bucket/a")[2] == body
+
+
+@pytest.mark.long
+def test_the_directory_of_certificates_turns_on_https_and_adds_authorities(tmp_path, certificates):  # noqa: F811
+    (tmp_path / "certs/CAs").mkdir(parents=True)
+    for ours, theirs in (
+        ("cert.pem", "public.crt"),
+        ("key.pem", "private.key"),
+        ("cert.pem", "CAs/ca.crt"),
+    ):
+        shutil.copy(certificates / ours, tmp_path / "certs" / theirs)
+    line = ("server", str(tmp_path / "data"), "--certs-dir", str(tmp_path / "certs"), *ANY_PORTS)
+    with Receiver(tls=certificates) as hook:
+        hooked = {"MINIO_NOTIFY_WEBHOOK_ENABLE": "on", "MINIO_NOTIFY_WEBHOOK_ENDPOINT": hook.url}
+        with running_in(tmp_path / "data", line, ROOT | hooked) as node:
+            assert node.endpoint.startswith("https://")
+            assert httpx2.get(
+                f"{node.endpoint}/minio/health/live", verify=trusting_context()
+            ).is_success
+            node.storectl("target", "test", "_").check_returncode()
+            assert hook.keys() == ["s3:TestEvent"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_role", [False, True])
+def test_the_provider_returns_to_the_callback_that_minio_has(tmp_path, has_role):
+    with running_provider(tmp_path) as provider:
+        provider.set_claims("ann", rights="readwrite")
+        environment = ROOT | {
+            "MINIO_IDENTITY_OPENID_CONFIG_URL": f"{provider.issuer}/.well-known/openid-configuration",
+            "MINIO_IDENTITY_OPENID_CLIENT_ID": "minio",
+            "MINIO_IDENTITY_OPENID_CLIENT_SECRET": "the client secret",
+            "MINIO_IDENTITY_OPENID_SCOPES": "openid,profile,email",
+        }
+        environment |= (
+            {"MINIO_IDENTITY_OPENID_ROLE_POLICY": "readonly"}
+            if has_role
+            else {"MINIO_IDENTITY_OPENID_CLAIM_NAME": "rights"}
+        )
+        line = ("server", str(tmp_path / "data"), *ANY_PORTS)
+        with running_in(tmp_path / "data", line, environment) as node, httpx2.Client() as browser:
+            start = browser.get(f"{node.admin_url}/api/v1/oidc/openid/start")
+            back = provider.authorize(start.headers["location"], "ann")
+            assert str(back).startswith(f"{node.admin_url}/oauth_callback?")
+            assert str(browser.get(back, follow_redirects=True).url) == f"{node.admin_url}/"
+            (listed,) = json.loads(node.storectl("oidc", "list", "--json").stdout)
+            assert listed["has_client_secret"]
+    assert "ProviderSignedIn" in node.output()
+    assert "MinioSettingUnused" not in node.output()
