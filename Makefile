@@ -160,7 +160,7 @@ postgres: $(STAMP) clients debian-packages
 	  garage=2.2.0 seaweedfs=4.18
 
 application-packages:
-	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="docker-registry skopeo pgbackrest postgresql"
+	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="buildah debootstrap docker-registry skopeo pgbackrest postgresql"
 
 INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio \
   .cache/stores/bin/garage

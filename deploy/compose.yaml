@@ -12,6 +12,7 @@
 x-node: &node
   image: storectl
   command: node start --drives /drives/{1...2} --erasure 4+2 --peer-listen :4000 --seed node{1...3}:4000
+  user: "10001:10001"
   restart: unless-stopped
   stop_grace_period: 60s
   ulimits: {nofile: 1048576}

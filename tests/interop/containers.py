@@ -1,17 +1,13 @@
-"""Runs commands as the image of deploy/Containerfile would, without a container engine. It needs root.
+"""Runs containers of the image that tests.interop.image builds, without a container engine. It needs root.
 
-A container has its own network and host name, a read-only root, the image's user and environment, and no capabilities.
-This checkout and the host's /usr stand in for the contents of the image, which is not built.
+A container has its own files, processes, network and host name. Root has the capabilities that Docker gives it.
 """
 
 import contextlib
 import http.client
-import json
 import os
-import re
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -22,18 +18,21 @@ import pytest
 from tests.e2e.client import connect_to
 from tests.e2e.lan import Lan, NoNamespacesError, open_lan
 from tests.e2e.node import NO_RESERVE
+from tests.interop.image import ROOT, Image, build_image
 
-ROOT = Path(__file__).parents[2]
+USER = 10001
 _PROGRAMS = ROOT / ".cache" / "kubernetes" / "bin"
-_SYSTEM_PATHS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/sys", "/etc/ld.so.cache")
 _MTU = 65_000  # a thread forwards each packet, and small ones would delay pings on a busy machine
-_STAGE = (ROOT / "deploy/Containerfile").read_text().replace("\\\n", "").rpartition("\nFROM ")[2]
-IMAGE = dict(
-    re.findall(r"^([A-Z]+) (.*)", _STAGE, re.MULTILINE)
-)  # the last instruction of each kind
-ENTRYPOINT, DEFAULT_ARGUMENTS = json.loads(IMAGE["ENTRYPOINT"]), json.loads(IMAGE["CMD"])
-HEALTH_CHECK = json.loads(IMAGE["HEALTHCHECK"].partition(" CMD ")[2])
-USER = int(IMAGE["USER"].partition(":")[0])
+_CAPABILITIES = (
+    "chown",
+    "dac_override",
+    "fowner",
+    "fsetid",
+    "kill",
+    "setgid",
+    "setuid",
+    "net_bind_service",
+)
 
 
 def find_program(name: str) -> str:
@@ -61,13 +60,20 @@ def make_volume(path: Path, *, owner: int = USER, mode: int = 0o755) -> Path:
 
 @attrs.define(kw_only=True)
 class Container:
-    """A container of the image. `mounts` maps paths inside it to directories of the host."""
+    """A container of the image. `mounts` maps paths inside it to files or directories of the host.
+
+    By default it is as restricted as deploy/compose.yaml and the chart make it. As with Docker, a directory that does not
+    exist yet is a new volume, which gets the owner and the mode of its mount point in the image.
+    """
 
     names: Sequence[str]  # the host name, and further DNS names
-    arguments: Sequence[str]
-    environment: Mapping[str, str]
-    mounts: Mapping[str, Path]
-    read_only: frozenset[str] = frozenset()
+    arguments: Sequence[str] | None = None
+    entrypoint: Sequence[str] | None = None
+    environment: Mapping[str, str] = attrs.field(factory=dict)
+    mounts: Mapping[str, Path] = attrs.field(factory=dict)
+    read_only: frozenset[str] = frozenset({"/"})
+    user: int = USER
+    has_capabilities: bool = False
     host: str = ""
     sandbox: Sequence[str] = ()
     process: "subprocess.Popen[bytes] | None" = None
@@ -96,25 +102,45 @@ class Container:
 class Engine:
     """Starts and stops containers. Each start gets a new address, and a name resolves only while its container runs."""
 
-    def __init__(self, directory: Path, lan: Lan) -> None:
-        self._directory, self._lan, self._starts = directory, lan, 0
+    def __init__(
+        self, directory: Path, lan: Lan, image: Image, stack: contextlib.ExitStack
+    ) -> None:
+        self._directory, self._lan, self._stack, self._starts = directory, lan, stack, 0
+        self.image = image
         self.running: list[Container] = []
 
     def start(self, container: Container) -> None:
+        """Starts a new container, so that only its `mounts` are as an earlier start has left them."""
         place, self._starts = self._lan.place(self._starts), self._starts + 1
         container.host = place.host
         container.sandbox = [*place.wrapper, *self._make_sandbox(container)]
         self.running.append(container)
         self._write_hosts()
+        default = self.image.command if container.entrypoint is None else ()
+        command = [
+            *(container.entrypoint or self.image.entrypoint),
+            *(container.arguments or default),
+        ]
         with (self._directory / f"{container.names[0]}.log").open("ab") as log:
-            command = [*container.sandbox, *ENTRYPOINT, *container.arguments]
-            container.process = subprocess.Popen(command, stdout=log, stderr=log)
+            container.process = subprocess.Popen(
+                [*container.sandbox, *command], stdout=log, stderr=log
+            )
+
+    def wait_healthy(self, container: Container, check: Sequence[str] = ()) -> None:
+        """Waits until a health check passes, by default that of the image."""
+
+        def is_healthy() -> bool:
+            assert container.process is not None
+            assert container.process.poll() is None, self.read_logs()
+            return container.execute(*(check or self.image.health_check)).returncode == 0
+
+        wait_until(is_healthy, self.read_logs)
 
     def stop(self, container: Container, number: int = signal.SIGTERM) -> int:
         """Sends a signal to the container's main process, and returns its exit status."""
         process = container.process
         assert process is not None
-        with contextlib.suppress(FileNotFoundError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             for child in (
                 Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
             ):
@@ -133,38 +159,59 @@ class Engine:
         (self._directory / "hosts").write_text("".join(["127.0.0.1 localhost\n", *lines]))
 
     def _make_sandbox(self, container: Container) -> list[str]:
-        line = [find_program("bwrap"), "--unshare-uts", "--hostname", container.names[0]]
+        root = self._stack.enter_context(self.image.mounted())
+        line = [
+            find_program("bwrap"),
+            "--unshare-uts",
+            "--hostname",
+            container.names[0],
+            "--unshare-pid",
+            "--as-pid-1",
+        ]
         line += [
             "--die-with-parent",
             "--clearenv",
+            "--bind",
+            str(root),
+            "/",
             "--dev",
             "/dev",
             "--proc",
             "/proc",
-            "--dir",
-            "/etc",
         ]
-        for target, source in container.mounts.items():
-            line += ["--dir", target, "--ro-bind" if target in container.read_only else "--bind"]
-            line += [str(source), target]
-        for path in *_SYSTEM_PATHS, sys.base_prefix, sys.prefix, str(ROOT):
-            line += ["--dir", str(Path(path).parent), "--ro-bind-try", path, path]
-        line += ["--dir", "/opt", "--symlink", sys.prefix, "/opt/storectl"]
-        line += ["--ro-bind", str(self._directory / "hosts"), "/etc/hosts", "--remount-ro", "/"]
-        image = dict(
-            one.split("=") for one in IMAGE["ENV"].replace("$PATH", "/usr/bin:/bin").split()
-        )
-        for name, value in (image | NO_RESERVE | dict(container.environment)).items():
+        line += ["--perms", "1777", "--tmpfs", "/dev/shm", "--ro-bind", "/sys", "/sys"]
+        anonymous = {
+            path: self._directory / f"volumes-{self._starts}{path}" for path in self.image.volumes
+        }
+        for target, source in sorted((anonymous | dict(container.mounts)).items()):
+            point = root / target[1:]
+            if not source.exists():
+                source.mkdir(parents=True)
+                if point.exists():
+                    subprocess.run(["cp", "--archive", f"{point}/.", source], check=True)
+            point.parent.mkdir(parents=True, exist_ok=True)
+            line += [
+                "--ro-bind" if target in container.read_only else "--bind",
+                str(source),
+                target,
+            ]
+        line += ["--ro-bind", str(self._directory / "hosts"), "/etc/hosts"]
+        line += ["--remount-ro", "/"] if "/" in container.read_only else []
+        home = {"HOME": "/" if container.user else "/root"}
+        for name, value in (
+            home | dict(self.image.environment) | NO_RESERVE | dict(container.environment)
+        ).items():
             line += ["--setenv", name, value]
-        user = [f"--reuid={USER}", f"--regid={USER}", "--clear-groups", "--bounding-set=-all"]
+        kept = "".join(f",+{name}" for name in _CAPABILITIES if container.has_capabilities)
+        user = [f"--reuid={container.user}", f"--regid={container.user}", "--clear-groups"]
         return [
             *line,
             "--chdir",
             "/",
             "setpriv",
             *user,
+            f"--bounding-set=-all{kept}",
             "--inh-caps=-all",
-            "--pdeathsig=KILL",
             "--",
         ]
 
@@ -172,9 +219,10 @@ class Engine:
 @contextlib.contextmanager
 def open_engine(directory: Path, starts: int) -> Iterator[Engine]:
     """Yields an engine with addresses for this many starts, and kills its containers afterwards."""
+    image = build_image()
     with contextlib.ExitStack() as stack:
         try:
-            engine = Engine(directory, stack.enter_context(open_lan(starts, _MTU)))
+            engine = Engine(directory, stack.enter_context(open_lan(starts, _MTU)), image, stack)
         except NoNamespacesError as error:
             pytest.skip(f"this user cannot make network namespaces: {error}")
         try:

@@ -55,7 +55,7 @@ class Release:
             ],
             environment=environment,
             mounts={one["mountPath"]: self._make_volume(name, one["name"]) for one in mounts},
-            read_only=frozenset(one["mountPath"] for one in mounts if one.get("readOnly")),
+            read_only=frozenset(one["mountPath"] for one in mounts if one.get("readOnly")) | {"/"},
         )
         self._engine.start(pod)
 

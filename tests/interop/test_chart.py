@@ -10,7 +10,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from tests.e2e.cluster import free_port
-from tests.interop.containers import ROOT, find_program, wait_until
+from tests.interop.containers import find_program, wait_until
+from tests.interop.image import ROOT
 
 pytestmark = pytest.mark.interop
 CHART = str(ROOT / "deploy/helm/storectl")

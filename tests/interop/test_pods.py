@@ -12,7 +12,8 @@ import pytest
 
 from tests.e2e.client import Client
 from tests.e2e.node import lose_directory
-from tests.interop.containers import HEALTH_CHECK, open_engine, wait_until
+from tests.interop.containers import open_engine, wait_until
+from tests.interop.image import build_image
 from tests.interop.pods import Release
 from tests.interop.test_chart import ALL_PARTS
 from tests.s3.http.test_tls import make_files
@@ -84,7 +85,7 @@ def test_a_rolling_update_fails_no_request(release):
         assert ask(release.endpoints[-1], "GET", key) == body
     pod = release.pods[0]
     assert "77" in pod.storectl("config", "in-force")
-    assert pod.execute(*HEALTH_CHECK).returncode == 0
+    assert pod.execute(*build_image().health_check).returncode == 0
     assert pod.get_status("https", 9001, "/metrics") == 401
 
 
