@@ -1,7 +1,6 @@
 """Reads the metadata, tags, retention and legal hold of a version, and carries them over."""
 
 from collections.abc import Mapping
-from urllib.parse import quote, urlencode
 
 from cli.migrate.context import BucketMigration
 from ext.remotes.attributes import (
@@ -17,6 +16,7 @@ from s3.encryption.kms import kms_key_name
 from s3.objects.imports import IMPORTED_ETAG, IMPORTED_TIME
 from s3.objects.lock import Lock, date_text, lock_headers
 from s3.objects.metadata import STANDARD, STORAGE_CLASSES
+from s3.objects.tags import tagging_header
 from s3.remote import RemoteRequest
 
 _ENCRYPTION = "x-amz-server-side-encryption"
@@ -54,7 +54,7 @@ def import_headers(version: ListedVersion, attributes: VersionAttributes) -> dic
     if version.keeps_etag:
         headers[IMPORTED_ETAG] = version.etag
     if attributes.tags:
-        headers["x-amz-tagging"] = urlencode(attributes.tags, quote_via=quote)
+        headers["x-amz-tagging"] = tagging_header(attributes.tags)
     headers |= {name.decode(): value.decode() for name, value in lock_headers(attributes.lock)}
     if attributes.headers.get(_STORAGE_CLASS) in STORAGE_CLASSES:
         headers[_STORAGE_CLASS] = attributes.headers[_STORAGE_CLASS]

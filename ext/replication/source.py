@@ -7,7 +7,6 @@ from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from itertools import accumulate
-from urllib.parse import quote, urlencode
 
 import attrs
 import trio
@@ -33,6 +32,7 @@ from s3.objects.metadata import (
     encode,
     response_headers,
 )
+from s3.objects.tags import tagging_header
 from s3.protocol.messages import Headers
 from s3.request import Context
 
@@ -123,7 +123,7 @@ class SourceVersion:
         lock = self.meta.lock if with_retention else replace(self.meta.lock, mode="")
         headers = {name.decode(): value.decode() for name, value in lock_headers(lock)}
         if self.meta.tags:
-            headers["x-amz-tagging"] = urlencode(self.meta.tags, quote_via=quote)
+            headers["x-amz-tagging"] = tagging_header(self.meta.tags)
         return headers
 
     async def pieces(self) -> list[ObjectRange]:
