@@ -160,7 +160,10 @@ def snapshot(s3, bucket):
             keys.setdefault(entry["Key"], []).append((second, entry["IsLatest"], described))
     settings = {
         "versioning": s3.get_bucket_versioning(Bucket=bucket).get("Status"),
-        "policy": json.loads(_setting(s3.get_bucket_policy, bucket, "Policy") or "null"),
+        "policy": json.loads(
+            _setting(s3.get_bucket_policy, bucket, "Policy") or "null",
+            object_hook=_with_sorted_lists,
+        ),
         "tags": _setting(s3.get_bucket_tagging, bucket, "TagSet"),
         "cors": _setting(s3.get_bucket_cors, bucket, "CORSRules"),
         "lifecycle": _setting(s3.get_bucket_lifecycle_configuration, bucket, "Rules"),
@@ -171,6 +174,14 @@ def snapshot(s3, bucket):
         encryption and encryption["Rules"][0]["ApplyServerSideEncryptionByDefault"]
     )
     return {"settings": settings, "keys": keys}
+
+
+def _with_sorted_lists(fields):
+    """MinIO keeps the actions and resources of a policy in sets, whose order differs between its answers."""
+    return {
+        name: sorted(value, key=repr) if isinstance(value, list) else value
+        for name, value in fields.items()
+    }
 
 
 def _describe(s3, bucket, entry):
