@@ -97,6 +97,11 @@ class Link:
                     if self.is_plain
                     else data
                 )
+            if not data:
+                # A server that refuses an upload early closes only its own direction. If the link stopped reading, too,
+                # a sender with a closed window would wait for minutes.
+                client.shutdown(socket.SHUT_WR)
+                return
         _shut_down(client, server)
 
 
