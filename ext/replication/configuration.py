@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket, Versioning
 from cluster.register.changes import Resubscribe
 from ext.remotes.registry import REMOTES, may_replicate
@@ -54,6 +55,11 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
     if not await request.access.may(Need(USE_REMOTE, request.bucket)):
         raise S3Error("AccessDenied", f"Replicating with the key of a remote needs {USE_REMOTE}.")
     new = await parse_large_body(context, parse_replication, body)
+    if any(rule.account for rule in new.rules) and not context.has_level(SECOND_LEVEL):
+        message = (
+            "The Account of a destination needs feature level 2: run `storectl cluster upgrade`."
+        )
+        raise S3Error("NotImplemented", message)
     bucket = await find_bucket(request)
     if not bucket.names_versions:
         raise S3Error(

@@ -15,7 +15,13 @@ from ext.remotes.listing import KeyListing, ListedVersion, list_key
 from ext.replication.matching import match_versions
 from ext.replication.source import SourceVersion
 from ext.replication.transfer import RemoteBucket, Transfer
-from s3.objects.imports import REPLICA_ATTRIBUTES, TAKES_IMPORTS, identity_headers, replica_headers
+from s3.objects.imports import (
+    CALLER_ACCOUNT,
+    REPLICA_ATTRIBUTES,
+    TAKES_IMPORTS,
+    identity_headers,
+    replica_headers,
+)
 from s3.objects.metadata import MAX_USER_METADATA_BYTES
 from s3.protocol.checksums import ALGORITHMS
 from s3.protocol.version_ids import NULL
@@ -62,8 +68,15 @@ class Destination(Protocol):
         ...
 
 
-async def open_destination(target: RemoteBucket) -> Destination:
-    """Finds out the kind of a destination. Raises RemoteError unless it is reachable and has versioning enabled."""
+async def open_destination(target: RemoteBucket, *, infers_owner: bool) -> Destination:
+    """Finds out the kind of a destination.
+
+    With `infers_owner`, a bucket without an expected owner must belong to the account of the remote's key, if the
+    server says which that is.
+
+    Raises:
+        RemoteError: It is unreachable, does not have versioning enabled, or has another owner.
+    """
     # This request comes first, because its errors have a body with the reason and the right region.
     request = RemoteRequest("GET", target.name, query={"versioning": ""})
     versioning = await target.server.document(request, "VersioningConfiguration")
@@ -71,7 +84,24 @@ async def open_destination(target: RemoteBucket) -> Destination:
         message = f"the bucket {target.name} does not have versioning enabled"
         raise RemoteError(target.server.url, 400, "InvalidBucketState", message)
     headers, _ = await target.server.call(RemoteRequest("HEAD", target.name))
+    if infers_owner and not target.owner:
+        target = attrs.evolve(target, owner=headers.get(CALLER_ACCOUNT, ""))
+    if target.owner:
+        await _check_owner(target)
     return ClusterDestination(target) if TAKES_IMPORTS in headers else OtherDestination(target)
+
+
+async def _check_owner(target: RemoteBucket) -> None:
+    try:
+        await target.server.call(RemoteRequest("HEAD", target.name, headers=target.owner_headers))
+    except RemoteError as error:
+        if error.status != 403:
+            raise
+        message = (
+            f"the bucket {target.name} does not belong to the account {target.owner}. If its "
+            "owner should get the replicas, name it as the Account of the rules' Destination"
+        )
+        raise RemoteError(target.server.url, 403, "AccessDenied", message) from error
 
 
 @attrs.frozen

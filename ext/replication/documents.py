@@ -33,6 +33,8 @@ def parse_replication(body: bytes) -> Replication:
         raise S3Error("InvalidRequest", "Found duplicate priority.")
     if len({rule.bucket for rule in rules}) > _MAX_DESTINATIONS:
         raise S3Error("InvalidRequest", f"There can be {_MAX_DESTINATIONS} destination buckets.")
+    if len({(rule.bucket, rule.account) for rule in rules}) > len({rule.bucket for rule in rules}):
+        raise S3Error("InvalidRequest", "The rules for one bucket must name the same Account.")
     return Replication(remote=role.removeprefix(REMOTE_ARN), rules=rules)
 
 
@@ -59,6 +61,7 @@ def _parse_rule(node: Element, number: int) -> ReplicationRule:
         storage_class=_header_value(destination, "StorageClass"),
         kms_key=_header_value(destination.child("EncryptionConfiguration"), "ReplicaKmsKeyID"),
         wrappers=wrappers,
+        account=_header_value(destination, "Account"),
     )
     if len(rule.rule_id) > _MAX_ID or len((rule.prefix or "").encode()) > _MAX_PREFIX:
         limits = f"An ID has at most {_MAX_ID} characters, and a prefix {_MAX_PREFIX} bytes."
@@ -101,7 +104,7 @@ def _rule_xml(rule: ReplicationRule) -> str:
         about = f"<{name}>{about}</{name}>"
     criteria = nested("SseKmsEncryptedObjects", _status_xml(rule.kms_objects))
     criteria += nested("ReplicaModifications", _status_xml(rule.replica_changes))
-    destination = element("Bucket", _BUCKET_ARN + rule.bucket)
+    destination = element("Bucket", _BUCKET_ARN + rule.bucket) + element("Account", rule.account)
     destination += element("StorageClass", rule.storage_class)
     destination += nested("EncryptionConfiguration", element("ReplicaKmsKeyID", rule.kms_key))
     return (

@@ -9,6 +9,7 @@ import trio
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.supervision import Emit
 from cluster.feed.model import SubscriberUnavailableError
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.coordinator import Coordinator
 from ext.remotes.registry import REMOTES, RemoteClients, may_replicate
 from ext.replication.bandwidth import Bandwidth
@@ -31,6 +32,7 @@ class DestinationLink:
     label: str  # REMOTE/BUCKET
     problem: str = ""
     checked_at: float = float("-inf")
+    target: RemoteBucket | None = None  # from which `destination` was opened
     destination: Destination | None = None
     checking: trio.Lock = attrs.field(factory=trio.Lock)
 
@@ -50,7 +52,7 @@ class DestinationLinks:
 
         Raises:
             SubscriberUnavailableError: The remote does not exist or forbids this use, or the bucket cannot be reached
-                or has no versioning.
+                or has no versioning or another owner.
         """
         link = self.by_queue.setdefault(
             route.queue, DestinationLink(route.bucket.name, route.label)
@@ -63,9 +65,12 @@ class DestinationLinks:
             try:
                 with trio.fail_after(_CHECK_SECONDS):
                     target, known = await self._find_target(route), link.destination
-                    if known and known.target.server is target.server and link.checked_at >= since:
+                    if known and _is_same(link.target, target) and link.checked_at >= since:
                         return known
-                    link.destination = await open_destination(target)
+                    # Before that level, the rules could not name another owner.
+                    infers = route.context.has_level(SECOND_LEVEL)
+                    link.destination = await open_destination(target, infers_owner=infers)
+                    link.target = target
             except (RemoteError, ClusterError, trio.TooSlowError) as error:
                 self._note(link, str(error) or f"no answer within {_CHECK_SECONDS:.0f} seconds")
                 raise SubscriberUnavailableError(link.problem) from error
@@ -87,7 +92,8 @@ class DestinationLinks:
         if (share := self._share()) or not settings.bandwidth:
             self._limits[name].rate = settings.bandwidth * share
         server = await self._clients.find(name)
-        return RemoteBucket(name, server, route.destination, self._limits[name])
+        owner = route.replication.account_of(route.destination)
+        return RemoteBucket(name, server, route.destination, self._limits[name], owner)
 
     def _note(self, link: DestinationLink, problem: str) -> None:
         names = {"bucket": link.bucket, "destination": link.label}
@@ -96,3 +102,7 @@ class DestinationLinks:
         elif link.problem and not problem:
             self._emit(DestinationAvailable(**names))
         link.problem, link.checked_at = problem, trio.current_time()
+
+
+def _is_same(known: RemoteBucket | None, target: RemoteBucket) -> bool:
+    return known is not None and known.server is target.server and known.owner == target.owner

@@ -16,6 +16,7 @@ from ext.replication.bandwidth import Bandwidth
 from ext.replication.reports import REPLICATED_BYTES
 from ext.replication.source import ObjectRange, SourceVersion
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, completion_document
+from s3.request import EXPECTED_OWNER
 
 _PARTS_AT_ONCE = 4
 _NO_VALUES: Mapping[str, str] = {}
@@ -23,12 +24,22 @@ _NO_VALUES: Mapping[str, str] = {}
 
 @attrs.frozen
 class RemoteBucket:
-    """A destination bucket, with the client and the bandwidth limit of its remote."""
+    """A destination bucket, with the client and the bandwidth limit of its remote.
+
+    `owner` is the account to which it must belong, or empty if none is known. Every write names it, because another
+    account can take the name of a deleted bucket at any time.
+    """
 
     remote: str
     server: RemoteS3
     name: str
     limit: Bandwidth
+    owner: str = ""
+
+    @property
+    def owner_headers(self) -> dict[str, str]:
+        """The headers with which the server refuses a request if the bucket has another owner."""
+        return {EXPECTED_OWNER.decode(): self.owner} if self.owner else {}
 
 
 @attrs.frozen
@@ -45,6 +56,7 @@ class Transfer:
         headers: Mapping[str, str] = _NO_VALUES,
     ) -> RemoteRequest:
         """Returns a request about the key in the destination."""
+        headers = {**headers, **self._target.owner_headers}
         return RemoteRequest(method, self._target.name, self._source.key.decode(), query, headers)
 
     async def run(self, headers: Mapping[str, str]) -> str:

@@ -31,6 +31,7 @@ class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
         wrappers: The elements around the filter, outermost first, so that the rule reads back as it was written.
         since: The hybrid time after which all writes were announced to the rule. It is None for the moment between
             the two changes of the bucket that add a rule.
+        account: The account that must own the destination bucket. It is set only from feature level 2.
     """
 
     rule_id: str
@@ -47,6 +48,7 @@ class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     kms_key: str | None = None  # ReplicaKmsKeyID
     wrappers: tuple[str, ...] = ()
     since: int | None = None
+    account: str | None = None
 
     @property
     def sends_markers(self) -> bool:
@@ -79,6 +81,10 @@ class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     def destination_id(self, destination: str) -> bytes:
         """Returns the 8 bytes that identify a destination bucket in the attributes of a version."""
         return blake2b(f"{self.remote}/{destination}".encode(), digest_size=8).digest()
+
+    def account_of(self, destination: str) -> str:
+        """Returns the account that the rules name as the owner of a destination bucket, or ""."""
+        return next(rule.account or "" for rule in self.rules if rule.bucket == destination)
 
     def rules_about(self, destination: str, key: str) -> list[ReplicationRule]:
         """Returns the enabled rules for a destination bucket whose prefix a key has."""

@@ -19,6 +19,7 @@ IMPORTED_TIME, IMPORTED_ETAG = "x-amz-storectl-last-modified", "x-amz-storectl-e
 IMPORTED_VERSION, REPLICA = "x-amz-storectl-version", "x-amz-storectl-replica"
 CHANGED = "x-amz-storectl-changed"
 TAKES_IMPORTS = "x-amz-storectl-imports"  # in the response to HeadBucket
+CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the request is unsigned
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 # AWS uses these actions for the same purposes.
 MAY_IMPORT, MAY_IMPORT_MARKER = "s3:ReplicateObject", "s3:ReplicateDelete"

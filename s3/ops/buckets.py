@@ -13,7 +13,7 @@ from s3.authorization.arguments import acl_arguments
 from s3.buckets.ownership import ENFORCED, OWNERSHIPS, bucket_owner_id, find_grantees, private_acl
 from s3.buckets.settings import BucketSettings, PublicBlock, encode_settings, settings_of
 from s3.errors import S3Error, invalid_argument
-from s3.objects.imports import TAKES_IMPORTS
+from s3.objects.imports import CALLER_ACCOUNT, TAKES_IMPORTS
 from s3.objects.lock import LockDefaults
 from s3.objects.tags import MAX_BUCKET_TAGS, parse_tag_set
 from s3.policies.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
@@ -229,6 +229,8 @@ async def head_bucket(context: Context, request: S3Request) -> Response:
         (TAKES_IMPORTS.encode(), b"1"),
         XML_TYPE,
     ]
+    if request.identity.access_key:
+        headers.append((CALLER_ACCOUNT.encode(), request.identity.owner.encode()))
     return Response(status=200, headers=headers)
 
 

@@ -105,7 +105,7 @@ SCHEMAS: Mapping[str, ElementSchema] = {
             ExistingObjectReplication=_one("Status"),
             DeleteMarkerReplication=_one("Status"),
             Destination=_one(
-                "Bucket", "StorageClass", EncryptionConfiguration=_one("ReplicaKmsKeyID"), Account=_UNSUPPORTED,
+                "Bucket", "Account", "StorageClass", EncryptionConfiguration=_one("ReplicaKmsKeyID"),
                 AccessControlTranslation=_UNSUPPORTED, Metrics=_UNSUPPORTED, ReplicationTime=_UNSUPPORTED,
             ),
         ),

@@ -39,6 +39,7 @@ def parse(*rules, **role):
     "rule",
     [
         f"<ID>a</ID><Prefix></Prefix>{ON}{TO}",
+        f"<ID>a</ID>{ON}{TO}".replace("</Bucket>", "</Bucket><Account>sales</Account>"),
         f"<ID>a</ID><Priority>0</Priority><Filter></Filter>{OFF}{TO}",
         (
             f"<ID>a</ID><Filter><And><Prefix> a&amp;</Prefix>{TAG}</And></Filter>{ON}<SourceSelectionCriteria>"
@@ -76,7 +77,7 @@ def destination(inner):
             "InvalidRequest",
         ),
         ([destination("<StorageClass>A&#10;B</StorageClass>")], "InvalidArgument"),
-        ([destination("<Account>1</Account>")], "NotImplemented"),
+        ([destination("<Account>1</Account>"), ON + TO], "InvalidRequest"),
         ([destination(f"<ReplicationTime>{ON}</ReplicationTime>")], "NotImplemented"),
     ],
 )

@@ -447,6 +447,36 @@ def test_a_later_account_with_the_same_name_does_not_inherit_a_remote(pair):
         send_s3(east.state, "PUT", "twice", query={"replication": ""}, body=body)
 
 
+@BOTH_KINDS
+def test_replicas_do_not_follow_the_name_of_their_destination_to_another_account(pair, is_plain):
+    east, west, name = pair.east, pair.west, pair.name
+    pair.set_rules(rule(name, Destination={"Account": "root"} if is_plain else {}))
+    first = pair.put("first")
+    catch_up(east, name)
+    pair.there.delete_object(
+        Bucket=name,
+        Key="first",
+        VersionId=pair.there.head_object(Bucket=name, Key="first")["VersionId"],
+    )
+    pair.here.delete_object(Bucket=name, Key="first", VersionId=first)
+    pair.there.delete_bucket(Bucket=name)
+    stranger = f"stranger-{name}"
+    send_request(west.state, CreateAccount(stranger))
+    run(west, "bucket", "create", name, f"--account={stranger}", "--versioning")
+    resources = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/*"]
+    welcome = {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": resources}
+    policy = json.dumps({"Statement": [welcome]}).encode()
+    send_s3(west.state, "PUT", name, query={"policy": ""}, body=policy)
+
+    pair.put("secret")
+    block_until(lambda: status(east, name)[0].problem or contents(pair.there, name))
+    assert not contents(pair.there, name)
+    assert "does not belong to the account root" in status(east, name)[0].problem
+
+    pair.set_rules(rule(name, Destination={"Account": stranger}))
+    block_until(lambda: pair.status_of("secret") == "COMPLETED")
+
+
 def rules_document(remote, destination):
     return (
         f"<ReplicationConfiguration><Role>arn:storectl:remote:::{remote}</Role><Rule><Status>Enabled</Status>"

@@ -35,7 +35,7 @@ REFUSED = {
     "RestoreRequest.Description", "RestoreRequest.Type", "OutputLocation", "SelectParameters", "ObjectLockEventHold",
     "ObjectLockEventHoldDurationDays", "ObjectLockEventHoldDurationYears", "PutObjectLockConfiguration.Token",
     "TargetGrants", "WriteOffsetBytes",
-    "AccessControlTranslation", "Destination.Account", "Metrics", "PutBucketReplication.Token", "ReplicationTime",
+    "AccessControlTranslation", "Metrics", "PutBucketReplication.Token", "ReplicationTime",
 }  # fmt: skip
 # Members whose every value is honoured by doing what is done without them.
 WITHOUT_EFFECT = {
@@ -174,7 +174,7 @@ CONFIGURATIONS = {
                     "SseKmsEncryptedObjects": {"Status": "Enabled"}, "ReplicaModifications": {"Status": "Disabled"},
                 },
                 "Destination": {
-                    "Bucket": "arn:aws:s3:::there", "StorageClass": "GLACIER",
+                    "Bucket": "arn:aws:s3:::there", "Account": "sales", "StorageClass": "GLACIER",
                     "EncryptionConfiguration": {"ReplicaKmsKeyID": "key"},
                 },
             },
