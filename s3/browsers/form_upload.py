@@ -22,6 +22,7 @@ from s3.objects.tags import MAX_OBJECT_TAGS, parse_tagging
 from s3.protocol.messages import Headers, RequestBody, RequestHead, Response
 from s3.protocol.names import check_key
 from s3.protocol.router import QueryString, Route
+from s3.protocol.unsupported import is_extension
 from s3.protocol.xml import XML_TYPE, document, element
 from s3.request import Credential, Credentials
 from s3.signatures.sigv2 import sign as sign_v2
@@ -200,6 +201,8 @@ def _signing_time(amz_date: str, day: str) -> str:
 
 def _headers_of(fields: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     """Converts the fields of a form to PutObject headers. Raises S3Error."""
+    for name in filter(is_extension, fields):
+        raise S3Error("NotImplemented", f"The field {name} is not supported.")
     headers = {
         name: value
         for name, value in fields.items()

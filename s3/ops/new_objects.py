@@ -24,6 +24,7 @@ from s3.objects.lock import lock_of_headers
 from s3.objects.metadata import STANDARD, WEBSITE_REDIRECT, ObjectMeta, from_headers
 from s3.policies.acl import acl_of_headers, names_grantees
 from s3.request import Context, Need, S3Request
+from s3.signatures.presigned import with_descriptions_of_query
 
 
 class NewObject(msgspec.Struct, frozen=True):
@@ -77,6 +78,8 @@ def parse_new_object(context: Context, request: S3Request) -> NewObject:
             "This operation does not accept a version-id.",
         )
     headers = request.headers
+    if request.query.pairs:
+        headers = with_descriptions_of_query(headers, request.query.pairs)
     meta = from_headers(headers)
     if headers.are_plain:
         return NewObject(meta)

@@ -10,6 +10,7 @@ from s3.protocol.checksums import ALGORITHMS
 from s3.protocol.messages import RequestHead
 
 _METADATA = "x-amz-meta-"
+_REPLICATION_STATUS = "x-amz-replication-status"
 # The beginnings of the paths that MinIO serves in addition to S3.
 MINIO_PATHS = (
     b"/minio/health/",
@@ -71,6 +72,8 @@ _ACCEPTED_EVERYWHERE = _amz(
 # These restrict a change, so ignoring one would change too much (RFC 9110, 13.1 and 14.5).
 _RESTRICTING_HEADERS = ETAG_CONDITIONS | {"content-range", "if-unmodified-since"}
 _RESTRICTING_PARAMETERS = frozenset({"delimiter", "partNumber", "prefix", "versionId"})
+# As parameters, these take effect only in a presigned URL.
+_ONLY_AS_HEADERS = _amz("expected-bucket-owner", "metadata-directive", "tagging-directive")
 # With these values, a header asks for the default behaviour.
 _DEFAULT_VALUES = frozenset({b"", b"false"})
 _DEFAULT_HEADERS = frozenset({(b"x-amz-bucket-namespace", b"global")})
@@ -116,15 +119,18 @@ def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
             name = raw_name.decode("latin-1")
             if name in accepted or name in _ACCEPTED_EVERYWHERE:
                 continue
-            is_refused = _is_extension(name) or (is_change and _is_feature(name, accepted))
+            is_refused = is_extension(name) or (is_change and _is_feature(name, accepted))
             if is_refused and not _is_default(raw_name, value):
                 message = f"The header {name} is not supported for this operation."
                 code = "InvalidRequest" if name.startswith("x-amz-checksum-") else "NotImplemented"
                 raise S3Error(code, message, Header=name)
+        if is_change and _claims_replica(head):
+            message = f"The header {_REPLICATION_STATUS} cannot mark a change as replicated."
+            raise S3Error("NotImplemented", message, Header=_REPLICATION_STATUS)
     for name, text in head.parameters:
         if name in accepted and not name.startswith("x-"):
             continue
-        if name in _EXTENSION_PARAMETERS or _is_extension(name.lower()):
+        if name in _EXTENSION_PARAMETERS or is_extension(name.lower()):
             raise S3Error("NotImplemented", f"The query parameter {name} is not supported.")
         if is_change and (name in _RESTRICTING_PARAMETERS or _is_unused_header(name.lower(), head)):
             raise invalid_argument(
@@ -132,7 +138,8 @@ def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
             )
 
 
-def _is_extension(name: str) -> bool:
+def is_extension(name: str) -> bool:
+    """Returns whether a name in lower case belongs to a proprietary extension of another server."""
     return name.startswith(_EXTENSION_PREFIXES) and not name.startswith(_HARMLESS_PREFIXES)
 
 
@@ -142,13 +149,20 @@ def _is_feature(name: str, accepted: frozenset[str]) -> bool:
     return name.startswith("x-amz-") or name in _RESTRICTING_HEADERS
 
 
+def _claims_replica(head: RequestHead) -> bool:
+    """Returns whether MinIO would keep this change from being replicated. A copy only repeats a response header."""
+    is_copy = b"x-amz-copy-source" in head.headers
+    return head.headers.get(_REPLICATION_STATUS.encode()) == "REPLICA" and not is_copy
+
+
 def _is_default(name: bytes, value: bytes) -> bool:
     return value.lower() in _DEFAULT_VALUES or (name, value) in _DEFAULT_HEADERS
 
 
 def _is_unused_header(name: str, head: RequestHead) -> bool:
     """Returns whether a parameter stands for a header but was not converted to one, as it is in presigned URLs."""
-    if not name.startswith("x-amz-") or name in _ACCEPTED_EVERYWHERE or name in BODY_CHECKSUMS:
+    is_harmless = name in _ACCEPTED_EVERYWHERE and name not in _ONLY_AS_HEADERS
+    if not name.startswith("x-amz-") or is_harmless or name in BODY_CHECKSUMS:
         return False
     return name.encode("utf-8", "surrogateescape") not in head.headers
 

@@ -5,6 +5,7 @@ would lose metadata, or turn a copy into an empty object.
 """
 
 import re
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -18,6 +19,9 @@ _VERSION_4 = re.compile(
     + _AMZ_HEADER
 )
 _VALUE = re.compile(rb"[^\x00-\x08\x0a-\x1f\x7f]*")  # what s3.http.guard allows in a header
+_DESCRIPTIONS = frozenset({
+    "cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires",
+})  # fmt: skip
 # The SDK for JavaScript presigns without the body, and adds the checksum of an empty one. That checksum must be
 # ignored, or the upload would fail.
 _EMPTY_BODY_CHECKSUM = (b"x-amz-checksum-crc32", b"AAAAAA==")
@@ -54,9 +58,28 @@ def with_headers_of_query(head: RequestHead) -> RequestHead:
         if name in head.headers and head.headers.get(name) != decode_header(value):
             raise S3Error("InvalidArgument", f"The header {name.decode()} contradicts the URL.")
     found = [(name, value) for name, value in found if name not in head.headers]
+    return replace(head, headers=_with_more(head.headers, found)) if found else head
+
+
+def with_descriptions_of_query(headers: Headers, parameters: Sequence[tuple[str, str]]) -> Headers:
+    """Adds the parameters that describe a new object, such as Cache-Control, unless there is such a header.
+
+    MinIO reads them in every upload, whether it is presigned or not. Raises S3Error if a value is not valid in a header.
+    """
+    is_version_2 = any(name == "Signature" for name, _ in parameters)  # its Expires ends the URL
+    found = {
+        name.lower().encode(): value.encode("utf-8", "surrogateescape").strip(b" \t")
+        for name, value in parameters
+        if name.lower() in _DESCRIPTIONS and not (is_version_2 and name == "Expires")
+    }
+    missing = [(name, value) for name, value in found.items() if name not in headers]
+    return _with_more(headers, missing) if missing else headers
+
+
+def _with_more(headers: Headers, found: Sequence[tuple[bytes, bytes]]) -> Headers:
     if not all(_VALUE.fullmatch(value) for _, value in found):
         raise S3Error(
             "InvalidArgument",
             "A header in the query has characters that are not allowed in headers.",
         )
-    return replace(head, headers=Headers((*head.headers.items, *found))) if found else head
+    return Headers((*headers.items, *found))

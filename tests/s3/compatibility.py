@@ -96,6 +96,11 @@ second where it may not read the tags, so a job that selects by tags needs `s3:G
 metadata item cannot be that of an XML element, the listing is refused with 501. With `x-amz-tagging-directive: ACCESS`,
 GET and HEAD return the tags in the header `x-amz-tagging`.
 
+As on MinIO, an upload can give `Content-Type`, `Cache-Control`, `Content-Disposition`, `Content-Encoding`,
+`Content-Language` and `Expires` as query parameters. A header with the same name takes precedence. MinIO's other
+extensions are refused with 501, including the form field `x-minio-fanout-list`, and `x-amz-replication-status: REPLICA`
+on an upload or a deletion.
+
 ## Conditional uploads
 
 `If-Match` and `If-None-Match` are also accepted on CreateMultipartUpload, where minio-go sends them. They are evaluated

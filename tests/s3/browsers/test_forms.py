@@ -18,6 +18,7 @@ from tests.s3.test_service import ACCESS, NOW, SECRET, Untouchable, gateway
 
 BOUNDARY = "----WebKitFormBoundaryaBc"
 ANOTHER = f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="x"\r\n\r\nignored\r\n'.encode()
+FAN_OUT = {"x-minio-fanout-list": '{"key": "in/a"}\n{"key": "in/b"}'}
 LATER = "2013-06-01T00:00:00Z"
 
 
@@ -150,6 +151,7 @@ CONTENT_MD5 = {"Content-MD5": "mgNkuembtIDdJeHwKEyFVQ=="}  # of b"content"
         (allowing(CONTENT_MD5), {"key": "in/k", **CONTENT_MD5}, b"content", "204"),
         (allowing(CONTENT_MD5), {"key": "in/k", **CONTENT_MD5}, b"contend", "400 BadDigest"),
         ([], {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
+        (allowing(FAN_OUT), {"key": "in/k", **FAN_OUT}, b"content", "501 NotImplemented"),
     ],
 )  # fmt: skip
 async def test_every_condition_counts_and_a_refused_form_stores_nothing(
