@@ -15,6 +15,7 @@ from cluster.admin.api.status import ClusterStatus, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
 from cluster.drives.drive import ANSWERING, DriveState
+from cluster.layout.forks import OUTBOUND_WORK
 from cluster.node.running import Node
 from storectl import __version__
 
@@ -203,6 +204,11 @@ _DRIVE_STATE = GaugeMeter(
     "state",
     "set",
 )
+_TURNED_OFF = GaugeMeter(
+    "fork_turned_off",
+    "Whether `replication`, `tiers` or `notifications` wait for `storectl cluster promote`. Only a fork reports it.",
+    "work",
+)
 _ROUND_TRIP = GaugeMeter(
     "peer_round_trip_seconds", "The average time in which another node answers a ping.", "peer"
 )
@@ -220,6 +226,9 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     yield _BUILD, (__version__, platform.python_version(), status.cluster), 1
     yield from measure(_OF_CLUSTER, status)
     yield from measure(_OF_NODE, node)
+    if status.fork is not None:
+        for work in OUTBOUND_WORK:
+            yield _TURNED_OFF, (work,), float(work in status.fork.turned_off)
     members = [member for member in status.nodes if not member.is_excluded]
     yield from _count_up(_NODES, (member.is_up for member in members))
     yield from _count_up(_DRIVES, (one.state not in _OUT_OF_SERVICE for one in _placed(status)))

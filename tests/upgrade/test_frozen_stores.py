@@ -28,12 +28,16 @@ pytestmark = [
 ]
 
 
-@contextlib.contextmanager
-def running_frozen_store(root, level, *, without_drive=None):
+def unpack_frozen_store(root, level):
     with tarfile.open(FROZEN / f"level-{level}.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(root)
-    node = sample_node(root)
+    return sample_node(root)
+
+
+@contextlib.contextmanager
+def running_frozen_store(root, level, *, without_drive=None):
+    node = unpack_frozen_store(root, level)
     if without_drive is not None:
         shutil.rmtree(node.drive(without_drive))
     try:

@@ -5,6 +5,7 @@ import { caller, may } from "../lib/session.js";
 import { allowedRoutes } from "../pages/routes.js";
 import { button } from "../ui/button.js";
 import { icon } from "../ui/icons.js";
+import { forkNotice } from "./fork-notice.js";
 import { healthLight } from "./health-light.js";
 import { showPages } from "./pages.js";
 import { themeSwitch } from "./theme.js";
@@ -26,6 +27,7 @@ export function openShell(app, { signal, onSignOut }) {
     "header.sidebar",
     button("Skip to the page", { kind: "skip-link", onclick: () => main.focus() }),
     h("div.sidebar-top", brand(), may("admin:GetClusterStatus") && healthLight(signal), toggle),
+    forkNotice(signal),
     h(
       "div.sidebar-content",
       h("nav", { "aria-label": "Main", onclick: () => (toggle.ariaExpanded = false) }, links),

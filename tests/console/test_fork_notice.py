@@ -1,0 +1,28 @@
+"""The console of a fork says on every page that it is not the original."""
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.console.driver import ADMIN_LISTENER
+from tests.e2e.node import running_node
+from tests.e2e.test_fork_of_a_node import fork
+from tests.tier.processes import run
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+
+def test_a_fork_has_a_notice_until_it_is_promoted(console, tmp_path):
+    with running_node(tmp_path, drives=1, arguments=ADMIN_LISTENER) as node:
+        parent = node.status()["cluster"]
+        assert node.stop() == 0
+        fork(node, parent, "--same-paths")
+        node.start()
+        console.sign_in(node)
+        console.visit("/buckets")
+        notice = console.page.get_by_role("note").filter(has_text=f"Fork of cluster {parent[:8]}")
+        expect(notice).to_contain_text("Turned off: replication, tiers, notifications")
+        console.check("fork")
+        run(node, "cluster", "promote", "--all", "--yes")
+        console.visit("/overview")
+        expect(notice).to_be_hidden()
+        console.page.goto("about:blank")  # it would poll the stopped node

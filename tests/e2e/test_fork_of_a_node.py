@@ -1,0 +1,131 @@
+"""Forks of a store with one node: from copied state, after interruptions, at the original's paths, and from 1.0."""
+
+import contextlib
+import json
+import shutil
+
+import attrs
+import pytest
+
+from cli import exits
+from cluster.drives.local.format import COPIES
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
+from cluster.state.directory import AUTHORITY_FILE, FORK_FILE, NODE_FILE
+from tests.e2e.node import NodeProcess, running_node
+from tests.metrics.scraping import ADMIN_LISTENER, Scraper, becomes
+from tests.tier.processes import ask, run
+from tests.upgrade.sample_store import CONTENTS, describe_store, point_at_itself
+from tests.upgrade.test_frozen_stores import assert_unchanged, unpack_frozen_store
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+DATA = bytes(range(250)) * 1000
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    """A stopped node with one object, and the id of its cluster."""
+    with running_node(tmp_path_factory.mktemp("original"), drives=2) as node:
+        ask(node, "PUT", "/data")
+        ask(node, "PUT", "/data/key", DATA)
+        cluster = node.status()["cluster"]
+        assert node.stop() == 0
+    return node, cluster
+
+
+def copy_of(node: NodeProcess, root) -> NodeProcess:
+    shutil.copytree(node.root, root, ignore=shutil.ignore_patterns("*.sock"))
+    return attrs.evolve(node, root=root)
+
+
+def fork(node: NodeProcess, parent: str, *options: str, status: int = 0) -> str:
+    drives = f"--drives={node.root}/drive{{1...{node.drives}}}"
+    said = run(node, "cluster", "fork", drives, f"--confirm={parent}", *options, status=status)
+    return " ".join(said.split())
+
+
+@contextlib.contextmanager
+def running(node: NodeProcess):
+    try:
+        node.start()
+        yield
+    finally:
+        node.kill()
+
+
+def assert_is_fork(node: NodeProcess, parent: str) -> None:
+    status = node.status()
+    assert (status["cluster"] != parent, status["fork"]["parent"]) == (True, parent)
+    assert [drive["state"] for drive in status["drives"]] == ["active"] * node.drives
+
+
+def test_a_copied_state_directory_is_enough_and_metrics_show_what_is_off(original, tmp_path):
+    node, parent = original
+    copy = copy_of(node, tmp_path / "copy")
+    copy.settings = {**copy.settings, **ADMIN_LISTENER, "STORECTL_ADMIN_METRICS_PUBLIC": "true"}
+    assert "is not the id" in fork(copy, "00000000", status=exits.FAILED)
+    fork(copy, parent)
+    assert "nothing was changed" in fork(copy, parent)
+    with running(copy), running(node):
+        assert_is_fork(copy, parent)
+        assert ask(copy, "GET", "/data/key")[1] == DATA
+        ask(copy, "DELETE", "/data/key")
+        assert ask(node, "GET", "/data/key")[1] == DATA
+        assert "not a fork" in run(node, "cluster", "promote", "--all", status=exits.CONFIG)
+
+        metrics = Scraper(copy)
+        metrics.has("fork_turned_off", 3)
+        with metrics.expecting(becomes("fork_turned_off", 0, work="tiers")):
+            run(copy, "cluster", "promote", "tiers", "--yes")
+        metrics.has("fork_turned_off", 2)
+
+
+def test_an_interrupted_fork_does_not_start_and_is_finished_by_the_same_command(original, tmp_path):
+    node, parent = original
+    copy = copy_of(node, tmp_path / "copy")
+    written = [copy.state / AUTHORITY_FILE, copy.state / NODE_FILE]
+    written += [copy.drive(1) / COPIES[0], copy.drive(1) / COPIES[1], copy.drive(2) / COPIES[0]]
+    written += [copy.drive(2) / COPIES[2]]
+    # A file is replaced by way of this name, so a directory there stops the command at that step.
+    obstacles = [path.with_name(f"{path.name}.new") for path in written]
+    for obstacle in obstacles:
+        obstacle.mkdir()
+    chosen = set()
+    for obstacle in obstacles:
+        said = fork(copy, parent, status=exits.FAILED)
+        assert (obstacle.name in said, "run the command again" in said) == (True, True)
+        chosen.add(json.loads((copy.state / FORK_FILE).read_text())["cluster"])
+        obstacle.rmdir()
+    copy.start(wait=False)
+    assert copy.wait_stopped() == exits.CONFIG
+    assert "has not finished" in " ".join(copy.log.read_text().split())
+    fork(copy, parent)
+    with running(copy):
+        assert_is_fork(copy, parent)
+        assert {copy.status()["cluster"]} == chosen
+        assert ask(copy, "GET", "/data/key")[1] == DATA
+
+
+def test_a_clone_is_forked_at_the_paths_of_the_original_only_when_told_so(original, tmp_path):
+    node, parent = original
+    copy_of(node, tmp_path / "kept")
+    try:
+        assert "add --same-paths" in fork(node, parent, status=exits.CONFIG)
+        assert not (node.state / FORK_FILE).exists()
+        fork(node, parent, "--same-paths")
+        with running(node):
+            assert_is_fork(node, parent)
+            assert ask(node, "GET", "/data/key")[1] == DATA
+    finally:
+        shutil.rmtree(node.root)
+        shutil.copytree(tmp_path / "kept", node.root)
+
+
+def test_a_fork_of_a_store_of_the_first_release_has_all_its_contents(tmp_path):
+    node = unpack_frozen_store(tmp_path, FIRST_LEVEL)
+    parent = json.loads(json.loads((node.drive(1) / COPIES[0]).read_text())["format"])["cluster"]
+    fork(node, parent)
+    with running(node):
+        point_at_itself(node)
+        assert_is_fork(node, parent)
+        assert node.status()["feature_level"] == SECOND_LEVEL
+        assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))
