@@ -1,5 +1,5 @@
-# Publishes a release when a tag vVERSION is pushed: the wheel, the sdist and the chart as a draft release, and the image
-# for amd64 and arm64 at ghcr.io. Started by hand, it builds and tries everything, and publishes nothing.
+# Publishes a release when a tag vVERSION is pushed: the wheel, the sdist and the chart as a draft release, and the
+# image for amd64 and arm64 at ghcr.io. Started by hand, it builds and tries everything, and publishes nothing.
 # See docs/releasing.md.
 name: release
 
@@ -84,4 +84,5 @@ jobs:
           helm package deploy/helm/storectl --destination built/packages --app-version "$version" \
             --version "$(sed -E 's/\.?([a-z])/-\1/' <<<"$version")"
           (cd built/packages && sha256sum -- *) >SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." built/packages/* SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." \
+            built/packages/* SHA256SUMS
