@@ -19,6 +19,7 @@ from cli.migrate.minio.detection import is_minio
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
+from cli.migrate.settings import report_unlike_minio
 from cli.output.console import paragraph, print_json
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
@@ -99,6 +100,8 @@ async def _migrate(
         except RemoteError as error:
             fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
         run = attrs.evolve(run, is_from_minio=is_from_minio)
+        if is_from_minio:
+            report_unlike_minio(run)
         if minio is not None:  # first, because the policies of buckets may name users
             try:
                 import_identities(run, minio.export, minio.state)

@@ -21,6 +21,23 @@ _SETTINGS = (
 _NOT_PORTABLE = frozenset({"notification", "replication", "logging"})
 _DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "website", "policy"})
 _PUBLIC_GROUPS = ("/AllUsers", "/AuthenticatedUsers")
+_UNLIKE_MINIO = {
+    "acl": (
+        "MinIO ignores ACLs. Here they are stored, and a grant to another account is in force. Public grants are "
+        "ignored only while a bucket keeps the setting IgnorePublicAcls."
+    ),
+    "policy": (
+        "A bucket policy that is set after the migration is not translated, and has the meaning that it has in AWS: "
+        "it also decides signed requests, and a Deny of s3:GetObject or s3:DeleteObject does not cover versions. "
+        "Check the jobs that set one."
+    ),
+}
+
+
+def report_unlike_minio(run: Migration) -> None:
+    """Reports how all buckets differ from those of MinIO, whatever their settings are."""
+    for setting, reason in _UNLIKE_MINIO.items():
+        _report(run, "", f"{setting} of every bucket", reason, is_loss=False)
 
 
 async def prepare_bucket(run: Migration, name: str) -> BucketMigration:

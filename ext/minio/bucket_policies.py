@@ -51,6 +51,10 @@ _REWRITTEN = (
     "The policy was rewritten to decide only unsigned requests, and to cover versions, as on MinIO. A job that sets "
     "the original again undoes this, so give it the rewritten one."
 )
+_UNCHANGED = (
+    "What the policy allows to everybody, it also allows to signed requests here. MinIO decided those only by the "
+    "policies of their users."
+)
 _NO_VERSIONS = (
     "The policy allows no unsigned requests for versions here, as it did on MinIO. If they are needed, add actions "
     "such as s3:GetObjectVersion."
@@ -110,7 +114,9 @@ def translate_bucket_policy(
     if all(one.is_plain for one in given) and "${" not in text and not _problem_of(text, bucket):
         actions = {action for one in given for action in as_sorted_list(one.action)}
         differs = has_versions and actions & ACTIONS_OF_VERSIONS.keys()
-        return TranslatedBucketPolicy(text, notes=(_NO_VERSIONS,) if differs else ())
+        return TranslatedBucketPolicy(
+            text, notes=(_NO_VERSIONS, _UNCHANGED) if differs else (_UNCHANGED,)
+        )
     losses: list[str] = []
     applied = [one for one in given if one.is_for_everybody]
     statements = [kept for one in applied if (kept := _translate(one, bucket, losses))]

@@ -16,6 +16,7 @@ from typing import Any
 import attrs
 import msgspec
 
+from ext.minio.differences import describe_differences, describe_pattern
 from s3.policies.conditions import PolicyError
 from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy
 
@@ -75,10 +76,11 @@ class _Policy(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
 
 @attrs.frozen
 class TranslatedPolicy:
-    """A valid policy, and a sentence for each way in which it allows less than the original."""
+    """A valid policy, with a sentence for each part that it has lost, and for each request that it decides otherwise."""
 
     document: _Json
     losses: tuple[str, ...]
+    differences: tuple[str, ...]
 
 
 def translate_policy(original: object) -> TranslatedPolicy:
@@ -89,14 +91,16 @@ def translate_policy(original: object) -> TranslatedPolicy:
     except (msgspec.MsgspecError, RecursionError) as error:
         raise PolicyError(str(error)) from error
     losses: list[str] = []
-    statements = [
-        kept
-        for statement in (given if isinstance(given, list) else [given])
-        for part in _split(statement, losses)
-        if (kept := _make_valid(part, losses)) is not None
-    ]
+    statements: list[_Json] = []
+    differences: list[str] = []
+    for statement in given if isinstance(given, list) else [given]:
+        parts = [kept for part in _split(statement, losses) if (kept := _make_valid(part, losses))]
+        statements += parts
+        differences += _differences(statement, parts) if parts else ()
     document = {"Version": _VERSION, "Statement": statements or [_NO_EFFECT]}
-    return TranslatedPolicy(document, tuple(dict.fromkeys(losses)))
+    return TranslatedPolicy(
+        document, tuple(dict.fromkeys(losses)), tuple(dict.fromkeys(differences))
+    )
 
 
 def inherits_policy(policy: _Json | None) -> bool:
@@ -131,6 +135,30 @@ def _split(statement: MinioStatement, losses: list[str]) -> Iterator[_Json]:
             yield head | fields | tail
 
 
+def _differences(statement: MinioStatement, parts: list[_Json]) -> Iterator[str]:
+    def there(action: str) -> bool:
+        named = as_sorted_list(statement.action or statement.not_action)
+        return _matches(named, action) == bool(statement.action)
+
+    def here(action: str) -> bool:
+        return any(
+            _matches(one.get("Action") or one["NotAction"], action) == ("Action" in one)
+            for one in parts
+        )
+
+    is_allow = statement.effect == "Allow"
+    yield from describe_differences(there, here, is_allow=is_allow)
+    if any(
+        not action.startswith(ADMIN_SERVICE) for one in parts for action in one.get("Action", "*")
+    ):
+        for given, permits in (
+            (statement.resource, is_allow),
+            (statement.not_resource, not is_allow),
+        ):
+            for pattern in filter(_is_loose, sorted(_buckets_of(given) - {*as_sorted_list(given)})):
+                yield describe_pattern(pattern.removeprefix(ARN), permits=permits)
+
+
 def with_implied_actions(actions: list[str], *, are_exempt: bool) -> list[str]:
     """Adds the actions that MinIO takes these to include. `are_exempt` means that a Deny covers all others."""
     if "s3:GetObjectVersion" in actions and not _matches(actions, "s3:GetObject"):
@@ -155,13 +183,25 @@ def _with_buckets(statement: MinioStatement, actions: list[str]) -> Iterator[_Js
     listing = [one for one in _LISTING if _matches(actions or ["s3:*"], one) != is_negated]
     for name, given in (("Resource", statement.resource), ("NotResource", statement.not_resource)):
         if resources := as_sorted_list(given):
-            buckets = {one.rpartition("/")[0] for one in resources if _ALL_OBJECTS.fullmatch(one)}
+            buckets = _buckets_of(resources)
             permits = is_allow == (name == "Resource")
-            loose = {one for one in buckets if permits and {"*", "?"} & {*one.rstrip("*")}}
+            loose = {one for one in buckets if permits and _is_loose(one)}
             fields[name] = sorted({*resources, *(buckets - loose)})
             if is_allow and listing and loose - {*resources} and not statement.not_resource:
                 yield {"Action": listing, "Resource": sorted(loose)}
     yield fields
+
+
+def _buckets_of(resources: list[str] | str | None) -> set[str]:
+    """Returns BUCKET for each resource of the form BUCKET/*."""
+    return {
+        one.rpartition("/")[0] for one in as_sorted_list(resources) if _ALL_OBJECTS.fullmatch(one)
+    }
+
+
+def _is_loose(buckets: str) -> bool:
+    """Returns whether a pattern for buckets also matches objects of other buckets."""
+    return bool({"*", "?"} & {*buckets.rstrip("*")})
 
 
 def _admin_actions(actions: list[str], effect: str, losses: list[str]) -> list[str]:

@@ -12,6 +12,7 @@ from tests.interop.minio_server import KMS_KEY, running_minio
 from tests.migrate.stores import connect, fill, migrate, migration, put_parts, snapshot
 
 pytestmark = pytest.mark.interop
+OF_EVERY_MIGRATION = ["acl of every bucket", "policy of every bucket"]
 
 
 @pytest.fixture
@@ -51,7 +52,13 @@ def test_a_migration_that_is_killed_three_times_ends_with_equal_stores(servers):
         assert (first["PartsCount"], first["ContentLength"]) == (3, 20 << 20)
         assert "Uploads" not in new.list_multipart_uploads(Bucket="many")
         report = migrate(minio, node)
-        assert (report["counts"]["copied_versions"], report["findings"]) == (0, [])
+        assert report["counts"]["copied_versions"] == 0
+        # The policy from `fill` stays as it is, so that it also applies to signed requests.
+        assert subjects(report) == sorted([*OF_EVERY_MIGRATION, "policy"])
+
+
+def subjects(report):
+    return sorted(one["subject"] for group in report["findings"] for one in group["examples"])
 
 
 def count_versions(s3):
@@ -66,5 +73,5 @@ def test_an_empty_last_part_is_not_taken_for_corruption(servers):
     with closing(connect(minio)) as old, closing(connect(node)) as new:
         old.create_bucket(Bucket="streamed")
         put_parts(old, "streamed", "key", [5 << 20, 0])
-        assert migrate(minio, node)["findings"] == []
+        assert subjects(migrate(minio, node)) == OF_EVERY_MIGRATION
         assert snapshot(new, "streamed") == snapshot(old, "streamed")

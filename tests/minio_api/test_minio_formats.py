@@ -131,6 +131,32 @@ def test_a_translated_policy_allows_no_more(statements, action, resource, is_all
     assert (decision is Decision.ALLOW, bool(translated.losses)) == (is_allowed, loses)
 
 
+@pytest.mark.parametrize(
+    ("effect", "resource", "named"),
+    [
+        ("Allow", "*-logs/*", ["the buckets themselves"]),
+        ("Deny", "*-logs/*", ["objects of other buckets"]),
+        ("Allow", "logs-*/*", []),
+    ],
+)
+def test_a_pattern_for_buckets_is_reported_if_it_allows_less(effect, resource, named):
+    text = " ".join(translate_policy(policy(statement(effect, "s3:*", resource))).differences)
+    assert [
+        one for one in ("the buckets themselves", "objects of other buckets") if one in text
+    ] == named
+
+
+def test_the_members_of_a_disabled_group_are_disabled_and_reported():
+    export = {
+        "policies": {},
+        "users": {name: {"secretKey": "a-long-secret", "status": "on"} for name in ("ann", "bob")},
+        "groups": {"former": {"status": "disabled", "members": ["ann"]}},
+    }
+    imported = convert_export(msgspec.convert(export, IamExport), source_key="root", now_ms=0)
+    assert [name for name, user in imported.declaration.users.items() if user.disabled] == ["ann"]
+    assert [one.subject for one in imported.findings] == ["user ann"]
+
+
 def test_whoever_might_gain_permissions_is_left_out_and_reported():
     secret = {"secretKey": "a-long-secret", "status": "on"}
     export = {

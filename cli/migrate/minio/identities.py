@@ -48,6 +48,10 @@ _READONLY = (
     "This policy can allow less here: it does not cover requests for a version. If they are needed, attach a policy "
     "that allows s3:GetObjectVersion."
 )
+_IN_DISABLED_GROUP = (
+    "This user is disabled here, because MinIO refuses all requests of a member of a disabled group. Here, such a "
+    "group only withholds its own policies. Use `storectl user enable` if the user should have access."
+)
 _NO_PARENT = (
     "This service account belongs to an LDAP or OpenID Connect identity, to a user that was left out, or to a root "
     "user other than --source-access-key. Create it with `storectl key create`."
@@ -134,7 +138,11 @@ class _Conversion:
                 _require_all("group", groups, self.groups)
                 policies = self._policies_of(self._export.user_mappings.get(name))
                 key = DeclaredKey(secret=self._secret(name, user.secret_key))
-                self._add_user(name, policies, groups, is_disabled=user.status not in _ENABLED)
+                is_disabled = user.status not in _ENABLED
+                if not is_disabled and any(self.groups[one].disabled for one in groups):
+                    is_disabled = True
+                    self._report(f"user {name}", _IN_DISABLED_GROUP, is_loss=False)
+                self._add_user(name, policies, groups, is_disabled=is_disabled)
                 self._keys[name][name] = key
             except ConfigError as error:
                 self._leave_out(f"user {name}", error)
@@ -237,6 +245,8 @@ class _Conversion:
                 loss if is_held else f"{loss} No user or group has this policy.",
                 is_loss=is_held,
             )
+        for difference in translated.differences if is_held else ():
+            self._report(subject, difference, is_loss=False)
         return translated.document
 
     def _secret(self, key_id: str, secret: str) -> SecretSource:
