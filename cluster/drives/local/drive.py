@@ -101,12 +101,11 @@ class LocalDrive(IndexedDrive):
     def submit(self, request: Request, reply: ReplyTo) -> None:
         """See Drive."""
         if isinstance(request, FindLacking):
-            for position in self._acceptor.holdings.positions:
-                self._reconciler.advance(request.data, position)
+            self._reconciler.advance(request.data, self._acceptor.position)
         IndexedDrive.submit(self, request, reply)
 
     async def _reconcile(self) -> None:
-        if self._acceptor.holdings.positions:  # shard rows refer to the drive's position
+        if self._has_position:  # shard rows refer to the drive's position
             await self._reconciler.run()
 
     # -- shards
