@@ -134,6 +134,12 @@ class CopiedNode:
                 f"{state.key_path} holds a different master key than the backup: leave out --backup, or name a new "
                 "state directory"
             )
+        is_parents = self.record is not None and self.record.cluster == identity.parent
+        if backup is not None and is_parents and state.has_key and not self.find_interrupted():
+            raise ConfigError(
+                f"{state.path} may be the state directory of the original, which could not start afterwards. Name a "
+                "new directory. If this one is a copy, leave out --backup"
+            )
 
     def _has_state_of(self, clusters: set[ClusterId]) -> bool:
         if self.record is not None:

@@ -79,6 +79,28 @@ def test_a_copied_state_directory_is_enough_and_metrics_show_what_is_off(origina
         metrics.has("fork_turned_off", 2)
 
 
+def test_a_fork_from_a_backup_leaves_the_state_directory_of_the_original_alone(original, tmp_path):
+    node, parent = original
+    backup, passphrase = tmp_path / "backup", tmp_path / "passphrase"
+    passphrase.write_text("a passphrase that is long enough")
+    with running(node):
+        run(node, "cluster", "backup", str(backup), f"--passphrase-file={passphrase}")
+    copy = copy_of(node, tmp_path / "copy")
+    shutil.rmtree(copy.state)
+    given = (f"--backup={backup}", f"--passphrase-file={passphrase}")
+    before = (node.state / NODE_FILE).read_bytes()
+
+    copy.state.symlink_to(node.state)
+    said = fork(copy, parent, *given, status=exits.CONFIG)
+    assert "state directory of the original" in said
+    assert (node.state / NODE_FILE).read_bytes() == before
+    copy.state.unlink()
+    fork(copy, parent, *given)
+    with running(copy):
+        assert_is_fork(copy, parent)
+        assert ask(copy, "GET", "/data/key")[1] == DATA
+
+
 def test_an_interrupted_fork_does_not_start_and_is_finished_by_the_same_command(original, tmp_path):
     node, parent = original
     copy = copy_of(node, tmp_path / "copy")
