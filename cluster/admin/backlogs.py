@@ -100,7 +100,9 @@ def list_queue_warnings(report: QueueReport, *, is_space_short: bool) -> Iterato
     for one in report.backlogs:
         advice = f": see `{one.advice}`" if one.advice else ""
         is_large = one.bytes * _MOST_LISTED > report.bytes
-        if one.oldest_seconds > _STALE_SECONDS or (is_large and (is_near_limit or is_space_short)):
+        has_overflowed = bool(one.dropped and one.changes)  # it may be far below the limit now
+        is_in_the_way = is_large and (is_near_limit or is_space_short)
+        if one.oldest_seconds > _STALE_SECONDS or has_overflowed or is_in_the_way:
             size = f"{max(one.bytes / (1 << 20), 0.1):,.1f} MiB"
             yield f"the backlog of {one.name} takes about {size} (changes: {one.changes:,}){advice}"
         if one.dropped:
