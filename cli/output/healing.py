@@ -104,12 +104,12 @@ def print_scrubs(report: ScrubReport) -> None:
     ]  # fmt: skip
     table(("drive", "node", "done", "ends in", "oldest", "corrupt", "path"), cells)
     for tier in report.tiers or ():
-        paragraph(describe_tier_scrub(tier, report.now_ms))
+        paragraph(format_tier_scrub(tier, report.now_ms))
         for warning in tier.warnings:
             print_warning(warning)
 
 
-def describe_tier_scrub(scrub: TierScrub, now_ms: int) -> str:
+def format_tier_scrub(scrub: TierScrub, now_ms: int) -> str:
     """Returns one line about when the copies of a tier were last checked."""
     done = f"copies: {scrub.copies:,}, verified: {format_size(scrub.verified_bytes)}"
     if scrub.is_running and not scrub.problem:

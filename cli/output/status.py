@@ -2,7 +2,7 @@
 
 from cli.output.console import paragraph, print_warning, short_id, table
 from cli.output.drives import print_drives
-from cli.output.healing import describe_scrub_age, describe_tier_scrub
+from cli.output.healing import describe_scrub_age, format_tier_scrub
 from cli.output.text import format_count, format_duration, format_size, plural
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
@@ -48,7 +48,7 @@ def print_cluster_status(status: ClusterStatus) -> None:
     scrubs = [drive.scrub for drive in status.drives if drive.set is not None]
     paragraph(describe_scrub_age(status.scrub, scrubs))
     for tier in status.tiers or ():
-        paragraph(describe_tier_scrub(tier, status.scrub.now_ms))
+        paragraph(format_tier_scrub(tier, status.scrub.now_ms))
     paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)

@@ -127,7 +127,7 @@ def _run_with_gateways(
 
 def _read_root_variables(config: Config, *, has_minio: bool) -> None:
     """Adopts MinIO's variables for the root key pair, and checks the pair before anything is written."""
-    allowed = config.allow_well_known_secret
+    allowed = config.allow_well_known_keys
     if has_minio:
         os.environ.update(root_key_variables(os.environ, allow_well_known=allowed))
     elif translate_variables(os.environ):

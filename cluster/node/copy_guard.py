@@ -19,7 +19,7 @@ from cluster.drives.remote.messages import Watermarks
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
-from cluster.transport.claims import A_COPY, AskNode, Claim, CopyError, Holder, MakeClaim
+from cluster.transport.claims import A_COPY, AskNode, Claim, Claimant, CopyError, MakeClaim
 
 WARNING_SECONDS = 600.0  # how long the status shows a copy after its last attempt
 _MAX_CHALLENGES = 16_384  # more than all processes of a node can have open with all peers
@@ -119,7 +119,7 @@ class CopyGuard:
 
     async def admit(
         self, node: NodeId, host: str, challenge: MakeClaim, ask: AskNode
-    ) -> Holder | None:
+    ) -> Claimant | None:
         """Judges a client with the keys of `node`. Returns None if it is acceptable, but has only inquired.
 
         Raises:
@@ -134,7 +134,7 @@ class CopyGuard:
         is_at_address = found is not None and found.challenge == number
         if not is_at_address:
             self._check_newcomer(node, host, claim, seen, is_running=found is not None)
-        return None if claim.is_inquiry else Holder(claim.process, host, is_at_address)
+        return None if claim.is_inquiry else Claimant(claim.process, host, is_at_address)
 
     async def may_dial(self, node: NodeId, address: str, ask: AskNode) -> bool:
         """Returns whether the server at another address may stand for a node that does not answer at its own."""

@@ -279,7 +279,7 @@ async def open_node(
     options = options if options is not None else StartOptions()
     paths = expand_drives(config.drives)
     state = open_state_directory(find_state_directory(config, paths))
-    given = read_root_key_pair(environment, allow_well_known=config.allow_well_known_secret)
+    given = read_root_key_pair(environment, allow_well_known=config.allow_well_known_keys)
     files = FileOps()
     admission = await enter_cluster(config, options, paths, state, runtime)
     names = admission.names if admission is not None else None
@@ -327,7 +327,7 @@ async def open_node(
         shares = KeyShares(slots.find_open_directories, profile.k, runtime.rng)
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
-            state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_secret,
+            state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,
         )  # fmt: skip
         await keyring.recall()
         member = (

@@ -244,8 +244,8 @@ class Config:
         60.0,
         "How long a known access key is still accepted while too few drives respond to verify it.",
     )
-    allow_well_known_secret: bool = _setting(
-        "access.allow_well_known_secret",
+    allow_well_known_keys: bool = _setting(
+        "access.allow_well_known_keys",
         False,
         "Whether the root secret key may be a well-known default, such as minioadmin. Only for development.",
     )

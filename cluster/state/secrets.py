@@ -18,7 +18,7 @@ from cluster.base.errors import ConfigError, SealedError
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _SECRET_ALPHABET = string.ascii_letters + string.digits
 _WELL_KNOWN = frozenset({"minioadmin", "admin", "password", "secret", "changeme", "storectl"})
-ALLOW_WELL_KNOWN = "STORECTL_ACCESS_ALLOW_WELL_KNOWN_SECRET=true"
+ALLOW_WELL_KNOWN = "STORECTL_ACCESS_ALLOW_WELL_KNOWN_KEYS=true"
 
 
 @attrs.frozen(kw_only=True)

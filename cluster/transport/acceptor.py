@@ -15,9 +15,9 @@ from cluster.transport.claims import (
     A_COPY,
     CLAIMS,
     AskNode,
+    Claimant,
     ClaimJudge,
     CopyError,
-    Holder,
     challenge_client,
     send_claim,
 )
@@ -36,7 +36,7 @@ from cluster.transport.tls.stream import TlsStream
 
 _REFUSAL_SECONDS = 1.0  # time for a refused client to read the reason
 
-_RunLink = Callable[[MuxLink, Hello, Holder | None, Medium, str], Awaitable[None]]
+_RunLink = Callable[[MuxLink, Hello, Claimant | None, Medium, str], Awaitable[None]]
 _Verified = PeerName | ValidityError  # the result of verifying a client certificate
 _CLIENT_ERRORS = (
     IdentityError,
@@ -134,7 +134,7 @@ class PeerAcceptor:
     # -- common
 
     async def _serve_peer(
-        self, pipe: Pipe, hello: Hello, holder: Holder | None, medium: Medium, address: str
+        self, pipe: Pipe, hello: Hello, holder: Claimant | None, medium: Medium, address: str
     ) -> None:
         link = MuxLink(pipe, self._on_stream(hello.caller.node), dialled=False)
         await self._run_link(link, hello, holder, medium, address)
@@ -152,7 +152,7 @@ class PeerAcceptor:
 
     async def _answer_greeting(
         self, stream: Stream, verified: _Verified, host: str
-    ) -> tuple[Hello, Holder | None]:
+    ) -> tuple[Hello, Claimant | None]:
         """Receives and answers the Hello. If the client is refused, sends it the reason and raises GreetingError."""
         try:
             hello = await read_hello(stream)
@@ -170,7 +170,7 @@ class PeerAcceptor:
             await send_claim(stream, self.judge.answer(hello.caller.node, hello.question))
         return hello, holder
 
-    async def _challenge(self, stream: Stream, hello: Hello, host: str) -> Holder | None:
+    async def _challenge(self, stream: Stream, hello: Hello, host: str) -> Claimant | None:
         """Has the client show that it is no copy. Raises GreetingError.
 
         A dedicated connection is exempt, because it lasts only as long as the client's connection for shards.

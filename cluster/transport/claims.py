@@ -47,14 +47,14 @@ class CopyError(Exception):
     """A process is refused as a copy of a node. The message begins with A_COPY."""
 
 
-class Holder(msgspec.Struct, frozen=True):
+class Claimant(msgspec.Struct, frozen=True):
     """A process that has been accepted as its node."""
 
     process: int
     host: str  # from which it has connected
     is_at_address: bool  # whether it answers at the node's address
 
-    def displaces(self, other: "Holder") -> bool:
+    def displaces(self, other: "Claimant") -> bool:
         """Returns whether the connections of an earlier holder must end. A cloned machine has the same process id."""
         is_elsewhere = self.is_at_address and not other.is_at_address and self.host != other.host
         return self.process != other.process or is_elsewhere
@@ -70,7 +70,7 @@ class ClaimJudge(Protocol):
 
     async def admit(
         self, node: NodeId, host: str, challenge: MakeClaim, ask: AskNode
-    ) -> Holder | None:
+    ) -> Claimant | None:
         """Judges a client. Raises CopyError."""
         ...
 

@@ -14,7 +14,7 @@ import msgspec
 from cluster.base.ids import NodeId
 from cluster.layout.document import NOT_A_MEMBER
 from cluster.transport.base import PREFERRED_MEDIUM, Medium, Traffic
-from cluster.transport.claims import Holder
+from cluster.transport.claims import Claimant
 from cluster.transport.mux.link import MuxLink
 
 SWEEP_SECONDS: Final = 1.0
@@ -47,7 +47,7 @@ class LinkEntry:
     address: str
     dialler: NodeId
     gateway: int = 0  # of the remote process; see Hello
-    holder: Holder | None = None  # the process that has dialled it, if it was challenged
+    holder: Claimant | None = None  # the process that has dialled it, if it was challenged
     unused_sweeps: int = 0  # consecutive sweeps that found it redundant
 
     @property
@@ -100,7 +100,7 @@ class Links:
         entries.insert(0, entry)
         entries.sort(key=lambda one: (one.is_fallback, one.dialler))
 
-    def _displace(self, peer: NodeId, holder: Holder) -> None:
+    def _displace(self, peer: NodeId, holder: Claimant) -> None:
         """Closes the connections of any other process that has been accepted as this peer (I30)."""
         for entry in self:
             if entry.peer == peer and entry.holder is not None and holder.displaces(entry.holder):

@@ -21,7 +21,7 @@ from cluster.transport.base import (
     StreamHandler,
     Traffic,
 )
-from cluster.transport.claims import Claim, ClaimJudge, Holder, MakeClaim
+from cluster.transport.claims import Claim, Claimant, ClaimJudge, MakeClaim
 from cluster.transport.dedicated.pool import DedicatedPool
 from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
@@ -256,7 +256,7 @@ class PeerTransport:
         return LinkEntry(link, peer, traffic, medium, address, dialler=self._keyring.name.node)
 
     async def _run_accepted(
-        self, link: MuxLink, hello: Hello, holder: Holder | None, medium: Medium, address: str
+        self, link: MuxLink, hello: Hello, holder: Claimant | None, medium: Medium, address: str
     ) -> None:
         peer = hello.caller.node
         await self._run_link(

@@ -19,7 +19,7 @@ from tests.notifications.receivers import Receiver, rules_xml
 pytestmark = pytest.mark.e2e
 ROOT = {"MINIO_ROOT_USER": "the-root", "MINIO_ROOT_PASSWORD": "the-root-password"}
 ANY_PORTS = ("--address", "127.0.0.1:0", "--console-address", "127.0.0.1:0")
-ALLOW = {"STORECTL_ACCESS_ALLOW_WELL_KNOWN_SECRET": "true"}
+ALLOW = {"STORECTL_ACCESS_ALLOW_WELL_KNOWN_KEYS": "true"}
 
 
 def connect(node, keys=ROOT):

@@ -12,7 +12,7 @@ from ext.minio.launch.translation import translate_server
 from ext.minio.launch.variables import MinioSettingUnused
 
 ROOT = {"MINIO_ROOT_USER": "the-root", "MINIO_ROOT_PASSWORD": "the-root-password"}
-ALLOW = {"STORECTL_ACCESS_ALLOW_WELL_KNOWN_SECRET": "true"}
+ALLOW = {"STORECTL_ACCESS_ALLOW_WELL_KNOWN_KEYS": "true"}
 SECRET = {"STORECTL_CLUSTER_SECRET": "0123456789abcdef" * 4}
 
 

@@ -21,7 +21,7 @@ class Certificates:
     unused: list[MinioSettingUnused]
 
 
-def read_certificates(directory: Path, *, is_named: bool) -> Certificates:
+def read_certs_dir(directory: Path, *, is_named: bool) -> Certificates:
     """Reads the directory, which need not exist. `is_named` is false for the default one. Raises ConfigError."""
     if not is_named and not os.access(directory, os.F_OK):
         return Certificates(settings={}, authorities=b"", unused=[])

@@ -12,7 +12,7 @@ from cluster.base.errors import ConfigError
 from cluster.state.config import Config, load_config
 from cluster.state.secrets import read_root_key_pair
 from ext.api import Extension
-from ext.minio.launch.certificates import read_certificates, trust_also
+from ext.minio.launch.certificates import read_certs_dir, trust_also
 from ext.minio.launch.command_line import CommandLine
 from ext.minio.launch.console import CALLBACK_PATH, console_extension
 from ext.minio.launch.declarations import (
@@ -60,10 +60,10 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
         peer_address=config.peer_address,
         has_secret="STORECTL_CLUSTER_SECRET" in variables.environment,
     )
-    translated = translate_root(variables, allow_well_known=config.allow_well_known_secret)
+    translated = translate_root(variables, allow_well_known=config.allow_well_known_keys)
     named = line.certs_dir or ("/certs" if variables.take("MINIO_SCHEME") == "https" else "")
     default = Path(environment.get("HOME", "/"), ".minio/certs")
-    certificates = read_certificates(Path(named) if named else default, is_named=bool(named))
+    certificates = read_certs_dir(Path(named) if named else default, is_named=bool(named))
     if certificates.authorities:
         trust_also(certificates.authorities, translated)
 
