@@ -96,7 +96,7 @@ class _Policy(msgspec.Struct, rename="pascal"):
 
 @attrs.frozen
 class TranslatedBucketPolicy:
-    """A policy, a sentence for each way in which it allows less than the original, and others that are worth knowing."""
+    """A policy, a sentence for each way in which it allows less than the original, and other notes."""
 
     text: str
     losses: tuple[str, ...] = ()

@@ -76,7 +76,7 @@ class _Policy(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
 
 @attrs.frozen
 class TranslatedPolicy:
-    """A valid policy, with a sentence for each part that it has lost, and for each request that it decides otherwise."""
+    """A valid policy, with a sentence for each lost part, and for each request that it decides differently."""
 
     document: _Json
     losses: tuple[str, ...]

@@ -220,7 +220,7 @@ def _headers_of(fields: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
 
 
 def _for_header(name: bytes, value: bytes) -> bytes:
-    """Makes metadata beyond ASCII an encoded word (RFC 2047), as which S3 returns it ("Working with object metadata")."""
+    """Encodes non-ASCII metadata as an RFC 2047 word, which is how S3 returns it ("Working with object metadata")."""
     if value.isascii() or not name.startswith(b"x-amz-meta-"):
         return value
     return b"=?UTF-8?B?" + base64.b64encode(value) + b"?="

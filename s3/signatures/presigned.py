@@ -64,7 +64,7 @@ def with_headers_of_query(head: RequestHead) -> RequestHead:
 def with_descriptions_of_query(headers: Headers, parameters: Sequence[tuple[str, str]]) -> Headers:
     """Adds the parameters that describe a new object, such as Cache-Control, unless there is such a header.
 
-    MinIO reads them in every upload, whether it is presigned or not. Raises S3Error if a value is not valid in a header.
+    MinIO reads them in every upload, presigned or not. Raises S3Error if a value is not valid in a header.
     """
     is_version_2 = any(name == "Signature" for name, _ in parameters)  # its Expires ends the URL
     found = {
