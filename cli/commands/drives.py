@@ -14,10 +14,8 @@ from cli.exits import fail
 from cli.output import drives as output
 from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show
 from cli.output.text import format_size
-from cli.output.topology import print_growth_plan
 from cluster.admin.api import drives as api
 from cluster.admin.api.healing import GetRepairStatus
-from cluster.admin.api.layout import PlanLayout
 from cluster.state.locations import is_url
 
 _STALLED_POLLS = 10  # with the same number of missing shards; then the command looks for the cause
@@ -88,7 +86,7 @@ def drive_replace(
     """Replace the failed drive OLD with an empty one, and rebuild its data.
 
     Without OLD, all failed drives are replaced for which there is an empty one. NEW is an empty directory or a free
-    drive. Without NEW, an empty disk that is mounted at the path of OLD is used, or else a free drive. A faulty drive
+    drive. Without NEW, an empty disk that is mounted at the path of OLD is used, or else an unused drive. A faulty drive
     can be rebuilt in its own directory, and then keeps its shard files.
     """
     new = absolute_drive(new)
@@ -134,8 +132,8 @@ def drive_add(
 ) -> None:
     """Add empty directories to a node as drives.
 
-    The node remembers them across restarts. As soon as there are enough free drives, they form a new erasure set. Until
-    then they are spares for `drive replace`.
+    The node remembers them across restarts. From feature level 2 on, they get their share of the data by
+    themselves, or after `layout apply` if the store has no parity.
     """
     if any(map(is_url, directories)):
         fail("a URL can become a drive only at a node's first start, with --drives", exits.USAGE)
@@ -147,50 +145,71 @@ def drive_add(
         )
     confirm(yes=yes)
     added = [call_node(state, api.AddDrive(path, node, force)) for path in paths]
-    growth = call_node(state, PlanLayout())
     if as_json:
-        print_json({"added": added, "plan": growth})
+        print_json({"added": added})
         return
     for one in added:
         paragraph(f"drive {one.drive:.8} is {one.directory}")
-    print_growth_plan(growth)
 
 
 @drive.command("retire")
 @click.argument("name", metavar="DRIVE")
 @YES
 @NO_WAIT
+@click.option("--stop", is_flag=True, help="Cancel the retirement, and move the data back.")
 @click.option(
-    "--stop", is_flag=True, help="Cancel the retirement, if the drive still has its position."
+    "--force", is_flag=True, help="Accept that the store survives fewer failures afterwards."
 )
 @STATE
 @JSON
 def drive_retire(
-    *, name: str, yes: bool, no_wait: bool, stop: bool, state: Path | None, as_json: bool
+    *,
+    name: str,
+    yes: bool,
+    no_wait: bool,
+    stop: bool,
+    force: bool,
+    state: Path | None,
+    as_json: bool,
 ) -> None:
-    """Move the data of a working drive to a free drive, so that it can be removed.
+    """Move the data of a drive to the other drives, so that it can be removed.
 
-    The old drive serves its data until the new one has all of it, so no object loses redundancy.
+    The drive serves its data until the others have all of it, so no object loses redundancy.
     """
     if stop:
         kept = call_node(state, api.CancelDriveRetirement(absolute_drive(name)))
-        text = f"{output.name_drive(kept)} keeps position {kept.position} of set {kept.set}"
+        text = f"{output.name_drive(kept)} stays in service"
         show([kept], lambda _: paragraph(text), as_json=as_json)
         return
-    plan = call_node(state, api.PlanDriveRetirement(absolute_drive(name)))
+    plan = call_node(state, api.PlanDriveRetirement(absolute_drive(name), force))
     if not as_json:
         output.print_drive_retirement(plan)
     confirm(yes=yes)
-    begun = call_node(state, api.RetireDrive(plan.old.drive))
-    is_over = begun.drive is None or (
-        not no_wait and _follow_rebuild(state, begun.drive, quiet=as_json)
-    )
+    begun = call_node(state, api.RetireDrive(plan.old.drive, force))
+    is_over = not no_wait and _follow_retirement(state, plan.old.drive, quiet=as_json)
     if as_json:
         print_json([asdict(begun) | {"is_over": is_over}])
     elif is_over:
         paragraph(
             f"{output.name_drive(begun.old)} is no longer in use, and can be taken out. Its files were not erased."
         )
+
+
+def _follow_retirement(state: Path | None, drive_id: str, *, quiet: bool) -> bool:
+    """Waits until nothing depends on a drive. Returns False if the operator stops waiting."""
+
+    def poll() -> WorkLeft | None:
+        rows = call_node(state, api.ListDrives())
+        row = next((one for one in rows if one.drive == drive_id), None)
+        if row is None:
+            return None
+        if row.set is not None and not row.is_retiring:
+            fail("the retirement has been cancelled", exits.FAILED)
+        if row.state == "leaving":
+            return WorkLeft("waiting until the other drives have all its data")
+        return WorkLeft("moving its data" if row.set is not None else "removing it from its node")
+
+    return follow_progress(poll, "the other drives have all its data", quiet=quiet)
 
 
 def _follow_rebuild(state: Path | None, drive_id: str, *, quiet: bool) -> bool:

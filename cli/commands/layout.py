@@ -1,80 +1,77 @@
-"""`storectl layout`: shows and changes which drives form which erasure sets."""
+"""`storectl layout`: shows which drives form which erasure sets."""
 
 from pathlib import Path
 
 import click
 
 from cli.client import call_node
-from cli.commands.options import JSON, STATE
+from cli.commands.options import JSON, STATE, YES, absolute_drive, confirm
 from cli.output import topology as output
-from cli.output.console import show
+from cli.output.console import paragraph, show
+from cli.output.layout_plan import print_layout_plan
+from cli.output.text import parse_size
 from cluster.admin.api import layout as api
-
-_ERASURE = click.option(
-    "--erasure",
-    metavar="K+M",
-    default="",
-    help="The erasure code of the new sets, such as 8+4. The default is that of the first sets.",
-)
+from cluster.admin.api.layout_plan import ImaginedDrive, PlanLayout
 
 
 @click.group()
 def layout() -> None:
-    """Show the erasure sets, and form new ones from free drives."""
+    """Show the erasure sets and their history, and use new drives."""
 
 
 @layout.command("show")
 @STATE
 @JSON
 def layout_show(*, state: Path | None, as_json: bool) -> None:
-    """Show the erasure sets with their nodes, the system set, and the free drives."""
+    """Show the erasure sets with their nodes, the system set, and the drives that hold no objects."""
     show(call_node(state, api.GetLayout()), output.print_layout, as_json=as_json)
 
 
 @layout.command("plan")
-@_ERASURE
+@click.option(
+    "--add", multiple=True, metavar="NODE:SIZE", help="Assume a further drive, such as store4:4TB."
+)
+@click.option("--remove", multiple=True, metavar="DRIVE", help="Assume that this drive is retired.")
 @STATE
 @JSON
-def layout_plan(*, erasure: str, state: Path | None, as_json: bool) -> None:
-    """Show which sets the free drives can form, without changing anything."""
-    show(call_node(state, api.PlanLayout(erasure)), output.print_growth_plan, as_json=as_json)
+def layout_plan(
+    *, add: tuple[str, ...], remove: tuple[str, ...], state: Path | None, as_json: bool
+) -> None:
+    """Show the usable space and the tolerance with all drives in use, or with other drives.
+
+    Nothing is changed. A NODE that does not exist stands for a new machine.
+    """
+    request = PlanLayout(tuple(map(_parse_drive, add)), tuple(map(absolute_drive, remove)))
+    show(call_node(state, request), print_layout_plan, as_json=as_json)
+
+
+def _parse_drive(text: str) -> ImaginedDrive:
+    node, _, size = text.rpartition(":")
+    if not node:
+        raise click.BadParameter(
+            f"{text!r} is not NODE:SIZE, such as store4:4TB", param_hint="--add"
+        )
+    try:
+        return ImaginedDrive(node, parse_size(size))
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--add") from error
 
 
 @layout.command("apply")
-@_ERASURE
+@YES
 @STATE
 @JSON
-def layout_apply(*, erasure: str, state: Path | None, as_json: bool) -> None:
-    """Form the sets that `layout plan` shows.
+def layout_apply(*, yes: bool, state: Path | None, as_json: bool) -> None:
+    """Begin to move data to all new drives now.
 
-    Sets never form automatically. A set cannot be removed once it is in use, which on a busy cluster takes seconds.
+    A store with parity does this by itself. One without parity waits for this command, because each further drive makes
+    a loss of data more likely.
     """
-    show(call_node(state, api.ApplyLayout(erasure)), output.print_growth, as_json=as_json)
-
-
-@layout.command("auto")
-@click.argument("wanted", metavar="on|off", type=click.Choice(["on", "off"]))
-@STATE
-@JSON
-def layout_auto(*, wanted: str, state: Path | None, as_json: bool) -> None:
-    """Keep nodes of version 1.0 from forming sets automatically.
-
-    Later versions never do, so `on` is refused. Use `layout apply` instead.
-    """
-    done = call_node(state, api.SetAutoGrowth(auto_grow=wanted == "on"))
-    show(done, output.print_auto_growth, as_json=as_json)
-
-
-@layout.command("remove")
-@click.argument("names", metavar="SET|POOL...", nargs=-1, required=True)
-@STATE
-@JSON
-def layout_remove(*, names: tuple[str, ...], state: Path | None, as_json: bool) -> None:
-    """Remove sets that no bucket has used yet.
-
-    Their drives become free.
-    """
-    show(call_node(state, api.RemoveSets(names)), output.print_removed_sets, as_json=as_json)
+    if not as_json:
+        paragraph("All new drives get their share of the data, while clients continue to work.")
+    confirm(yes=yes)
+    text = "the new drives are being filled: `storectl layout show` shows the progress"
+    show(call_node(state, api.ApplyLayout()), lambda _: paragraph(text), as_json=as_json)
 
 
 @layout.command("history")

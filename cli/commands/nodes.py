@@ -96,14 +96,24 @@ def node_remove(*, name: str, yes: bool, state: Path | None, as_json: bool) -> N
 @YES
 @NO_WAIT
 @click.option("--stop", is_flag=True, help="Stop the retirement. It can be started again later.")
+@click.option(
+    "--force", is_flag=True, help="Accept that the store survives fewer failures afterwards."
+)
 @STATE
 @JSON
 def node_retire(
-    *, name: str, yes: bool, no_wait: bool, stop: bool, state: Path | None, as_json: bool
+    *,
+    name: str,
+    yes: bool,
+    no_wait: bool,
+    stop: bool,
+    force: bool,
+    state: Path | None,
+    as_json: bool,
 ) -> None:
-    """Move all data of a node to free drives of other nodes.
+    """Move all data of a node to the other nodes.
 
-    The drives are moved one at a time while clients continue to work. A node that is permanently lost is replaced in
+    Clients continue to work meanwhile. A node that is permanently lost is replaced in
     the same way. Afterwards, remove the node with `node remove`. NODE is a name from `node list`, a peer address, an
     id, or the name of a machine.
     """
@@ -113,16 +123,16 @@ def node_retire(
         show(kept, lambda _: paragraph(f"node {name} keeps its remaining drives"), as_json=as_json)
         return
     is_machine = len(nodes) > 1
-    plans = [call_node(state, api.PlanNodeRetirement(node, is_machine)) for node in nodes]
+    plans = [call_node(state, api.PlanNodeRetirement(node, is_machine, force)) for node in nodes]
     if not as_json:
         print_node_retirement(name, plans)
     confirm(yes=yes)
-    progress = [call_node(state, api.RetireNode(node)) for node in nodes]
+    progress = [call_node(state, api.RetireNode(node, force)) for node in nodes]
 
     def poll() -> WorkLeft | None:
         progress[:] = [call_node(state, api.PlanNodeRetirement(node)) for node in nodes]
         if count := sum(one.positions for one in progress):
-            return WorkLeft(f"positions left on node {name}: {count}", count)
+            return WorkLeft(f"pieces of data left on node {name}: {count}", count)
         is_empty = all(one.is_empty for one in progress)
         return None if is_empty else WorkLeft("rebuilding the last drives", 0)
 

@@ -15,7 +15,7 @@ def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None
         columns["node"] = [row.node_name for row in rows]
     if names_machines(rows) and not is_summary:
         columns["machine"] = [row.machine.removeprefix("machine ") for row in rows]
-    columns["set/pos"] = ["-" if row.set is None else f"{row.set}/{row.position}" for row in rows]
+    columns["set/pos"] = [_place(row) for row in rows]
     columns["state"] = [row.state for row in rows]
     if not is_summary:
         columns["size"] = [format_size(row.total_bytes) for row in rows]
@@ -28,6 +28,12 @@ def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None
     table(list(columns), zip(*columns.values(), strict=True))
 
 
+def _place(row: api.DriveInfo) -> str:
+    if row.set is None:
+        return "-"
+    return str(row.set) if row.position is None else f"{row.set}/{row.position}"
+
+
 def _used(row: api.DriveInfo) -> str:
     return f"{(row.used_bytes or 0) / row.total_bytes:.0%}" if row.total_bytes else "-"
 
@@ -38,7 +44,7 @@ def print_drive(drive: api.DriveInfo) -> None:
     rows = [
         ("node", drive.node_name),
         ("path", drive.path),
-        ("position", "none" if drive.set is None else f"{drive.position} of set {drive.set}"),
+        ("position", "none" if drive.set is None else f"{'several' if drive.position is None else drive.position} of set {drive.set}"),
         ("state", state),
         ("size", format_size(drive.total_bytes)),
         ("free", format_size(drive.free_bytes)),
@@ -114,14 +120,13 @@ def describe_rebuild(drive: api.DriveInfo) -> WorkLeft:
 def print_drive_retirement(plan: api.DriveRetirement) -> None:
     """Prints what `drive retire` is about to do."""
     old, name = plan.old, name_drive(plan.old)
-    if plan.drive is None:
-        paragraph(f"{name} is not in a set, so it is removed from node {old.node_name} at once")
-    elif plan.has_begun:
-        paragraph(f"drive {plan.drive[:8]} is already taking over from {name}")
+    if plan.has_begun:
+        paragraph(f"{name} is already being retired")
+    elif not plan.moves:
+        paragraph(f"{name} holds no objects, so it is removed from node {old.node_name} at once")
     else:
         paragraph(
-            f"position {old.position} of set {old.set} moves from {name} to the free drive {plan.drive[:8]} of node "
-            f"{plan.node_name}. The old drive serves its data until the new one has all of it."
+            f"The data of {name} moves to the other drives. It serves that data until they have all of it."
         )
 
 
@@ -129,10 +134,12 @@ def print_node_retirement(name: str, plans: list[NodeRetirement]) -> None:
     """Prints what `node retire` is about to do. There is one plan for each node that the name stands for."""
     count = sum(plan.positions for plan in plans)
     paragraph(
-        f"Node {name} has {plural(count, 'position')} to move to free drives of other nodes, one at a time."
+        f"The data of node {name} moves to the other nodes."
+        if count
+        else f"Node {name} holds no objects."
     )
     degraded = {one.set_id: one for plan in plans for one in plan.degraded_sets}
     for one in degraded.values():
         paragraph(_describe_risk(one.set_id, one.tolerates, one.tolerates_then))
     if count and not degraded:
-        paragraph("Its drives serve their data until the new ones have all of it.")
+        paragraph("Its drives serve their data until the others have all of it.")

@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from cli.output.console import paragraph, print_warning, table
-from cli.output.text import format_time, plural
+from cli.output.console import paragraph, table
+from cli.output.text import format_time
 from cluster.admin.api import layout as api
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.nodes import NodeInfo
@@ -52,71 +52,26 @@ def print_layout(layout: api.LayoutInfo) -> None:
     """Prints the output of `layout show`."""
     paragraph(f"cluster {layout.cluster}   layout epoch {layout.epoch}   code {layout.code}")
     cells = [
-        (row.set, row.pool or "-", row.code, _set_state(row), _count_by_node(row.positions))
-        for row in layout.sets
+        (row.set, row.code, _set_state(row), _count_by_node(row.positions)) for row in layout.sets
     ]
-    table(("set", "pool", "code", "state", "drives on nodes"), cells)
+    table(("set", "code", "state", "drives on nodes"), cells)
     changing = ", and is being changed" if layout.is_system_changing else ""
     paragraph(f"the system set is on {_count_by_node(layout.system)}{changing}")
-    for row in layout.free_drives:
-        if row.drives is None:
-            paragraph(f"node {row.node_name} does not answer: its free drives are not known")
-        elif row.drives:
-            paragraph(f"free drives on node {row.node_name}: {len(row.drives)}")
+    if layout.unused_drives:
+        paragraph(f"drives that hold no objects are on {_count_by_node(layout.unused_drives)}")
 
 
 def _set_state(row: api.SetInfo) -> str:
-    if all(position.votes and position.is_complete for position in row.positions):
-        return "complete" if row.is_used else "unused"
-    return "rebuilding"
+    if not all(position.votes for position in row.positions):
+        return "rebuilding"
+    if row.moves:
+        return f"filling drives ({row.moves:,} steps left)"
+    return "complete" if row.is_used else "unused"
 
 
 def _count_by_node(drives: Sequence[api.DriveLocation]) -> str:
     counts = Counter(drive.node_name for drive in drives)
     return ", ".join(f"{node} ({count})" if count > 1 else node for node, count in counts.items())
-
-
-def print_auto_growth(_: api.AutoGrowth) -> None:
-    """Prints the output of `layout auto`."""
-    paragraph("automatic growth is off: only `storectl layout apply` forms new sets")
-
-
-def print_removed_sets(done: api.RemovedSets) -> None:
-    """Prints the output of `layout remove`."""
-    for set_id in done.removed:
-        paragraph(f"set {set_id} was removed, and its drives are free")
-
-
-def print_growth_plan(plan: api.GrowthPlan) -> None:
-    """Prints the output of `layout plan`."""
-    if plan.sets:
-        option = "" if plan.is_default_code else f" --erasure {plan.code}"
-        paragraph(f"{_describe_sets(plan)} can be formed now: with `storectl layout apply{option}`")
-    else:
-        paragraph("no new set can be formed now")
-    _print_remainder(plan)
-
-
-def print_growth(done: api.GrowthPlan) -> None:
-    """Prints the output of `layout apply`."""
-    if done.sets:
-        paragraph(f"{_describe_sets(done)} formed: the layout has epoch {done.epoch}")
-    else:
-        paragraph("nothing was changed: no new set can be formed now")
-    _print_remainder(done)
-
-
-def _describe_sets(plan: api.GrowthPlan) -> str:
-    drives = sum(len(row.drives or ()) for row in plan.drives)
-    return f"{plural(plan.sets, 'new set')} of {drives // plan.sets} drives ({plan.code})"
-
-
-def _print_remainder(plan: api.GrowthPlan) -> None:
-    if plan.spare_drives:
-        paragraph(f"free drives that remain as spares: {plan.spare_drives}")
-    paragraph(plan.lacking)
-    for node in plan.silent_nodes:
-        print_warning(f"node {node} does not answer: its drives are not counted")
 
 
 def print_history(rows: list[api.LayoutHistoryEntry]) -> None:

@@ -2,7 +2,7 @@
 
 import signal
 import socket
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 
@@ -21,7 +21,7 @@ from cluster.admin.service import execute_in_storage
 from cluster.base.supervision import keep_all_running
 from cluster.membership.monitor import PeerChanged
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel, GatewayTransport
-from cluster.node.gateways.core import AskStorage, GatewayCore
+from cluster.node.gateways.core import GatewayCore
 from cluster.node.gateways.messages import (
     AnswerChallenge,
     CheckHealth,
@@ -123,7 +123,7 @@ class _Gateway:
             nursery = await stack.enter_async_context(trio.open_nursery())
             stack.callback(nursery.cancel_scope.cancel)
             core = self._core = GatewayCore(
-                state, ask_storage=self._ask, transport=transport, runtime=self._machine, nursery=nursery,
+                state, transport=transport, runtime=self._machine, nursery=nursery,
                 settings=core_settings(shared.for_process(config), shared.write_locks),
                 writes=WriteCounts(state.node, shared.write_counters),
             )  # fmt: skip
@@ -232,7 +232,9 @@ def _peer_credentials(
 class _ForwardedHealth:
     """An s3.http.health.Health that forwards the checks to the storage process."""
 
-    def __init__(self, ask: AskStorage, core: GatewayCore) -> None:
+    def __init__(
+        self, ask: Callable[[GatewayRequest], Awaitable[StorageReply]], core: GatewayCore
+    ) -> None:
         self._ask, self.describe_faults = ask, core.describe_faults
 
     async def ready(self) -> tuple[bool, str]:

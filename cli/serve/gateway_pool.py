@@ -14,13 +14,11 @@ from cli.serve.machine import Machine
 from cli.serve.shared_state import SharedState
 from cli.serve.supervisor import GATEWAY_EXIT, START_GATEWAY, describe_exit
 from cluster.admin.service import AdminService
-from cluster.base.errors import UnavailableError
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import keep_running
 from cluster.drives.drive import ANSWERING
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
 from cluster.node.gateways.messages import (
-    AnswerChallenge,
     CheckHealth,
     ExecuteAdmin,
     GatewayReport,
@@ -232,13 +230,5 @@ class GatewayPool:
             return StorageReply(*await getattr(self._health, request.name)())
         if isinstance(request, ExecuteAdmin):
             return await self._service.answer_gateway(request)
-        core = self._node.core
-        if isinstance(request, AnswerChallenge):
-            claim = await core.copies.claim(request.challenge)
-            return StorageReply(ok=True, response=CLAIMS.encode(claim))
-        try:
-            await core.store.context.use_sets(request.set_ids)
-        except UnavailableError as error:
-            return StorageReply(ok=False, reason=str(error))
-        await core.gateways.sync()  # distributes the new layout
-        return StorageReply(ok=True)
+        claim = await self._node.core.copies.claim(request.challenge)
+        return StorageReply(ok=True, response=CLAIMS.encode(claim))

@@ -42,7 +42,7 @@ async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
         for name, size in found.items():
             sizes[name] = sizes[name] + size if name in sizes else size
 
-    await run_together(*(partial(measure, one.set_id) for one in core.layout.sets if one.is_used))
+    await run_together(*(partial(measure, set_id) for set_id in core.layout.used_sets))
     overflows = {
         name: overflow
         for name, overflow in (await overflow_counts(core.table).read()).items()

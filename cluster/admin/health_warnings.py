@@ -8,6 +8,7 @@ import trio
 from cluster.admin.api.status import QueueReport, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
+from cluster.admin.known_drives import list_named_drives
 from cluster.drives.drive import FULL, DriveState, DriveStatus
 from cluster.layout.document import EXCLUDED, REMOVED
 from cluster.layout.names import node_names
@@ -40,6 +41,11 @@ def list_warnings(
         for one in sets
         if one.is_full
     ]
+    if (refused := core.rebalancer.refusal) is not None:
+        ids = ", ".join(drive.hex()[:8] for drive in refused.drives)
+        warnings.append(
+            f"the data of these drives cannot be rebuilt on the others: {ids}. {refused.reason}"
+        )
     if layout.turned_off:
         warnings.append(
             f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "
@@ -59,7 +65,7 @@ def list_warnings(
     warnings += list_recovery_warnings(layout, core.describe_lost_quorum())
     down, gone = core.layout_drives.find_down(), core.layout_drives.find_dropped()
     warnings += list_stall_warnings(layout, down, gone)
-    if any(layout.code_of(one.set_id).m == 0 for one in layout.sets):
+    if any(layout.code_of(one.set_id).m == 0 for one in layout.partitions):
         warnings.append("this layout has no parity: the loss of any drive loses data")
     elif len({layout.machines[entry.node] for entry in layout.nodes}) == 1:
         warnings.append("all drives are on one node: the store is down whenever this machine is")
@@ -102,16 +108,17 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
 def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
     """Yields a warning for each drive that is not active although its node is up."""
     names = node_names(core.layout.nodes)
-    hosts = {ref.drive: ref.node for ref in core.layout.all_drives()}
+    hosts = {ref.drive: ref.node for ref in list_named_drives(core.layout)}
+    placed = {position.drive for one in core.layout.partitions for position in one.positions}
     may_have_failed = False
     for drive in drives:
         host = hosts.get(drive.drive, core.me)
-        is_spare = drive.drive not in hosts and drive.state is DriveState.REBUILDING
-        if not drive.reason or is_spare or not core.is_up(host):
+        is_unused = drive.drive not in placed and drive.state is DriveState.REBUILDING
+        if not drive.reason or is_unused or not core.is_up(host):
             continue
         line = drive.reason if drive.path in drive.reason else f"{drive.path}: {drive.reason}"
         yield line if host == core.me or names[host] in line else f"{names[host]}: {line}"
-        if drive.drive in hosts and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
+        if drive.drive in placed and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
             may_have_failed = True
     if may_have_failed:
         yield "if a disk has failed permanently, mount an empty one at its path and run `storectl drive replace`"

@@ -16,7 +16,7 @@ from cluster.admin.replacement import plan_replacement, start_replacement
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.node.running import Node
-from cluster.topology.changes.positions import position_at
+from cluster.topology.changes.positions import find_positions, position_at
 
 _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 86_400.0  # a disk that corrupts its data more often needs an operator
@@ -56,8 +56,10 @@ class IndexRenewal:
             return  # another disk is mounted there: the operator decides what becomes of it
         if position_at(self._node.layout, planned.position).recovery == "lost":
             return  # a forced recovery has given it up, and `storectl salvage` may still need its index
-        members = self._node.table.members_of(planned.position.set_id)
-        if members.electorate.read.is_lost(members.unable()) or self._node.layout.takes_back(drive):
+        positions = find_positions(self._node.layout, drive)
+        members = [self._node.table.members_of(one.partition) for one in positions]
+        is_lost = any(one.electorate.read.is_lost(one.unable()) for one in members)
+        if is_lost or self._node.layout.takes_back(drive):
             return  # its index may have the last copy of some rows, which a forced recovery needs
         new = await start_replacement(self._node, planned)
         self._renewed[path] = trio.current_time()

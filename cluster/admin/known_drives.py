@@ -15,7 +15,7 @@ from cluster.layout.names import node_names, with_node_names
 from cluster.node.core import ask_status
 from cluster.node.running import Node
 from cluster.state.locations import is_url, parse_location
-from cluster.topology.changes.positions import PositionRef, position_at
+from cluster.topology.changes.positions import PositionRef
 
 # A drive without a position is a spare ("free"), is about to get a position, or is handing its position over.
 Role: TypeAlias = Literal["placed", "free", "coming", "leaving"]
@@ -38,13 +38,18 @@ class KnownDrive(msgspec.Struct, frozen=True, kw_only=True):
         return f"drive {self.ref.drive.hex()[:8]}{path}"
 
 
+def list_named_drives(layout: Layout) -> list[DriveRef]:
+    """Returns all drives that a layout names, including those that hold nothing. Some occur twice."""
+    return [*layout.all_drives(), *(entry.ref for entry in layout.drives)]
+
+
 async def known_drives(node: Node) -> list[KnownDrive]:
     """Returns all drives of the cluster, beginning with those that have a position, in the order of the layout.
 
     It waits up to ten seconds for drives that do not answer.
     """
     core, layout = node.core, node.layout
-    in_layout = {ref.drive: ref for ref in layout.all_drives()}
+    in_layout = {ref.drive: ref for ref in list_named_drives(layout)}
     statuses = {
         in_layout.get(status.drive) or DriveRef(status.drive, core.me): status
         for status in await core.drive_statuses()
@@ -54,7 +59,12 @@ async def known_drives(node: Node) -> list[KnownDrive]:
     def find_others() -> set[DriveRef]:
         free, dropped = core.layout_drives.free_drives(), core.layout_drives.find_dropped()
         refs = {DriveRef(drive, peer) for peer in free.keys() - {core.me} for drive in free[peer]}
-        return refs | {ref for ref in in_layout.values() if ref.drive not in dropped}
+        # A retired drive that holds nothing is shown only as long as its node reports it.
+        kept = (
+            *layout.all_drives(),
+            *(one.ref for one in layout.drives if one.state != "retiring"),
+        )
+        return refs | {ref for ref in kept if ref.drive not in dropped}
 
     async def ask(ref: DriveRef) -> None:
         statuses[ref] = await ask_status(core.layout_drives.drive(ref))
@@ -71,9 +81,9 @@ async def known_drives(node: Node) -> list[KnownDrive]:
 def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list[KnownDrive]:
     roles: dict[DriveId, Role] = {ref.drive: "leaving" for ref in layout.all_drives()}
     positions, names = dict[DriveId, PositionRef](), node_names(layout.nodes)
-    for erasure_set in layout.sets:
-        for number, position in enumerate(erasure_set.positions):
-            positions[position.drive] = PositionRef(erasure_set.set_id, number)
+    for partition in layout.partitions:
+        for number, position in enumerate(partition.positions):
+            positions.setdefault(position.drive, PositionRef(partition.id, number))
             if position.learner is not None:
                 roles[position.learner.drive] = "coming"
     return [
@@ -87,7 +97,7 @@ def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list
 
 def describe_drives(node: Node, layout: Layout, statuses: Sequence[DriveStatus]) -> list[DriveInfo]:
     """Describes the drives that `Core.drive_statuses` has returned for a layout."""
-    hosts = {ref.drive: ref.node for ref in layout.all_drives()}
+    hosts = {ref.drive: ref.node for ref in list_named_drives(layout)}
     by_ref = {DriveRef(one.drive, hosts.get(one.drive, node.core.me)): one for one in statuses}
     return [describe_drive(layout, drive) for drive in _assign_roles(layout, by_ref)]
 
@@ -95,13 +105,15 @@ def describe_drives(node: Node, layout: Layout, statuses: Sequence[DriveStatus])
 def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
     """Describes a drive for operators."""
     status, usage, scrub, at = drive.status, drive.status.usage, drive.status.scrub, drive.position
-    position = position_at(layout, at) if at is not None and layout.find_set(at.set_id) else None
+    held = [one.positions[number] for one, number in layout.positions_of(drive.ref.drive)]
+    held = [one for one in held if one.drive == drive.ref.drive]
+    listed = layout.entries.get(drive.ref.drive)
     state: str = status.state.value
     if drive.role in {"coming", "leaving"}:
         state = drive.role
-    elif position is not None and position.recovery == "lost":
+    elif any(one.recovery == "lost" for one in held):
         state = "lost"
-    elif position is None and status.state is DriveState.REBUILDING:
+    elif not held and status.state is DriveState.REBUILDING:
         state = "free"
     return DriveInfo(
         drive=drive.ref.drive.hex(),
@@ -110,12 +122,14 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         machine=layout.machines[drive.ref.node],
         path=status.path,
         set=at.set_id if at is not None else None,
-        position=at.position if at is not None else None,
+        position=at.position if at is not None and len(held) < 2 else None,
         state=state,
         reason=with_node_names(layout, status.reason) if state != "free" else "",
-        votes=position is not None and position.voting,
-        is_complete=position is not None and position.data_complete,
-        is_retiring=position is not None and position.learner is not None,
+        votes=bool(held) and all(one.voting for one in held),
+        is_complete=bool(held) and all(one.data_complete for one in held),
+        is_retiring=listed.state == "retiring"
+        if listed is not None
+        else any(one.learner for one in held),
         total_bytes=usage.total if usage is not None and usage.total else None,
         used_bytes=usage.total - usage.free if usage is not None else None,
         free_bytes=usage.free if usage is not None and usage.total else None,
@@ -174,16 +188,3 @@ def most_used(drives: Sequence[KnownDrive], set_id: int) -> int:
         if one.position is not None and one.position.set_id == set_id and one.status.usage
     ]
     return max((usage.total - usage.free for usage in usages), default=0)
-
-
-def large_enough_spares(
-    layout: Layout, drives: Sequence[KnownDrive], set_id: int
-) -> dict[NodeId, list[DriveId]]:
-    """Returns the spare drives that are large enough for a set, by node."""
-    least, found = most_used(drives, set_id), dict[NodeId, list[DriveId]]()
-    active = {entry.node for entry in layout.nodes if entry.state == "active"}
-    for one in drives:
-        usage = one.status.usage
-        if one.role == "free" and one.ref.node in active and usage and not 0 < usage.total < least:
-            found.setdefault(one.ref.node, []).append(one.ref.drive)
-    return found

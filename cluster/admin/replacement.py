@@ -15,22 +15,22 @@ from cluster.admin.known_drives import (
     KnownDrive,
     find_known_drive,
     known_drives,
-    large_enough_spares,
     most_used,
 )
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING
-from cluster.layout.document import SYSTEM, DriveRef, Layout
+from cluster.layout.document import SYSTEM, DriveEntry, DriveRef, Layout
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
+from cluster.topology.changes.drive_list import replace_everywhere
 from cluster.topology.changes.positions import (
     PositionRef,
     begin_replacement,
-    find_position,
+    find_positions,
     position_at,
 )
-from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
 
 _ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that has yet to be formatted
@@ -123,8 +123,15 @@ def _assign_position(
     force: bool,
     accept_data_loss: bool,
 ) -> Layout:
-    if find_position(layout, old) != at:
+    if at not in find_positions(layout, old):
         raise ConfigError(f"drive {old.hex()[:8]} has been replaced in the meantime")
+    if layout.feature_level >= SECOND_LEVEL:
+        # The new drive is measured soon. Until then, it counts as large as the old one.
+        listed = layout.entries.get(new.drive) or layout.entries.get(old)
+        entry = DriveEntry(new.drive, new.node, listed.capacity if listed is not None else 1)
+        return replace_everywhere(
+            layout, old, entry, force=force, accept_data_loss=accept_data_loss
+        )
     return begin_replacement(layout, at, new, force=force, accept_data_loss=accept_data_loss)
 
 
@@ -153,15 +160,8 @@ async def _choose_new(
             if new:
                 raise
             why = str(error)
-    assert failed.position is not None
-    large_enough = large_enough_spares(node.layout, drives, failed.position.set_id)
-    unused = await node.core.healing.growth.choose_fresh(large_enough)
-    chosen = choose_successors(node.layout, [failed.ref.drive], unused).chosen
-    for one in spares:
-        if one.ref in chosen.values():
-            return None, one
     raise ConfigError(
-        f"{failed.name} cannot be replaced, because there is no spare drive and {why}. Mount an empty disk, and run "
+        f"{failed.name} cannot be replaced, because {why}. Mount an empty disk, and run "
         f"`storectl drive replace {failed.ref.drive.hex()[:8]} DIRECTORY`; add --node if the disk is on another node"
     )
 

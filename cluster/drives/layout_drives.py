@@ -3,19 +3,19 @@
 from collections.abc import Callable, Mapping, Sequence
 
 from cluster.base.errors import UnavailableError
-from cluster.base.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.drives.drive import ANSWERING, Drive, DriveState, DriveStatus
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import RemoteNode
 from cluster.drives.slots.absent_drive import AbsentDrive
 from cluster.drives.slots.lost_drive import LostDrive
 from cluster.drives.succeeding_drive import SucceedingDrive
-from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout
+from cluster.layout.document import SYSTEM, DriveRef, Layout, Partition, set_of
 from cluster.layout.votes import voters_of
 
 
 class LayoutDrives:
-    """A cache of each set's drives. A change builds new lists, so requests in flight keep using the old ones."""
+    """A cache of each partition's drives. A change builds new lists, so requests in flight keep using the old ones."""
 
     def __init__(
         self,
@@ -32,35 +32,46 @@ class LayoutDrives:
         self._make_remote = make_remote
         self._me, self._layout, self._own, self._peer = me, layout, own, peer
         self._made_for: tuple[Layout, Mapping[DriveId, Drive]] | None = None
-        self._lists: dict[int, Sequence[Drive]] = {}
+        self._lists: dict[PartitionId, Sequence[Drive]] = {}
+        self._positions: dict[PartitionId, Sequence[Drive]] = {}
         self._lost: set[DriveId] = set()
 
-    def drives_of(self, set_id: int) -> Sequence[Drive]:
-        """Returns the drives of a set by position or, for the system set, in the order of its voters.
+    def members_of(self, partition: PartitionId) -> Sequence[Drive]:
+        """Returns the drives that accept the states of a partition or of the system set, as in `Voters.refs`.
 
-        Raises UnavailableError if the set is not in this node's layout yet.
+        Raises UnavailableError if the partition is not in this node's layout yet.
         """
         layout = self._refresh()
-        drives = self._lists.get(set_id)
+        drives = self._lists.get(partition)
         if drives is None:
             try:
-                refs = voters_of(layout, set_id).refs
+                refs = voters_of(layout, partition).refs
             except KeyError:
-                raise UnavailableError(f"set {set_id} is not known here yet") from None
-            drives = [self._find(ref, set_id, index) for index, ref in enumerate(refs)]
-            if set_id != SYSTEM:
-                drives = self._join_former(layout.erasure_set(set_id), drives)
-            self._lists[set_id] = drives
+                raise UnavailableError(f"set {set_of(partition)} is not known here yet") from None
+            drives = [self._find(ref, set_of(partition), index) for index, ref in enumerate(refs)]
+            self._lists[partition] = drives
         return drives
 
-    def _join_former(self, erasure_set: ErasureSet, drives: list[Drive]) -> list[Drive]:
+    def drives_of(self, partition: PartitionId) -> Sequence[Drive]:
+        """Returns the drives that hold the shards of a partition, by position. Raises as `members_of` does."""
+        members = self.members_of(partition)
+        drives = self._positions.get(partition)
+        if drives is None:
+            drives = self._positions[partition] = (
+                members
+                if partition == SYSTEM
+                else self._join_former(self._layout().partition(partition), members)
+            )
+        return drives
+
+    def _join_former(self, partition: Partition, drives: Sequence[Drive]) -> list[Drive]:
         """Wraps each drive that may still lack shards, so that reads fall back to its predecessor."""
         return [
-            SucceedingDrive(drive, self._find(position.previous, erasure_set.set_id, index))
+            SucceedingDrive(drive, self._find(position.previous, partition.set_id, index))
             if position.previous is not None and not position.data_complete
             else drive
             for index, (position, drive) in enumerate(
-                zip(erasure_set.positions, drives, strict=True)
+                zip(partition.positions, drives, strict=False)
             )
         ]
 
@@ -87,10 +98,10 @@ class LayoutDrives:
 
     def find_dropped(self) -> set[DriveId]:
         """Returns the drives of the layout that their nodes are known to have removed permanently."""
-        own, me = self._own(), self._me
+        own, me, layout = self._own(), self._me, self._layout()
         return {
             ref.drive
-            for ref in self._layout().all_drives()
+            for ref in (*layout.all_drives(), *(entry.ref for entry in layout.drives))
             if (
                 ref.drive not in own
                 if ref.node == me
@@ -104,6 +115,7 @@ class LayoutDrives:
         if made_for is None or made_for[0] is not layout or made_for[1] is not own:
             self._made_for = layout, own
             self._lists.clear()
+            self._positions.clear()
             self._lost = layout.given_up
         return layout
 

@@ -20,7 +20,7 @@ class SucceedingDrive:
     """A Drive that reads shards from its predecessor when it cannot supply them itself."""
 
     def __init__(self, drive: Drive, former: Drive) -> None:
-        self._drive, self._former = drive, former
+        self._drive, self.former = drive, former
         self.submit = drive.submit
         self.open_stage = drive.open_stage
         self.report_bad_shard = drive.report_bad_shard
@@ -60,9 +60,9 @@ class SucceedingDrive:
         try:
             return await read(self._drive)
         except DriveError:
-            if self._former.state in ANSWERING:
+            if self.former.state in ANSWERING:
                 with suppress(DriveError):
-                    return await read(self._former)
+                    return await read(self.former)
             raise
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:

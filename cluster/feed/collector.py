@@ -1,6 +1,6 @@
 """Decides when a node moves the changes of a set from their records to their queues.
 
-The set's leader is the node of its first voting drive. That drive reports each state with changes when it learns that
+A partition's leader is the node of its first voting drive. That drive reports each state with changes when it learns that
 the state is chosen, so the leader neither polls nor reads. A change can escape this, for example if a LEARN is lost or
 the leader dies. Each node therefore also takes up the changes that have stayed in the outbox of one of its own drives
 for too long. A chosen change is on a majority of the drives, so some node always does.
@@ -15,7 +15,7 @@ import trio
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError
-from cluster.base.ids import RowKey
+from cluster.base.ids import PartitionId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.feed.model import FeedSettings
@@ -37,7 +37,8 @@ class ChangeCollector:
     def __init__(self, table: Table, set_id: int, settings: FeedSettings) -> None:
         self._table, self._set_id, self._settings = table, set_id, settings
         self._ready: dict[RowKey, ChosenChanges] = {}
-        self._overdue: dict[Outbox, float] = {}  # to be searched, each for changes of this age
+        # To be searched, each for the changes of these partitions that have this age.
+        self._overdue: dict[Outbox, dict[PartitionId, float]] = {}
         # A write may bring back changes that it read before they were dropped. This avoids most such duplicates.
         self._queued: SizedCache[RowKey, Ballot] = SizedCache(_QUEUED_BYTES)
         self._woken, self._pause = trio.Event(), trio.CancelScope()
@@ -51,9 +52,10 @@ class ChangeCollector:
             self._pause.cancel()  # every write of the key carries them
         self._woken.set()
 
-    def search(self, outbox: Outbox, seconds: float) -> None:
-        """Requests that the changes in an outbox that are at least this old be collected."""
-        self._overdue[outbox] = min(seconds, self._overdue.get(outbox, math.inf))
+    def search(self, outbox: Outbox, ages: Mapping[PartitionId, float]) -> None:
+        """Requests that the changes in an outbox be collected that are at least as many seconds old as `ages` says."""
+        known = self._overdue.setdefault(outbox, {})
+        known |= {key: min(age, known.get(key, math.inf)) for key, age in ages.items()}
         self._woken.set()
 
     async def run(self) -> None:
@@ -65,9 +67,9 @@ class ChangeCollector:
             with suppress(ClusterError):
                 await self._queue_ready()
             overdue, self._overdue = self._overdue, {}
-            for outbox, seconds in overdue.items():
+            for outbox, ages in overdue.items():
                 with suppress(ClusterError, DriveError, trio.TooSlowError):
-                    await self._search(outbox, seconds)
+                    await self._search(outbox, ages)
             with self._pause:
                 await trio.sleep_forever()
 
@@ -75,13 +77,20 @@ class ChangeCollector:
         ready, self._ready = self._ready, {}
         await self._queue(ready)
 
-    async def _search(self, outbox: Outbox, seconds: float) -> None:
-        until_ms = self._table.clock.tick().hlc - 1000 * seconds if seconds else math.inf
+    async def _search(self, outbox: Outbox, ages: Mapping[PartitionId, float]) -> None:
+        now_ms = self._table.clock.tick().hlc
+        until_ms = {key: now_ms - 1000 * age if age else math.inf for key, age in ages.items()}
         cursor: RowKey | None = AFTER_SYSTEM
         while cursor is not None:
             with trio.fail_after(_DRIVE_SECONDS):
                 page, cursor = await outbox.read(cursor, OUTBOX_PAGE_ROWS)
-            overdue = [copy for copy in page if _has_change_until(copy, until_ms)]
+            overdue = [
+                copy
+                for copy in page
+                if _has_change_until(
+                    copy, until_ms.get(outbox.partition_of(copy.row, copy.flags), -1)
+                )
+            ]
             if overdue:
                 await self._queue_overdue(overdue)
                 await self._queue_ready()  # a long search must not let a hot key grow

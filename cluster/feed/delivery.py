@@ -59,7 +59,10 @@ def _earlier(row: RowKey | None, other: RowKey | None) -> RowKey | None:
 
 
 class SetDelivery:
-    """Delivers the changes of one set to one consumer, from `run` until `stop`."""
+    """Delivers the changes of one set to one consumer, from `run` until `stop`.
+
+    It serves the queues for whose rows `is_leader` returns True.
+    """
 
     def __init__(
         self,
@@ -68,7 +71,7 @@ class SetDelivery:
         consumer: FeedConsumer,
         settings: FeedSettings,
         emit: Emit,
-        is_leader: Callable[[], bool],
+        is_leader: Callable[[RowKey], bool],
     ) -> None:
         self._table, self._set_id, self._consumer = table, set_id, consumer
         self._settings, self._emit, self._is_leader = settings, emit, is_leader
@@ -118,6 +121,8 @@ class SetDelivery:
         self._is_used.set()
         progress = self._queues.get(subscriber)
         if progress is None:
+            if not self._is_leader(row):
+                return
             progress = self._queues[subscriber] = _Progress()
             queue = ChangeQueue(self._table, self._set_id, subscriber)
             self._nursery.start_soon(self._serve, queue, progress)
@@ -167,7 +172,7 @@ class SetDelivery:
         async def attempt() -> None:
             with suppress(ClusterError, SubscriberUnavailableError):
                 segments, following = await queue.read(start, skips_deferred=not is_retry)
-                if self._is_leader():
+                if self._is_leader(queue.first_row):
                     await self._offer(queue, progress, segments)
                     done.append(following)
 

@@ -89,7 +89,11 @@ def queue_limits(
     layout: Layout, drives: Sequence[DriveStatus], settings: FeedSettings
 ) -> dict[int, int]:
     """Returns for each set how many bytes its queues may take on each of its drives. Pure."""
-    set_counts = Counter(position.drive for one in layout.sets for position in one.positions)
+    holders = {
+        set_id: {position.drive for one in partitions for position in one.positions}
+        for set_id, partitions in layout.by_set.items()
+    }
+    set_counts = Counter(drive for drives in holders.values() for drive in drives)
     limits = {
         one.drive: int(one.usage.total * settings.max_queue_ratio) // set_counts[one.drive]
         for one in divide_shared_space([one for one in drives if one.drive in set_counts])
@@ -97,8 +101,8 @@ def queue_limits(
     }
     most = settings.max_queue_bytes
     return {
-        one.set_id: min(most, *(limits.get(position.drive, most) for position in one.positions))
-        for one in layout.sets
+        set_id: min(most, *(limits.get(drive, most) for drive in drives))
+        for set_id, drives in holders.items()
     }
 
 

@@ -13,12 +13,13 @@ import msgspec
 import trio
 
 from cluster.base.clock import Ballot
-from cluster.base.errors import QuorumError, StaleBucketError
+from cluster.base.errors import StaleBucketError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import run_for_each
 from cluster.feed.model import ObjectChange, address_change
 from cluster.feed.queues import ChangeQueue
+from cluster.metadata.fan_out import group_by_drives
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.anti_entropy import RowAt
 from cluster.register.changes import DropChanges
@@ -60,9 +61,11 @@ async def queue_changes(table: Table, set_id: int, rows: Mapping[RowKey, ChosenC
     await run_for_each(list(queues), append, _AT_ONCE)
     named = [RowAt(row, chosen.ballot) for row, chosen in rows.items()]
     for at in range(0, len(named), _DROPS_AT_ONCE):
-        drop = DropChanges(rows=named[at : at + _DROPS_AT_ONCE])
-        for drive in table.members_of(set_id).drives:
-            drive.submit(drop, ignore_reply)
+        some = named[at : at + _DROPS_AT_ONCE]
+        for drives, held in group_by_drives(table, set_id, some):
+            drop = DropChanges(rows=held)
+            for drive in drives:
+                drive.submit(drop, ignore_reply)
 
 
 async def read_changes(
@@ -91,19 +94,17 @@ async def scan_outboxes(
     Each change that was chosen before the call is either in its queues or in one of these copies. Raises QuorumError.
     """
     try:
-        query = await table.query(set_id, partial(_scan_request, start, stop))
+        query = await table.query_set(set_id, partial(_scan_request, set_id, start, stop))
     except StaleBucketError:  # the changes of a bucket are queued before it is deleted
         following = successor(bucket_of(start))
         is_over = following is None or (stop is not None and following >= stop)
         return [], None if is_over or following is None else RowKey(following)
-    if len(query.pages) < query.needed:
-        raise QuorumError(query.needed, len(query.pages))
     pages = query.pages.values()
     end = min((page.next for page in pages if page.next is not None), default=None)
     return [one for page in pages for one in page.rows if end is None or one.row < end], end
 
 
-def _scan_request(start: RowKey, stop: RowKey | None, epoch: int) -> Scan:
+def _scan_request(set_id: int, start: RowKey, stop: RowKey | None, epoch: int, _: float) -> Scan:
     return Scan(
         start=start,
         stop=stop,
@@ -111,6 +112,7 @@ def _scan_request(start: RowKey, stop: RowKey | None, epoch: int) -> Scan:
         epoch=epoch,
         bucket_epoch=ANY_EPOCH,
         skip=Skip.NO_CHANGES,
+        set_id=set_id,
     )
 
 

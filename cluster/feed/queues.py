@@ -1,4 +1,4 @@
-"""The durable queues of subscribers. Each subscriber has one in every set, which is a range of registers.
+"""The durable queues of subscribers. Each has one in every set: a range of registers in one partition.
 
 Such a register, a segment, holds a batch of changes as its body row. It is named after its oldest change, so the first
 segment of a queue bounds the age of all others. A segment is deleted when its changes have been processed. If only some
@@ -63,6 +63,9 @@ class ChangeQueue:
     def __init__(self, table: Table, set_id: int, subscriber: str) -> None:
         self._table, self._set_id, self.subscriber = table, set_id, subscriber
         self.start = RowKey(queue_id(subscriber))
+        self.first_row = segment_row(
+            subscriber, 0, BALLOT_ZERO
+        )  # it is in the partition of all segments
 
     async def append(self, changes: Sequence[ObjectChange]) -> None:
         """Stores changes durably. After an error, some of them may have been stored."""
@@ -80,7 +83,9 @@ class ChangeQueue:
 
         With `skips_deferred`, the result may be empty before the end.
         """
-        span = Span(start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH)
+        span = Span(
+            start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH, owner=self.first_row
+        )
         found, following = await Scanner(self._table).scan([self._set_id], span, _SEGMENTS_AT_ONCE)
         segments, count = list[QueueSegment](), 0
         for item in found:

@@ -1,12 +1,14 @@
 """The change feed of a storage process, and its interface for extensions. See docs/extending.md."""
 
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from weakref import WeakKeyDictionary
 
 import attrs
 import trio
 
-from cluster.base.ids import DriveId, RowKey
+from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import Emit, keep_running
 from cluster.drives.drive import VOTING, DriveStatus
 from cluster.drives.hosted_drive import HostedDrive
@@ -17,15 +19,16 @@ from cluster.feed.limit import QueueLimiter, QueueOwner, queue_limits
 from cluster.feed.model import Deliver, FeedSettings
 from cluster.feed.queues import is_deferred
 from cluster.feed.subscribers import SubscriberQueues
-from cluster.layout.document import Layout
+from cluster.layout.document import SET_BITS, Layout, set_of
 from cluster.metadata.table import Table
 from cluster.register.keys import is_segment
+from cluster.register.partitions import partition_of
 from cluster.register.records import Register
 
 
 @attrs.define(eq=False)
 class _Serving:
-    """A consumer, and its deliveries for the sets that this node leads."""
+    """A consumer, and its deliveries for the sets in which this node leads a partition."""
 
     consumer: FeedConsumer
     nursery: trio.Nursery
@@ -35,8 +38,8 @@ class _Serving:
 class ChangeFeed(SubscriberQueues):
     """Collects changes while `run` is running, and delivers them to the consumers that `serve` has registered.
 
-    Each set has a leader that does both. Nodes determine it from their own view of the drives, so for a moment there
-    may be none, which delays changes, or two, which duplicates them.
+    Each partition has a leader that does both. Nodes determine it from their own view of the drives, so for a moment
+    there may be none, which delays changes, or two, which duplicates them.
     """
 
     def __init__(
@@ -52,7 +55,10 @@ class ChangeFeed(SubscriberQueues):
         self._own, self._drive_statuses, self._emit = own, drive_statuses, emit
         self._settings = settings if settings is not None else FeedSettings()
         self._collectors: dict[int, ChangeCollector] = {}
-        self._leading: dict[int, Outbox] = {}  # of the first voting drive, if this node has it
+        # By set: the outbox of each partition's first voting drive, if this node has it.
+        self._leading: dict[int, dict[PartitionId, Outbox]] = {}
+        # When each outbox was last searched for the changes of each set, or seen empty, in Trio's time.
+        self._searched_at = WeakKeyDictionary[Outbox, dict[int, float]]()
         self._serving: list[_Serving] = []
         self._owners: dict[str, QueueOwner] = {}
         self._limiters: dict[int, tuple[QueueLimiter, trio.CancelScope]] = {}  # of the led sets
@@ -60,8 +66,8 @@ class ChangeFeed(SubscriberQueues):
     async def serve(self, prefix: str, deliver: Deliver) -> None:
         """Delivers the changes of the subscribers whose names start with `prefix`, until cancelled.
 
-        Every node must call it, because each delivers only for the sets that it leads. `deliver` is called concurrently
-        for different subscribers and sets, and is cancelled if the node ceases to lead the set. If it raises an
+        Every node must call it, because each delivers only the queues of partitions that it leads. `deliver` is called concurrently
+        for different subscribers and sets, and is cancelled if the node ceases to lead them. If it raises an
         unexpected error, that is logged and treated like SubscriberUnavailableError.
         """
         async with trio.open_nursery() as nursery:
@@ -93,7 +99,7 @@ class ChangeFeed(SubscriberQueues):
 
     @property
     def led_share(self) -> float:
-        """The fraction of the cluster's sets that this node leads, by which a consumer can divide a common limit."""
+        """The fraction of the sets in which this node delivers, by which a consumer can divide a common limit."""
         return len(self._leading) / max(len(self._set_ids()), 1)
 
     async def run(self) -> None:
@@ -109,15 +115,15 @@ class ChangeFeed(SubscriberQueues):
                 self._resign(set_id)
             self._collectors.clear()
 
-    def _own_outboxes(self, set_id: int) -> dict[int, Outbox]:
-        """Returns the outboxes of this node's voting drives of a set, by their rank among all voting drives.
+    def _own_outboxes(self, partition: PartitionId) -> dict[int, Outbox]:
+        """Returns the outboxes of this node's voting drives of a partition, by their rank among all voting drives.
 
-        The ranks begin at another position in each set, which spreads the sets over the nodes.
+        The ranks begin at another position in each partition, which spreads the leaders over the nodes.
         """
-        members, own = self._table.members_of(set_id), self._own()
-        if not members.readers:  # a forced recovery has replaced all drives of the set
+        members, own = self._table.members_of(partition), self._own()
+        if not members.readers:  # a forced recovery has replaced all drives of the partition
             return {}
-        first = set_id % len(members.readers)
+        first = (set_of(partition) + (partition >> SET_BITS)) % len(members.readers)
         drives = [members.drives[at] for at in (*members.readers[first:], *members.readers[:first])]
         voting = (own.get(drive.drive_id) for drive in drives if drive.state in VOTING)
         return {
@@ -126,39 +132,56 @@ class ChangeFeed(SubscriberQueues):
             if drive is not None and drive.outbox is not None
         }
 
+    def _rank_outboxes(self, set_id: int) -> dict[Outbox, dict[PartitionId, int]]:
+        """Returns this node's outboxes in a set, each with its rank in each of its partitions."""
+        layout, ranks = self._layout(), dict[Outbox, dict[PartitionId, int]]()
+        places = (place for drive in self._own() for place, _ in layout.positions_of(drive))
+        for partition in dict.fromkeys(one.id for one in places if one.set_id == set_id):
+            for rank, outbox in self._own_outboxes(partition).items():
+                ranks.setdefault(outbox, {})[partition] = rank
+        return ranks
+
     def _review(self, set_id: int, nursery: trio.Nursery) -> None:
-        outboxes, settings = self._own_outboxes(set_id), self._settings
-        if outboxes and set_id not in self._collectors:
+        ranks, settings = self._rank_outboxes(set_id), self._settings
+        if ranks and set_id not in self._collectors:
             collector = self._collectors[set_id] = ChangeCollector(self._table, set_id, settings)
             nursery.start_soon(
                 partial(keep_running, collector.run, task="changes", emit=self._emit)
             )
-        is_new_leader = outboxes.get(0) is not self._leading.get(set_id)
-        if is_new_leader:
+        before = self._leading.get(set_id, {})
+        led = {
+            key: outbox for outbox, some in ranks.items() for key, rank in some.items() if not rank
+        }
+        if led != before:
             self._resign(set_id)
-            if 0 in outboxes:
-                self._lead(set_id, outboxes[0])
+            if led:
+                self._lead(set_id, led)
                 self._start_limiter(set_id, nursery)
         now = trio.current_time()
-        for rank, outbox in outboxes.items():
-            seconds = settings.overdue_seconds + rank * settings.standby_seconds
+        for outbox, some in ranks.items():
+            ages = {
+                key: settings.overdue_seconds + rank * settings.standby_seconds
+                for key, rank in some.items()
+            }
+            searched_at = self._searched_at.setdefault(outbox, {})
             if outbox.is_empty:
-                outbox.searched_at = now
-            elif is_new_leader and not rank:
-                self._collectors[set_id].search(outbox, 0)
-            elif now >= outbox.searched_at + seconds / 2:
-                outbox.searched_at = now
-                self._collectors[set_id].search(outbox, seconds)
+                searched_at[set_id] = now
+            elif new := [key for key in some if led.get(key) is outbox is not before.get(key)]:
+                self._collectors[set_id].search(outbox, dict.fromkeys(new, 0))
+            elif now >= searched_at.get(set_id, -math.inf) + min(ages.values()) / 2:
+                searched_at[set_id] = now
+                self._collectors[set_id].search(outbox, ages)
 
-    def _lead(self, set_id: int, outbox: Outbox) -> None:
-        self._leading[set_id] = outbox
-        outbox.on_chosen = partial(self._on_chosen, set_id)
+    def _lead(self, set_id: int, outboxes: dict[PartitionId, Outbox]) -> None:
+        self._leading[set_id] = outboxes
+        for outbox in outboxes.values():
+            outbox.on_chosen = partial(self._on_chosen, outbox)
         for serving in self._serving:
             self._start_delivery(serving, set_id)
 
     def _resign(self, set_id: int) -> None:
         if set_id in self._leading:
-            self._leading.pop(set_id).on_chosen = None
+            del self._leading[set_id]
             self._limiters.pop(set_id)[1].cancel()
             for serving in self._serving:
                 serving.deliveries.pop(set_id).stop()
@@ -192,11 +215,16 @@ class ChangeFeed(SubscriberQueues):
             serving.consumer,
             self._settings,
             self._emit,
-            lambda: 0 in self._own_outboxes(set_id),
+            lambda row: 0 in self._own_outboxes(partition_of(self._layout().masks, set_id, row)),
         )
         serving.nursery.start_soon(delivery.run)
 
-    def _on_chosen(self, set_id: int, row: RowKey, chosen: Register) -> None:
+    def _on_chosen(
+        self, outbox: Outbox, partition: PartitionId, row: RowKey, chosen: Register
+    ) -> None:
+        set_id = set_of(partition)
+        if self._leading.get(set_id, {}).get(partition) is not outbox:
+            return
         if chosen.state.changes:
             self._collectors[set_id].add_chosen(row, chosen)
         elif is_segment(row) and chosen.state.live is not None:

@@ -71,4 +71,4 @@ class SubscriberQueues:
 
     def _set_ids(self) -> tuple[int, ...]:
         """Returns the sets that can have changes. An unused set may be removed, so it must get no queue."""
-        return tuple(one.set_id for one in self._layout().sets if one.is_used)
+        return self._layout().used_sets

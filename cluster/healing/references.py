@@ -40,7 +40,7 @@ async def read_parts(
     for low, high in ((middle, stop), (first, middle)):
         cursor: RowKey | None = low
         while cursor is not None and not _has_all(found, wanted):
-            span = Span(start=cursor, stop=high, bucket_epoch=ref.bucket_epoch)
+            span = Span(start=cursor, stop=high, bucket_epoch=ref.bucket_epoch, owner=ref.row)
             rows, cursor = await Scanner(table).scan(
                 [ref.set_id], span, _SPILLS_AT_A_TIME, only_live=False
             )
@@ -76,7 +76,7 @@ async def read_open_parts(table: Table, ref: RegisterRef, state: KeyState) -> li
         cursor: RowKey | None = part_row(bucket, upload.upload_id, 0)
         stop = part_row(bucket, upload.upload_id, MAX_PART_NUMBER + 1)
         while cursor is not None:
-            span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch)
+            span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
             rows, cursor = await Scanner(table).scan([ref.set_id], span, MAX_PART_NUMBER)
             states = [row.state for row in rows if row.state is not None]
             found += [part for state in states for v in state.versions for part in v.parts]
@@ -141,7 +141,7 @@ async def _fence_spills(table: Table, ref: RegisterRef) -> None:
     cursor: RowKey | None
     cursor, stop = spills_from(ref.row)
     while cursor is not None:
-        span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch)
+        span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
         rows, cursor = await Scanner(table).scan(
             [ref.set_id], span, _SPILLS_AT_A_TIME, only_live=False
         )

@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import ClusterError, CorruptError
-from cluster.base.ids import RowKey
+from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
+from cluster.layout.document import SYSTEM
 from cluster.metadata.queries import ask_each, ask_one
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import (
@@ -37,7 +38,9 @@ from cluster.register.messages import (
     Request,
     StaleBucket,
 )
+from cluster.register.partitions import partition_of
 from cluster.register.records import BodyId, KeyState, decode_state
+from cluster.topology.changes.positions import find_positions
 
 _T = TypeVar("_T")
 
@@ -52,7 +55,24 @@ class Copier(msgspec.Struct, frozen=True):
     @property
     def epoch(self) -> int:
         """The epoch of the current layout."""
-        return self.table.members_of(self.set_id).epoch
+        return self.table.layout().epoch
+
+    def locate(self, row: RowKey) -> PartitionId:
+        """Returns the partition of a row of the set under the current layout."""
+        return partition_of(self.table.layout().masks, self.set_id, row)
+
+    def partitions_of(self, drive: DriveId) -> list[PartitionId]:
+        """Returns the partitions of the set in which a drive holds a position."""
+        if self.set_id == SYSTEM:
+            return [SYSTEM]
+        held = find_positions(self.table.layout(), drive)
+        return [one.partition for one in held if one.set_id == self.set_id]
+
+    def peers_of(self, drive: DriveId) -> list[Drive]:
+        """Returns the other drives of those partitions."""
+        members = (self.table.members_of(one).drives for one in self.partitions_of(drive))
+        peers = {peer.drive_id: peer for some in members for peer in some}
+        return [peer for peer in peers.values() if peer.drive_id != drive]
 
     async def ask(self, drive: Drive, request: Request) -> Reply | None:
         """Sends a request to a drive. Returns its reply, or None on a timeout."""
@@ -66,7 +86,9 @@ class Copier(msgspec.Struct, frozen=True):
     async def missing_rows(self, drive: Drive, limit: int) -> MissingRows | None:
         """Returns a drive's missing rows and the version that an Install needs, or None if it does not respond."""
         start, stop = span_of(self.set_id)
-        request = ListMissing(limit=limit, epoch=self.epoch, start=start, stop=stop)
+        request = ListMissing(
+            limit=limit, epoch=self.epoch, start=start, stop=stop, set_id=self.set_id
+        )
         reply = await self.ask(drive, request)
         return reply if isinstance(reply, MissingRows) else None
 
@@ -136,6 +158,7 @@ class Copier(msgspec.Struct, frozen=True):
             state=reading.state,
             chosen=True,
             bodies=reading.bodies,
+            set_id=self.set_id,
         )
 
     async def copy_from(self, source: Drive, target: Drive, row: RowKey) -> bool:
@@ -150,11 +173,12 @@ class Copier(msgspec.Struct, frozen=True):
             limit=1,
             max_bytes=self.settings.page_bytes,
             epoch=epoch,
+            set_id=self.set_id,
         )
         page = await self.ask(source, request)
         if not isinstance(page, SyncPage) or not page.rows:
             return False
-        message = make_install(page.rows[0], missing_rows.version, epoch)
+        message = make_install(page.rows[0], self.set_id, missing_rows.version, epoch)
         return message is not None and message.chosen and await self.install(target, message)
 
     async def repair(self, target: Drive, row: RowKey) -> bool:
@@ -176,9 +200,10 @@ class Copier(msgspec.Struct, frozen=True):
             base=BALLOT_ZERO,
             state=register.state,
             bodies=bodies,
+            set_id=self.set_id,
         )
         reply = await self.ask(target, again)
-        await self.ask(target, Learn(row=row, ballot=register.ballot))
+        await self.ask(target, Learn(row=row, ballot=register.ballot, set_id=self.set_id))
         # a rebuilding drive replies this even if it stored the row
         if isinstance(reply, NotVoting):
             missing_rows = await self.missing_rows(target, self.settings.rows)
@@ -204,7 +229,7 @@ class Copier(msgspec.Struct, frozen=True):
         return bodies
 
 
-def make_install(row: SyncRow, version: int, epoch: int) -> Install | None:
+def make_install(row: SyncRow, set_id: int, version: int, epoch: int) -> Install | None:
     """Builds an Install from a row of a page. Returns None if the row is corrupt or cannot be decoded."""
     if row.ballot is None:
         return None
@@ -214,7 +239,7 @@ def make_install(row: SyncRow, version: int, epoch: int) -> Install | None:
         return None
     return Install(
         row=row.row, ballot=Ballot.unpack(row.ballot), epoch=epoch, version=version, state=state,
-        chosen=bool(row.flags & CHOSEN), bodies=row.bodies,
+        chosen=bool(row.flags & CHOSEN), bodies=row.bodies, set_id=set_id,
     )  # fmt: skip
 
 

@@ -3,7 +3,7 @@
 Each loop runs bounded rounds with delays between them, because background work must not slow down client requests.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -26,26 +26,28 @@ from cluster.healing.gc.fences import (
     drop_fences,
     fences_of_live_buckets,
     find_vanished_buckets,
+    group_drives,
     mark_deleted_buckets,
 )
 from cluster.healing.rebalance.growth import ClusterGrowth
 from cluster.healing.rebalance.layout_changes import LayoutChanger
-from cluster.healing.rebalance.spares import SpareAssigner
 from cluster.healing.row_repair import Copier, for_each
-from cluster.healing.settings import HealingSettings
+from cluster.healing.settings import HealingSettings, span_of
 from cluster.layout.document import SYSTEM, DriveRef, Layout, LayoutError
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
 from cluster.objects.buckets.records import recorded_buckets
 from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
+from cluster.topology.changes.positions import find_positions
 
 _MIN_DELAY_SECONDS = 0.01
+_PEERS_PER_ROUND = 16  # that are asked for hints; a drive of a large cluster has a hundred
 _SOON_SECONDS = 0.1  # the first delay after a layout change; it then doubles
 
 
 def sets_of(layout: Layout, drive: DriveId) -> list[int]:
     """Returns the ids of the sets whose rows a drive holds, including SYSTEM."""
-    ids = [s.set_id for s in layout.sets if any(p.drive == drive for p in s.positions)]
+    ids = list(dict.fromkeys(one.set_id for one in find_positions(layout, drive)))
     if any(ref.drive == drive for ref in voters_of(layout, SYSTEM).refs):
         ids.append(SYSTEM)
     return ids
@@ -82,10 +84,11 @@ class Healing:
             me, agreement, table, layout_drives, is_routable, own, settings
         )
         self.growth = ClusterGrowth(me, agreement, table, layout_drives, is_routable, settings)
-        self.spares = SpareAssigner(agreement, table, layout_drives, self.growth, settings)
+        self._layout_drives = layout_drives
         self._scans: dict[tuple[DriveId, int], AntiEntropyScan] = {}
         self._hint_cursors: dict[tuple[DriveId, int], dict[DriveId, RowKey]] = {}
-        self._vanished: dict[int, VanishedBuckets] = {}
+        self._vanished: dict[frozenset[DriveRef], VanishedBuckets] = {}
+        self._rounds = 0  # of hinted handoff
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -94,7 +97,6 @@ class Healing:
             {
                 "change the layout": self._change_layout,
                 "growth": self.growth.run,
-                "spares": self.spares.run,
                 "refresh the layout": partial(
                     self._every, settings.layout_seconds, self._refresh_layout
                 ),
@@ -162,28 +164,27 @@ class Healing:
             set_id, drive = target
             copier = Copier(self._table, set_id, self._settings)
             cursors = self._hint_cursors.setdefault((drive.drive_id, set_id), {})
-            hints = await deliver_hints(copier, drive, self._peers(set_id, drive), cursors)
+            hints = await deliver_hints(
+                copier, drive, self._choose_peers(copier, drive, cursors), cursors
+            )
             rows = await fill_missing_rows(copier, drive)
             has_more |= rows.brought > 0 or 2 * hints.dropped > self._settings.rows
             return True
 
         voting = [(set_id, drive) for set_id, drive in self._sets() if drive.state in VOTING]
         behind = {set_id for set_id in dict(voting) if not self._is_in_sync(set_id)}
+        self._rounds += 1
         await for_each([one for one in voting if one[0] in behind], self._settings.at_once, work)
         return 0.0 if has_more else None
 
     def _is_in_sync(self, set_id: int) -> bool:
         """Returns whether this node has all drives of a set, and none of them has missed a row."""
-        own, members = self._own(), self._table.members_of(set_id).drives
+        own, members = self._own(), self._table.directory.of_set(set_id).drives
         return all(one.drive_id in own and own[one.drive_id].is_in_sync for one in members)
 
     async def _scan_rows(self) -> float | None:
-        """Continues the anti-entropy scan of each drive.
-
-        The first drive of a set purges tombstones for the whole set. The other drives wait twice as long, and so only
-        finish purges that did not reach every drive.
-        """
-        layout, pauses = self._agreement.current, []
+        """Continues the anti-entropy scan of each drive. The first drive of a partition purges its tombstones."""
+        pauses = []
         for set_id, drive in self._sets():
             if drive.state not in VOTING:
                 continue
@@ -194,9 +195,15 @@ class Healing:
                     drive.drive_id, self._settings.cleanup_seconds, self._count_outages
                 )
                 self._scans[drive.drive_id, set_id] = scan
-            is_first = self._is_first(layout, set_id, drive.drive_id)
-            after_ms = self._settings.purge_after_ms * (1 if is_first else 2)
-            pauses.append(await scan.step(copier, drive, layout, after_ms))
+            layout = self._agreement.current
+            leads = {
+                one
+                for one in copier.partitions_of(drive.drive_id)
+                if self._first_of(voters_of(layout, one).refs) == drive.drive_id
+            }
+            pauses.append(
+                await scan.step(copier, drive, layout, self._settings.purge_after_ms, leads)
+            )
         return min(pauses, default=None)
 
     async def _maintain_fences(self) -> None:
@@ -208,7 +215,7 @@ class Healing:
         for set_id, drive in self._sets():
             if set_id != SYSTEM and drive.state in VOTING:
                 copier = Copier(self._table, set_id, self._settings)
-                await copy_fences(copier, drive, self._peers(set_id, drive))
+                await copy_fences(copier, drive, self._peers(copier, drive))
                 found.append((copier, drive, await fences_of_live_buckets(copier, drive)))
         if self._agreement.current.is_gc_paused:
             return
@@ -223,32 +230,42 @@ class Healing:
 
         That call must be so long ago that the raised floor cannot refuse a proposal that is still running.
         """
-        layout = self._agreement.current
-        for set_id, drive in self._sets():
-            if set_id == SYSTEM or not self._is_first(layout, set_id, drive.drive_id):
+        layout, copier = self._agreement.current, Copier(self._table, SYSTEM, self._settings)
+        earlier, self._vanished = self._vanished, {}
+        for refs in group_drives(layout):
+            if self._first_of(refs) not in self._own():
                 continue
-            copier = Copier(self._table, set_id, self._settings)
-            found = await find_vanished_buckets(copier, layout)
-            before = self._vanished.pop(set_id, VanishedBuckets())
+            group, drives = frozenset(refs), [self._layout_drives.drive(ref) for ref in refs]
+            found = await find_vanished_buckets(copier, layout, drives)
+            before = earlier.get(group, VanishedBuckets())
             vanished = replace(before, buckets=before.buckets & found.buckets)
             if not vanished.buckets:
-                self._vanished[set_id] = found
+                self._vanished[group] = found
             elif (
                 self._table.clock.tick().hlc <= vanished.ceiling_ms + self._settings.purge_after_ms
             ):
-                self._vanished[set_id] = vanished
+                self._vanished[group] = vanished
             else:
-                await drop_fences(copier, vanished)
+                await drop_fences(copier, drives, vanished)
 
-    def _peers(self, set_id: int, drive: Drive) -> list[Drive]:
-        members = self._table.members_of(set_id).drives
-        return [d for d in members if d.drive_id != drive.drive_id and d.state in VOTING]
+    def _peers(self, copier: Copier, drive: Drive) -> list[Drive]:
+        return [peer for peer in copier.peers_of(drive.drive_id) if peer.state in VOTING]
 
-    def _is_first(self, layout: Layout, set_id: int, drive: DriveId) -> bool:
-        """Returns whether this is the first drive of the set whose node is reachable."""
-        refs: tuple[DriveRef, ...] = voters_of(layout, set_id).refs
-        routable = (ref.drive for ref in refs if self._is_routable(ref.node))
-        return next(routable, None) == drive
+    def _choose_peers(
+        self, copier: Copier, drive: Drive, cursors: Mapping[DriveId, RowKey]
+    ) -> list[Drive]:
+        """Returns the peers to ask for hints in this round: a few in turn, and those whose hints are being read."""
+        peers, (start, _) = self._peers(copier, drive), span_of(copier.set_id)
+        turns = -(-len(peers) // _PEERS_PER_ROUND)
+        return [
+            peer
+            for at, peer in enumerate(peers)
+            if at % turns == self._rounds % turns or cursors.get(peer.drive_id, start) != start
+        ]
+
+    def _first_of(self, refs: Sequence[DriveRef]) -> DriveId | None:
+        """Returns the first of these drives whose node is reachable."""
+        return next((ref.drive for ref in refs if self._is_routable(ref.node)), None)
 
     def _sets(self) -> list[tuple[int, Drive]]:
         layout = self._agreement.current

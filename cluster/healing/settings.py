@@ -2,7 +2,7 @@
 
 import attrs
 
-from cluster.base.ids import RowKey
+from cluster.base.ids import PartitionId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef
 from cluster.register.age_rule import Limits
@@ -21,17 +21,15 @@ class HealingSettings:
         page_bytes: The size limit of a page.
         at_once: How many rows are copied, or small bodies repaired, concurrently.
         layout_change_seconds: The longest interval between two steps of a layout change.
-        grow_after_seconds: How long the layout must stay the same before the system set is spread further.
-        auto_replace: Whether free drives automatically replace failed drives.
-        replace_faulty_seconds: How long a drive must be faulty before it is replaced.
-        replace_away_seconds: How long a drive must be unreachable before it is replaced.
+        grow_after_seconds: How long the drives must stay the same before data or the system set is spread further.
+        rebuild_drive_seconds: How long a drive must be out of service before it is rebuilt on the others.
+        rebuild_node_seconds: The same for the drives of a node that does not respond.
         layout_seconds: The interval at which the layout and the background settings are polled.
         catch_up_seconds: The interval between rounds that copy missed rows to this node's drives.
         cleanup_seconds: The interval between passes of the anti-entropy scan.
         gone_buckets_seconds: The interval between searches for deleted buckets that drives do not know about.
         repair_seconds: The interval between rounds over the repair queues.
         repairs_at_once: How many large bodies are repaired or moved concurrently.
-        relief_seconds: The interval between rounds that move bodies out of full sets.
         reference_seconds: The interval between rounds over the reference checks.
         reference_again_ms: The delay before a reference check is retried after a drive or register did not respond.
         reference_later_ms: The same delay if the register's state cannot decide the check yet.
@@ -46,16 +44,14 @@ class HealingSettings:
     at_once: int = 64
     layout_change_seconds: float = 5.0
     grow_after_seconds: float = 10.0
-    auto_replace: bool = False
-    replace_faulty_seconds: float = 60.0
-    replace_away_seconds: float = 3600.0
+    rebuild_drive_seconds: float = 1800.0
+    rebuild_node_seconds: float = 6 * 3600.0
     layout_seconds: float = 30.0
     catch_up_seconds: float = 2.0
     cleanup_seconds: float = 60.0
     gone_buckets_seconds: float = 3600.0
     repair_seconds: float = 2.0
     repairs_at_once: int = 8
-    relief_seconds: float = 120.0
     reference_seconds: float = 5.0
     reference_again_ms: int = 10_000
     reference_later_ms: int = 60_000
@@ -78,12 +74,12 @@ def healing_ref(row: RowKey, set_id: int) -> RegisterRef:
     return RegisterRef(row, set_id, ANY_EPOCH)
 
 
-def is_settled(layout: Layout, set_id: int) -> bool:
-    """Returns whether only voting drives hold the set's rows, that is, no drive is rebuilding or being swapped."""
-    if set_id == SYSTEM:
+def is_settled(layout: Layout, partition: PartitionId) -> bool:
+    """Returns whether only voting drives hold a partition's rows, that is, none is copying them."""
+    if partition == SYSTEM:
         if layout.system_next or layout.system_previous:
             return False
         if layout.system_set == SYSTEM:
             return True
-        set_id = layout.system_set
-    return all(position.voting for position in layout.erasure_set(set_id).positions)
+        partition = layout.system_set
+    return all(one.voting and not one.handover for one in layout.partition(partition).positions)

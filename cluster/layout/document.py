@@ -1,4 +1,7 @@
-"""The layout document, which lists the nodes of the cluster and the drives of each erasure set.
+"""The layout document, which lists the nodes of the cluster and the drives of each partition.
+
+An erasure set is a key space with one erasure code. It is cut into partitions by a hash of the key, and each partition
+has its own ordered list of n drives (ADR 55). At feature level 1, a set has one partition, and a drive one position.
 
 Every change raises its epoch by one (I18), except that a forced recovery raises it by more (ADR 21).
 
@@ -6,18 +9,16 @@ It is stored and sent as `SCLY` ‖ feature level ‖ MessagePack (docs/formats/
 encode one layout differently, so layouts are compared after decoding.
 """
 
-from bisect import bisect_left
 from collections import Counter
-from collections.abc import Sequence
-from functools import cached_property
-from operator import attrgetter
+from collections.abc import Mapping, Sequence
+from functools import cached_property, lru_cache
 from typing import Literal, TypeAlias
 
 import msgspec
 
 from cluster.base.errors import ClusterError
-from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.layout.levels import FIRST_LEVEL, check_supported
+from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, check_supported
 from cluster.layout.names import node_names
 
 BLOCK_BYTES = 64 * 1024
@@ -26,9 +27,11 @@ MIN_BLOCK_BYTES = 8 * 1024
 CHUNK_BYTES = 4 * 1024 * 1024
 
 LAYOUT_MAGIC = b"SCLY"
-MAX_LAYOUT_BYTES = 4 << 20  # enough for 20 000 drives
+MAX_LAYOUT_BYTES = 4 << 20  # enough for 60,000 positions
 MAX_NODES = 1024
-MAX_SETS = 4096
+MAX_PARTITIONS = 16_384  # of all sets together
+SET_BITS = 16  # the low bits of a partition's id, which are the id of its set
+MAX_SYSTEM_DRIVES = 7
 _MAX_TEXT = 255  # maximum length of an address, a name or a codec
 MAX_NODE_ID = (1 << 32) - 1
 MAX_EPOCH = (1 << 48) - 1
@@ -36,10 +39,9 @@ MAX_HISTORY = 100  # changes kept in the layout; older ones are only in the log
 DRIVE_ID_BYTES = 16
 FINGERPRINT_BYTES = 32
 SYSTEM_SIZES = (1, 3, 5, 7)
-# The pseudo set id of the system registers. As the value of `Layout.system_set`, it means that `Layout.system` lists
-# their drives.
-SYSTEM = -1
-_SET_ID = attrgetter("set_id")
+# The id of the pseudo set, and of its only partition, that holds the system registers. As the value of
+# `Layout.system_set`, it means that `Layout.system` lists their drives.
+SYSTEM = PartitionId(-1)
 # The end of the message with which a node refuses a peer that it does not know.
 NOT_A_MEMBER = "is not in the layout"
 REMOVED = (
@@ -72,11 +74,11 @@ class DriveRef(_Document, frozen=True):
 
 
 class Position(_Document, frozen=True):
-    """One position of an erasure set, and the drive that holds it.
+    """One position of a partition, and the drive that holds it.
 
-    While the position changes drives, `learner` is the designated successor, which holds nothing yet. `previous` is the
-    last drive that voted at this position. It is a source of rows until the new drive votes, and of shards until the
-    new drive's data is complete.
+    While the position changes drives, `learner` is the designated successor, which holds nothing until a handover
+    begins. `previous` is the last drive that voted at this position. It is a source of rows until the new drive votes,
+    and of shards until the new drive's data is complete.
     """
 
     drive: DriveId
@@ -91,11 +93,33 @@ class Position(_Document, frozen=True):
     # "refilling" means that its drive counts in quorums but may lack any row; `previous` is then only a source of
     # shards.
     recovery: Literal["", "lost", "refilling"] = ""
+    # Level 2; see cluster.topology.changes.handover. An ACCEPT also needs a majority with `learner` ("copying") or with
+    # `previous` ("switched") in this position.
+    handover: Literal["", "copying", "switched"] = ""
+    handover_since: int = 0  # the epoch in which that step began
+    floor_ms: int = 0  # hybrid time; `previous` has promised nothing above it
 
     @property
     def ref(self) -> DriveRef:
         """The drive that holds the position."""
         return DriveRef(self.drive, self.node)
+
+    @property
+    def partner(self) -> DriveRef | None:
+        """The second drive that accepts states at this position during a handover."""
+        if not self.handover:
+            return None
+        return self.learner if self.handover == "copying" else self.previous
+
+    @property
+    def was_handed_over(self) -> bool:
+        """Whether `previous` had all shards when it gave up the position, and keeps them until this drive has them."""
+        return self.handover == "switched" or self.floor_ms > 0
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the position's drive votes and has all its shards, and no other drive holds any of them."""
+        return self.voting and self.data_complete and not self.handover
 
 
 class Code(_Document, frozen=True):
@@ -106,21 +130,37 @@ class Code(_Document, frozen=True):
 
     @property
     def n(self) -> int:
-        """The number of drives in a set."""
+        """The number of drives in a partition."""
         return self.k + self.m
 
     def __str__(self) -> str:
         return f"{self.k}+{self.m}"
 
 
-class ErasureSet(_Document, frozen=True):
-    """A group of n = k + m drives, interleaved across nodes. Shard p of a body is stored at `positions[p]`."""
+class Partition(_Document, frozen=True):
+    """The keys of a set whose hashes end with the `bits` bits of `index`, and the n = k + m drives that store them.
+
+    Shard p of a body is stored at `positions[p]`. A split adds a bit, so one half keeps the index and with it the id.
+    """
 
     set_id: int
     positions: tuple[Position, ...]
     code: Code | None = None  # None means the first pool's code; use Layout.code_of
     # An unused set is empty and can be removed. Nothing is stored in a set until a layout marks it as used.
     is_used: bool = True
+    # Level 2.
+    index: int = 0
+    bits: int = 0  # the same in all partitions of a set
+
+    @property
+    def id(self) -> PartitionId:
+        """The id of the partition. That of a set's first partition is the id of the set."""
+        return PartitionId(self.set_id | self.index << SET_BITS)
+
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether a position is moving between two drives that both accept its states."""
+        return any(position.handover for position in self.positions)
 
     @property
     def lost(self) -> int:
@@ -129,7 +169,7 @@ class ErasureSet(_Document, frozen=True):
 
     @property
     def is_recovering(self) -> bool:
-        """Whether the set has the reduced quorums that follow a forced recovery."""
+        """Whether the partition has the reduced quorums that follow a forced recovery."""
         return any(position.recovery for position in self.positions)
 
 
@@ -152,6 +192,8 @@ class NodeEntry(_Document, frozen=True):
     authority: bytes = b""  # SHA-256 of the CA certificate that signed the key
     version: str = ""  # of the storectl that the node last ran
     supported_level: int = FIRST_LEVEL  # the highest feature level of that version
+    zone: str = ""  # level 2: the failure domain above the machine, such as a rack
+    in_maintenance: bool = False  # level 2: its drives are not rebuilt, however long it is away
 
     def pinned_key(self, authority: bytes) -> bytes:
         """Returns the fingerprint of the only key accepted for the node under this CA, or b"" if any key is.
@@ -162,8 +204,24 @@ class NodeEntry(_Document, frozen=True):
         return self.fingerprint if authority == self.authority else b""
 
 
+class DriveEntry(_Document, frozen=True):
+    """A drive over which partitions are placed, or from which they are taken (level 2)."""
+
+    drive: DriveId
+    node: NodeId
+    capacity: int  # bytes
+    # A "retiring" drive is emptied, and then removed from its node. A "failed" one has been out of service for so long
+    # that it is rebuilt on the others, and becomes active again if it returns.
+    state: Literal["active", "retiring", "failed"] = "active"
+
+    @property
+    def ref(self) -> DriveRef:
+        """The drive and its node."""
+        return DriveRef(self.drive, self.node)
+
+
 class Pool(_Document, frozen=True):
-    """A group of sets that were added together."""
+    """A group of sets that version 1.0 has added together."""
 
     name: str
     sets: tuple[int, ...]
@@ -194,9 +252,9 @@ class Layout(_Document, frozen=True, dict=True):
     epoch: int
     cluster: ClusterId
     nodes: tuple[NodeEntry, ...]
-    # Sorted by id. Removed sets leave gaps in the ids.
-    sets: tuple[ErasureSet, ...]
-    system_set: int  # the set whose drives hold the system registers, or SYSTEM
+    # Sorted by set and index. Removed sets leave gaps in the ids of sets.
+    partitions: tuple[Partition, ...]
+    system_set: PartitionId  # the partition whose drives hold the system registers, or SYSTEM
     k: int  # with m, the code of the first pool and the default for new ones; see code_of
     m: int
     codec: str  # identity of the code: matrix and word size
@@ -220,6 +278,7 @@ class Layout(_Document, frozen=True, dict=True):
     # Level 2. Only a fork has these; see cluster.layout.forks.
     ancestors: tuple[ClusterId, ...] = ()  # the clusters from which it descends, oldest first
     turned_off: tuple[Outbound, ...] = ()
+    drives: tuple[DriveEntry, ...] = ()  # level 2; a drive is listed soon after its node reports it
 
     @property
     def origin(self) -> ClusterId:
@@ -228,7 +287,7 @@ class Layout(_Document, frozen=True, dict=True):
 
     @property
     def n(self) -> int:
-        """The number of drives in a set of the first pool. Other pools may differ; see `code_of`."""
+        """The number of drives in a partition of the first set. Other sets may differ; see `code_of`."""
         return self.k + self.m
 
     @property
@@ -256,13 +315,13 @@ class Layout(_Document, frozen=True, dict=True):
     @property
     def given_up(self) -> set[DriveId]:
         """The drives abandoned in a forced recovery and not yet replaced. Computed on every access."""
-        return {p.drive for one in self.sets for p in one.positions if p.recovery == "lost"}
+        return {p.drive for one in self.partitions for p in one.positions if p.recovery == "lost"}
 
     def takes_back(self, drive: DriveId) -> bool:
         """Returns whether the last forced recovery readmitted this drive with its rows, which may be outdated."""
         return self.recovery is not None and any(
             (p.drive, p.recovery, p.since) == (drive, "refilling", self.recovery.epoch)
-            for one in self.sets
+            for one in self.partitions
             for p in one.positions
         )
 
@@ -271,50 +330,105 @@ class Layout(_Document, frozen=True, dict=True):
         """The machine (failure domain) of each node."""
         return machines_of(self.nodes)
 
-    def erasure_set(self, set_id: int) -> ErasureSet:
-        """Returns the set with this id. Raises KeyError if there is none."""
-        found = self.find_set(set_id)
-        if found is None:
-            raise KeyError(set_id)
+    @cached_property
+    def by_id(self) -> Mapping[int, Partition]:
+        """The partitions by their ids."""
+        return {one.id: one for one in self.partitions}
+
+    @cached_property
+    def by_set(self) -> Mapping[int, Sequence[Partition]]:
+        """The partitions of each set, by their indexes."""
+        found: dict[int, list[Partition]] = {}
+        for one in self.partitions:
+            found.setdefault(one.set_id, []).append(one)
         return found
 
-    def find_set(self, set_id: int) -> ErasureSet | None:
-        """Returns the set with this id, or None if it was removed or is newer than this layout."""
-        index = bisect_left(self.sets, set_id, key=_SET_ID)
-        is_there = index < len(self.sets) and self.sets[index].set_id == set_id
-        return self.sets[index] if is_there else None
+    @property
+    def used_sets(self) -> tuple[int, ...]:
+        """The sets in which data may be stored."""
+        return tuple(set_id for set_id, some in self.by_set.items() if some[0].is_used)
+
+    @cached_property
+    def masks(self) -> Mapping[int, int]:
+        """For each set that has been split, the bits of a key's hash that are the index of its partition."""
+        return {one.set_id: (1 << one.bits) - 1 for one in self.partitions if one.bits}
+
+    @cached_property
+    def _by_drive(self) -> Mapping[DriveId, Sequence[tuple[Partition, int]]]:
+        found: dict[DriveId, list[tuple[Partition, int]]] = {}
+        for one in self.partitions:
+            for number, position in enumerate(one.positions):
+                refs = (position, position.learner, position.previous)
+                for drive in dict.fromkeys(ref.drive for ref in refs if ref is not None):
+                    found.setdefault(drive, []).append((one, number))
+        return found
+
+    def positions_of(self, drive: DriveId) -> Sequence[tuple[Partition, int]]:
+        """Returns the partition and number of each position that names a drive, also as its learner or predecessor."""
+        return self._by_drive.get(drive, ())
+
+    @cached_property
+    def entries(self) -> Mapping[DriveId, DriveEntry]:
+        """The field `drives`, by drive."""
+        return {entry.drive: entry for entry in self.drives}
+
+    def partition(self, partition: PartitionId) -> Partition:
+        """Returns the partition with this id. Raises KeyError if there is none."""
+        return self.by_id[partition]
+
+    def find_partition(self, partition: PartitionId) -> Partition | None:
+        """Returns the partition with this id, or None if its set was removed or it is newer than this layout."""
+        return self.by_id.get(partition)
 
     def code_of(self, set_id: int) -> Code:
-        """Returns the erasure code of a set. Raises KeyError if there is no such set."""
-        return self.erasure_set(set_id).code or Code(self.k, self.m)
+        """Returns the erasure code of a set, or of a partition. Raises KeyError if there is no such set."""
+        return self.by_id[set_id].code or Code(self.k, self.m)
 
-    def sets_with(self, changed: ErasureSet) -> tuple[ErasureSet, ...]:
-        """Returns the sets, with `changed` replacing the set that has its id."""
-        return tuple(changed if one.set_id == changed.set_id else one for one in self.sets)
+    def partitions_with(self, *changed: Partition) -> tuple[Partition, ...]:
+        """Returns the partitions, with each of `changed` replacing the one that has its id."""
+        by_id = {one.id: one for one in changed}
+        return tuple(by_id.get(one.id, one) for one in self.partitions)
 
     @property
     def system_drives(self) -> tuple[DriveRef, ...]:
         """The drives that hold the system registers, without those that a change adds or removes."""
         if self.system_set == SYSTEM:
             return self.system
-        return tuple(p.ref for p in self.erasure_set(self.system_set).positions)
+        return tuple(p.ref for p in self.partition(self.system_set).positions)
 
     @property
     def all_pools(self) -> tuple[Pool, ...]:
         """The pools, or a single unnamed pool of all sets if the layout lists none."""
-        return self.pools or (Pool("", tuple(s.set_id for s in self.sets)),)
+        return self.pools or (Pool("", tuple(self.by_set)),)
 
     def all_drives(self) -> tuple[DriveRef, ...]:
-        """Returns every drive that the layout mentions, without duplicates, in document order."""
+        """Returns every drive that holds or is about to hold rows, without duplicates, in document order."""
+        return self._all_drives
+
+    @cached_property
+    def _all_drives(self) -> tuple[DriveRef, ...]:
         found: dict[DriveRef, None] = {}
-        for erasure_set in self.sets:
-            for position in erasure_set.positions:
+        for partition in self.partitions:
+            for position in partition.positions:
                 for ref in (position.ref, position.learner, position.previous):
                     if ref is not None:
                         found[ref] = None
         for refs in (self.system, self.system_next, self.system_previous):
             found |= dict.fromkeys(refs)
         return tuple(found)
+
+
+def set_of(partition: PartitionId) -> int:
+    """Returns the set to which a partition belongs."""
+    return SYSTEM if partition == SYSTEM else partition & (1 << SET_BITS) - 1
+
+
+def describe_partition(layout: Layout, partition: PartitionId) -> str:
+    """Returns the name of a partition in messages. A set that has only one stands for it."""
+    if partition == SYSTEM:
+        return "the system set"
+    set_id = set_of(partition)
+    return f"set {set_id}.{partition >> SET_BITS}" if set_id in layout.masks else f"set {set_id}"
 
 
 def machines_of(nodes: Sequence[NodeEntry]) -> Machines:
@@ -337,6 +451,7 @@ def encode_layout(layout: Layout) -> bytes:
     return data
 
 
+@lru_cache(maxsize=2)  # each drive of a node decodes each new layout
 def decode_layout(data: bytes) -> Layout:
     """Decodes the result of encode_layout.
 
@@ -382,6 +497,7 @@ def check_layout(layout: Layout) -> None:
     _check(len(layout.history) <= MAX_HISTORY, f"{len(layout.history)} changes")
     _check_nodes(layout)
     _check_sets(layout)
+    _check_positions(layout)
     _check_pools(layout)
     _check_system(layout)
 
@@ -399,59 +515,104 @@ def _check_nodes(layout: Layout) -> None:
         _check(0 <= node.node <= MAX_NODE_ID, f"node id {node.node}")
         _check(len(node.address) <= _MAX_TEXT, f"the address of node {node.node}")
         _check(len(node.machine) <= _MAX_TEXT, f"the machine of node {node.node}")
+        _check(len(node.zone) <= _MAX_TEXT, f"the zone of node {node.node}")
         _check(len(node.name) <= _MAX_TEXT, f"the name of node {node.node}")
         _check(len(node.version) <= _MAX_TEXT, f"the version of node {node.node}")
         _check(len(node.fingerprint) in {0, FINGERPRINT_BYTES}, f"fingerprint of node {node.node}")
         _check(len(node.authority) in {0, FINGERPRINT_BYTES}, f"authority of node {node.node}")
     if ids:
-        for ref in layout.all_drives():
+        for ref in (*layout.all_drives(), *(entry.ref for entry in layout.drives)):
             _check(ref.node in ids, f"drive {ref.drive.hex()} is on an unknown node {ref.node}")
 
 
 def _check_sets(layout: Layout) -> None:
-    _check(1 <= len(layout.sets) <= MAX_SETS, f"{len(layout.sets)} sets")
-    taken: Counter[DriveId] = Counter()
+    count, sets = len(layout.partitions), layout.by_set
+    _check(1 <= count <= MAX_PARTITIONS, f"{count} partitions")
+    in_order = tuple(one for partitions in sets.values() for one in partitions)
+    _check(in_order == layout.partitions, "the partitions of a set are out of order")
     before = -1
-    for index, erasure_set in enumerate(layout.sets):
-        set_id, code = erasure_set.set_id, erasure_set.code or Code(layout.k, layout.m)
+    for index, (set_id, partitions) in enumerate(sets.items()):
+        first, code = partitions[0], partitions[0].code or Code(layout.k, layout.m)
         is_next = before < set_id <= max(before, layout.last_removed_set or -1) + 1
-        _check(is_next, f"set {set_id} is out of order at index {index}")
+        _check(is_next and not set_id >> SET_BITS, f"set {set_id} is out of order at index {index}")
         before = set_id
         _check(code.k >= 1 and 0 <= code.m <= code.k, f"set {set_id}: no code {code}")
         _check(
-            len(erasure_set.positions) == code.n,
-            f"set {set_id} has {len(erasure_set.positions)} positions, not {code.n}",
+            first.bits == len(partitions).bit_length() - 1 and len(partitions).bit_count() == 1,
+            f"set {set_id} has {len(partitions)} partitions of {first.bits} bits",
         )
-        for number, position in enumerate(erasure_set.positions):
-            where = f"set {set_id} position {number}"
-            _check(1 <= position.since <= layout.epoch, f"{where}: since epoch {position.since}")
-            voting = position.vote_since
-            _check(1 <= voting <= layout.epoch, f"{where}: vote since epoch {voting}")
+        for number, one in enumerate(partitions):
+            is_alike = (one.index, one.bits, one.code) == (number, first.bits, first.code)
+            _check(is_alike, f"set {set_id}: partition {number} does not fit the others")
             _check(
-                not (position.recovery and position.voting), f"{where}: both voting and recovering"
+                len(one.positions) == code.n,
+                f"set {set_id} has {len(one.positions)} positions, not {code.n}",
             )
-            refs = [s for s in (position.ref, position.learner, position.previous) if s]
-            taken.update(ref.drive for ref in refs)
-    _check(all(len(drive) == DRIVE_ID_BYTES for drive in taken), "a drive id is not 16 bytes long")
-    twice = [drive.hex() for drive, count in taken.items() if count > 1]
+    has_additions = bool(layout.masks or layout.drives) or any(p.is_handing_over for p in in_order)
+    _check(layout.feature_level >= SECOND_LEVEL or not has_additions, "it needs feature level 2")
+    _check(len(layout.entries) == len(layout.drives), "a drive is listed twice")
+
+
+def _check_positions(layout: Layout) -> None:
+    """Checks the positions. A drive appears once in a partition and, at level 1, once in the layout."""
+    taken: Counter[tuple[int, DriveId]] = Counter()
+    for partition in layout.partitions:
+        scope = partition.id if layout.feature_level >= SECOND_LEVEL else 0
+        for number, position in enumerate(partition.positions):
+            if fault := _find_fault(position, layout.epoch):
+                _check(
+                    False, f"{describe_partition(layout, partition.id)} position {number}: {fault}"
+                )
+            # A drive may be designated to take a position back while it is still a source of shards.
+            is_waiting = position.handover != "copying" and layout.feature_level >= SECOND_LEVEL
+            refs = (position, None if is_waiting else position.learner, position.previous)
+            taken.update((scope, ref.drive) for ref in refs if ref is not None)
+        if partition.is_handing_over:
+            others = [one for one in partition.positions if not one.is_settled]
+            _check(len(others) == 1, "a handover overlaps with another change of its partition")
+            _check(partition.id != layout.system_set, "a handover moves the system registers")
+    ids = (ref.drive for ref in layout.all_drives())
+    _check(all(len(drive) == DRIVE_ID_BYTES for drive in ids), "a drive id is not 16 bytes long")
+    twice = [drive.hex() for (_, drive), count in taken.items() if count > 1]
     _check(not twice, f"drives that appear twice: {', '.join(twice)}")
+
+
+def _find_fault(position: Position, epoch: int) -> str:
+    if not 1 <= position.since <= epoch:
+        return f"since epoch {position.since}"
+    if not 1 <= position.vote_since <= epoch:
+        return f"vote since epoch {position.vote_since}"
+    if position.recovery and position.voting:
+        return "both voting and recovering"
+    if position.handover and not (position.voting and position.partner):
+        return "a handover without two drives"
+    return ""
 
 
 def _check_pools(layout: Layout) -> None:
     if layout.pools:
         pooled = sorted(set_id for pool in layout.pools for set_id in pool.sets)
-        _check(pooled == [one.set_id for one in layout.sets], "not every set is in one pool")
+        _check(pooled == list(layout.by_set), "not every set is in one pool")
         names = [pool.name for pool in layout.pools]
         _check(len(set(names)) == len(names), "two pools have the same name")
         _check(all(len(name) <= _MAX_TEXT for name in names), "the name of a pool")
 
 
+def system_sizes(layout: Layout) -> Sequence[int]:
+    """Returns how many drives a system set may list. From level 2 on, it can be as large as the set that it leaves."""
+    return range(1, MAX_SYSTEM_DRIVES + 1) if layout.feature_level >= SECOND_LEVEL else SYSTEM_SIZES
+
+
 def _check_system(layout: Layout) -> None:
     if layout.system_set == SYSTEM:
-        is_allowed = len(layout.system) in SYSTEM_SIZES or (layout.system_forced and layout.system)
+        is_allowed = len(layout.system) in system_sizes(layout) or (
+            layout.system_forced and layout.system
+        )
         _check(bool(is_allowed), f"{len(layout.system)} system drives")
     else:
-        _check(layout.find_set(layout.system_set) is not None, f"system set {layout.system_set}")
+        _check(
+            layout.find_partition(layout.system_set) is not None, f"system set {layout.system_set}"
+        )
         _check(not layout.system, "the system set is both a set and a list of drives")
     for refs in (layout.system, layout.system_next, layout.system_previous):
         drives = {ref.drive for ref in refs}
@@ -460,7 +621,7 @@ def _check_system(layout: Layout) -> None:
     following, leaving = layout.system_next, layout.system_previous
     changing = bool(following or leaving)
     _check(not (following and leaving), "two changes of the system set at once")
-    _check(not following or len(following) in SYSTEM_SIZES, "the next system set's size")
+    _check(not following or len(following) in system_sizes(layout), "the next system set's size")
     _check(not leaving or layout.system_set == SYSTEM, "the system set that was left")
     _check(changing == (layout.system_since > 0), "the beginning of the system set's change")
     _check(layout.system_since <= layout.epoch, f"system set since epoch {layout.system_since}")

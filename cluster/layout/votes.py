@@ -1,10 +1,11 @@
-"""Derives from the layout which drives vote on a set's registers, and their quorums.
+"""Derives from the layout which drives vote on a partition's registers, and their quorums.
 
 While the system set changes from the old drives O to the new drives N, an accept quorum needs a majority of both (joint
 consensus; Ongaro 2014, section 4.3). This lasts for two epochs. Reads use O in the first, while N is still copying
-rows, and N in the second, so the read quorums of each epoch intersect the accept quorums of both.
+rows, and N in the second, so the read quorums of each epoch intersect the accept quorums of both. The handover
+of a position is the same change, with an N that differs from O in one drive.
 
-After a forced recovery, a set may have only c < n drives, of which f are refilling. An accept then needs min(c, Qw)
+After a forced recovery, a partition may have only c < n drives, of which f are refilling. An accept then needs min(c, Qw)
 drives, so a chosen value is missing from fewer than Qr of the drives that are not refilling. A read needs min(c, Qr +
 f), which is either all drives or includes Qr that are not refilling. With c = n and f = 0, these are the usual quorums
 (ADR 21).
@@ -14,15 +15,15 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from cluster.base.ids import DriveId
+from cluster.base.ids import DriveId, PartitionId
 from cluster.layout.document import SYSTEM, DriveRef, Layout, Position
 from cluster.layout.quorum import Electorate, Group, Quorum, all_vote
 
 
 class Voters(msgspec.Struct, frozen=True):
-    """The drives that hold the registers of a set, and which of them vote."""
+    """The drives that hold the registers of a partition, and which of them vote."""
 
-    refs: tuple[DriveRef, ...]  # in order of position
+    refs: tuple[DriveRef, ...]  # in order of position, followed by those that are coming or going
     electorate: Electorate
 
     def bitmap(self, drives: Collection[DriveId]) -> int:
@@ -34,17 +35,22 @@ class Voters(msgspec.Struct, frozen=True):
         return [ref for i, ref in enumerate(self.refs) if group.members >> i & 1]
 
 
-def voters_of(layout: Layout, set_id: int) -> Voters:
-    """Returns the voters of a set, or of the system registers for SYSTEM. Raises KeyError for an unknown set."""
-    if set_id == SYSTEM:
+def voters_of(layout: Layout, partition: PartitionId) -> Voters:
+    """Returns the voters of a partition, or of the system registers for SYSTEM. Raises KeyError if it is unknown."""
+    if partition == SYSTEM:
         return _system_voters(layout)
-    positions = layout.erasure_set(set_id).positions
-    if layout.erasure_set(set_id).is_recovering:
-        return Voters(tuple(position.ref for position in positions), _reduced_electorate(positions))
+    positions = layout.partition(partition).positions
+    refs = tuple(position.ref for position in positions)
+    if layout.partition(partition).is_recovering:
+        return Voters(refs, _reduced_electorate(positions))
     voters = sum(1 << i for i, position in enumerate(positions) if position.voting)
     quorum = Quorum(len(positions))
-    electorate = Electorate(Group(voters, quorum.read), (Group(voters, quorum.accept),))
-    return Voters(tuple(position.ref for position in positions), electorate)
+    accept: tuple[Group, ...] = (Group(voters, quorum.accept),)
+    for number, position in enumerate(positions):
+        if (partner := position.partner) is not None:
+            accept += (Group(voters & ~(1 << number) | 1 << len(refs), quorum.accept),)
+            refs += (partner,)
+    return Voters(refs, Electorate(Group(voters, quorum.read), accept))
 
 
 def _reduced_electorate(positions: Sequence[Position]) -> Electorate:

@@ -255,7 +255,8 @@ class Attempt:
         """
         drives = self._members.drives
         # Sharing one message object lets it be sent only once to each node.
-        chosen = Learn(row=self._row, ballot=ballot)
+        set_id = self._proposer.operation.set_id
+        chosen = Learn(row=self._row, ballot=ballot, set_id=set_id)
         for drive in drives:
             drive.submit(chosen, ignore_reply)
 
@@ -263,7 +264,8 @@ class Attempt:
             self._round.close()
             accepted = self._proposer.accepted
             if accepted.bit_count() < len(drives):
-                learn = Learn(row=self._row, ballot=ballot, acceptors=accepted)
+                complete = self._members.complete_positions(accepted)
+                learn = Learn(row=self._row, ballot=ballot, acceptors=complete, set_id=set_id)
                 for index, drive in enumerate(drives):
                     if accepted >> index & 1:
                         drive.submit(learn, ignore_reply)

@@ -1,4 +1,4 @@
-"""The drives of a set under one layout, with their votes and their capacity for new records."""
+"""The drives of a partition under one layout, with their votes and their capacity for new records."""
 
 from collections.abc import Callable, Sequence
 from operator import attrgetter
@@ -6,14 +6,12 @@ from operator import attrgetter
 import attrs
 
 from cluster.base.errors import StorageFullError
+from cluster.base.ids import PartitionId
 from cluster.drives.drive import FULL, VOTING, Drive, DriveState
-from cluster.layout.document import Layout
 from cluster.layout.quorum import Electorate
-from cluster.layout.votes import voters_of
 
-# Returns the drives of a set, or of the system registers, in the order of `Voters.refs`.
-DrivesOf = Callable[[int], Sequence[Drive]]
-MembersOf = Callable[[int], "Members"]
+# Returns the drives of a partition, or of the system registers, in the order of `Voters.refs`.
+DrivesOf = Callable[[PartitionId], Sequence[Drive]]
 _STATE = attrgetter("state")
 _OUT_OF_SPACE = frozenset({DriveState.OUT_OF_SPACE})
 _UNABLE = frozenset(DriveState) - VOTING
@@ -21,12 +19,13 @@ _UNABLE = frozenset(DriveState) - VOTING
 
 @attrs.frozen
 class Members:
-    """The drives of a set, in order of position. All of them accept states; the electorate says which ones vote."""
+    """The drives of a partition, as in `Voters.refs`. All of them accept states; the electorate says which ones vote."""
 
     epoch: int
     drives: Sequence[Drive]
     electorate: Electorate
     readers: Sequence[int] = attrs.field()  # indexes of the voting drives
+    handover: int | None = None  # the position that the last drive shares in a handover
 
     @readers.default
     def _count_readers(self) -> Sequence[int]:
@@ -36,6 +35,12 @@ class Members:
     def unable(self) -> int:
         """Returns the bitmap of the drives that are known to be unable to vote now."""
         return self._bitmap(_UNABLE)
+
+    def complete_positions(self, accepted: int) -> int:
+        """Returns the bitmap of drives `accepted`, without a position of which only one of two drives is in it."""
+        if self.handover is None or accepted >> len(self.drives) - 1:
+            return accepted
+        return accepted & ~(1 << self.handover)
 
     @property
     def takes_bodies(self) -> bool:
@@ -61,25 +66,3 @@ class Members:
         if states.isdisjoint(map(_STATE, self.drives)):
             return 0  # fast path: every write calls this several times
         return sum(1 << i for i, drive in enumerate(self.drives) if drive.state in states)
-
-
-def members_under(layout: Callable[[], Layout], drives_of: DrivesOf) -> MembersOf:
-    """Returns a function that looks up, and caches, a set's members under the current layout."""
-    cache: dict[int, Members] = {}
-    cached_for: Layout | None = None
-
-    def members_of(set_id: int) -> Members:
-        nonlocal cached_for
-        now, drives = layout(), drives_of(set_id)
-        if now is not cached_for:
-            cache.clear()
-            cached_for = now
-        members = cache.get(set_id)
-        if members is None:
-            members = Members(now.epoch, drives, voters_of(now, set_id).electorate)
-        elif members.drives is not drives:
-            members = attrs.evolve(members, drives=drives)
-        cache[set_id] = members
-        return members
-
-    return members_of

@@ -2,16 +2,15 @@
 
 from collections.abc import Callable, Sequence
 
+import attrs
 import trio
 
 from cluster.drives.distance import order_by_distance
 from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
-from cluster.register.counts import DriveCounts
 from cluster.register.messages import (
     Body,
-    Page,
     ReadBody,
     Reply,
     Request,
@@ -19,6 +18,30 @@ from cluster.register.messages import (
     StaleEpoch,
     Value,
 )
+
+
+@attrs.define
+class Refusals:
+    """What the drives that have refused a query of this layout epoch have said."""
+
+    epoch: int
+    is_fenced: bool = False  # the bucket is fenced at a higher epoch
+    newer_epoch: int = 0  # a drive's layout epoch, if it is newer
+    is_early: bool = False  # a drive has not adopted the layout yet
+
+    def add(self, reply: Reply) -> None:
+        """Takes note of a reply that is no answer."""
+        self.is_fenced |= isinstance(reply, StaleBucket)
+        if isinstance(reply, StaleEpoch):
+            if reply.epoch > self.epoch:
+                self.newer_epoch = max(self.newer_epoch, reply.epoch)
+            else:
+                self.is_early = True
+
+    @property
+    def is_final(self) -> bool:
+        """Whether it is of no use to wait for further replies."""
+        return self.is_fenced or bool(self.newer_epoch)
 
 
 class QuorumQuery:
@@ -43,11 +66,7 @@ class QuorumQuery:
         self._asks_all = False
         self._round = Round(members.drives, self._on_reply, timer)
         self.values: dict[int, Value] = {}
-        self.pages: dict[int, Page] = {}
-        self.counts: dict[int, DriveCounts] = {}
-        self.is_fenced = False  # the bucket is fenced at a higher epoch
-        self.newer_epoch = 0  # a drive's layout epoch, if it is newer than this node's
-        self._is_ahead = False  # a drive has not adopted this node's layout yet
+        self.refusals = Refusals(members.epoch)
 
     async def run(self, *, ask_all: bool, hedge_seconds: float, round_seconds: float) -> None:
         """Collects replies, of which there are fewer than `needed` if too many drives fail or time out."""
@@ -65,12 +84,12 @@ class QuorumQuery:
         self._round.close()
 
     @property
-    def is_too_early(self) -> bool:
-        """Whether there was no quorum, and some drives refused because they have yet to adopt this node's layout."""
-        return self._is_ahead and self._answered < self.needed
+    def has_quorum(self) -> bool:
+        """Whether a read quorum has replied."""
+        return len(self.values) >= self.needed
 
     def _is_enough(self) -> bool:
-        if self.is_fenced or self.newer_epoch:
+        if self.refusals.is_final:
             return True
         if self._asks_all and self._pending:
             return False
@@ -91,19 +110,8 @@ class QuorumQuery:
         if isinstance(reply, Value):
             self.values[index] = reply
             self._answered += 1
-        elif isinstance(reply, Page):
-            self.pages[index] = reply
-            self._answered += 1
-        elif isinstance(reply, DriveCounts):
-            self.counts[index] = reply
-            self._answered += 1
         else:
-            self.is_fenced = self.is_fenced or isinstance(reply, StaleBucket)
-            if isinstance(reply, StaleEpoch):
-                if reply.epoch > self.members.epoch:
-                    self.newer_epoch = max(self.newer_epoch, reply.epoch)
-                else:
-                    self._is_ahead = True
+            self.refusals.add(reply)
             if self._unasked and self._answered + self._pending < self.needed:
                 self._ask_next(self._request)
         return self._is_enough()

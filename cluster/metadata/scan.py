@@ -1,7 +1,8 @@
 """Lists rows by quorum, merging the pages of several drives and taking the newest copy of each row.
 
 A drive's page is complete for all rows below its `next`, so the pages of Qr drives are jointly complete below the
-smallest `next`. A row that is corrupt, or not known to be chosen, is resolved by its own quorum read.
+smallest `next`. A drive is asked once for all its partitions of a set, and enough drives are asked that each partition
+has Qr of them. A row that is corrupt, or not known to be chosen, is resolved by its own quorum read.
 
 With a delimiter, a drive returns one witness row per common prefix: the first row that is live or not known to be
 chosen. A live witness on which all queried drives agree proves that the prefix exists. Otherwise the prefix is searched
@@ -15,23 +16,25 @@ same rows again.
 
 import heapq
 import math
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import TypeAlias
 
 import msgspec
 
-from cluster.base.errors import QuorumError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.supervision import run_together
+from cluster.metadata.cover import CoverQuery
 from cluster.metadata.table import RegisterRef, Table
+from cluster.register.holdings import TAG_SHIFT
 from cluster.register.keys import end_of, object_row
 from cluster.register.messages import (
     CHOSEN,
     GONE,
     LIVE,
     Page,
-    Request,
     Scan,
     ScanRow,
     ScanUploads,
@@ -41,6 +44,7 @@ from cluster.register.records import KeyState, decode_state, encode_state
 
 _PAGE_ROWS = 1024  # enough for an S3 page of 1000 keys and a look at the next row
 _RESOLVED_AT_ONCE = 64
+_FLAGS = (1 << TAG_SHIFT) - 1
 
 
 class ScannedRow(msgspec.Struct, frozen=True, gc=False):
@@ -67,6 +71,7 @@ class Span(msgspec.Struct, frozen=True, kw_only=True):
     bucket_epoch: int
     delimiter: bytes = b""
     prefix_len: int = 0
+    owner: RowKey | None = None  # if given, all rows of the range are in the partition of this one
 
 
 class Scanner:
@@ -100,9 +105,8 @@ class Scanner:
             found: list[ScannedRow] = []
             cursor: RowKey | None = object_row(bucket, start)
             while cursor is not None and len(found) < rows:
-                ask = partial(_scan_uploads, bucket, bucket_epoch, cursor, rows)
-                pages = await self._ask(set_id, ask)
-                cursor, merged_rows = _complete_rows(pages)
+                ask = partial(_scan_uploads, set_id, bucket, bucket_epoch, cursor, rows)
+                cursor, merged_rows = _complete_rows(await self._table.query_set(set_id, ask))
                 for merged in merged_rows:
                     reading = await self._table.read(RegisterRef(merged.row, set_id, bucket_epoch))
                     if reading.state.uploads:
@@ -121,17 +125,17 @@ class Scanner:
         while cursor is not None and len(found) < limit:
             if span.stop is not None and cursor >= span.stop:
                 return found, None
-            ask = partial(_scan, span, cursor, min(_PAGE_ROWS, rows), skip)
-            pages = await self._ask(set_id, ask)
+            ask = partial(_scan, set_id, span, cursor, min(_PAGE_ROWS, rows), skip)
+            query = await self._table.query_set(set_id, ask, span.owner)
             rows *= 4  # if one page is not enough, many more may be needed
-            if skip is dead and (plain := _plain_page(pages)) is not None:
+            if skip is dead and (plain := _plain_page(query)) is not None:
                 remaining = limit - len(found)
                 found += [ScannedRow(row.row, row.encoded) for row in plain.rows[:remaining]]
                 if len(plain.rows) > remaining:
                     return found, plain.rows[remaining].row
                 cursor = plain.next
                 continue
-            cursor, merged_rows = _complete_rows(pages)
+            cursor, merged_rows = _complete_rows(query)
             if skip is Skip.NOTHING and all(merged.is_on_all for merged in merged_rows):
                 skip = dead
             items = await self._resolve_rows(set_id, span, merged_rows, only_live=only_live)
@@ -154,12 +158,6 @@ class Scanner:
                 cursor = max(cursor, found[-1].prefix_end)
         return found, cursor
 
-    async def _ask(self, set_id: int, ask: Callable[[int], Request]) -> dict[int, Page]:
-        query = await self._table.query(set_id, ask)
-        if len(query.pages) < query.needed:
-            raise QuorumError(query.needed, len(query.pages))
-        return query.pages
-
     async def _resolve_rows(
         self, set_id: int, span: Span, merged_rows: Sequence["_MergedRow"], *, only_live: bool
     ) -> Sequence[ScannedRow | None]:
@@ -169,7 +167,12 @@ class Scanner:
         """
         items: list[ScannedRow | None] = [None] * len(merged_rows)
         unknown: list[int] = []
+        resolved_until = b""  # drives with other partitions have other witnesses of a prefix
         for at, merged in enumerate(merged_rows):
+            if merged.rolled_up:
+                if merged.row < resolved_until:
+                    continue
+                resolved_until = _prefix_item(span, merged.row).prefix_end or b""
             if merged.is_chosen and not merged.rolled_up:
                 items[at] = _chosen_item(merged.newest, only_live=only_live)
             elif merged.rolled_up and merged.is_agreed and merged.newest.live:
@@ -209,19 +212,36 @@ class Scanner:
         return item if live else None
 
 
-def _scan(span: Span, start: RowKey, limit: int, skip: Skip, epoch: int) -> Scan:
+def _scan(
+    set_id: int, span: Span, start: RowKey, limit: int, skip: Skip, epoch: int, fraction: float
+) -> Scan:
+    # Every drive may have a witness of every common prefix.
+    rows = limit if span.delimiter else _share_of(limit, fraction)
     return Scan(
-        start=start, stop=span.stop, limit=limit, epoch=epoch, bucket_epoch=span.bucket_epoch,
-        delimiter=span.delimiter, prefix_len=span.prefix_len, skip=skip,
+        start=start, stop=span.stop, limit=rows, epoch=epoch, bucket_epoch=span.bucket_epoch,
+        delimiter=span.delimiter, prefix_len=span.prefix_len, skip=skip, set_id=set_id,
     )  # fmt: skip
 
 
 def _scan_uploads(
-    bucket: BucketId, bucket_epoch: int, start: RowKey, limit: int, epoch: int
+    set_id: int,
+    bucket: BucketId,
+    bucket_epoch: int,
+    start: RowKey,
+    limit: int,
+    epoch: int,
+    fraction: float,
 ) -> ScanUploads:
     return ScanUploads(
-        bucket=bucket, start=start, limit=limit, epoch=epoch, bucket_epoch=bucket_epoch
-    )
+        bucket=bucket, start=start, limit=_share_of(limit, fraction), epoch=epoch,
+        bucket_epoch=bucket_epoch, set_id=set_id,
+    )  # fmt: skip
+
+
+def _share_of(limit: int, fraction: float) -> int:
+    """Returns how many of `limit` rows to expect in a fraction of the hashes, plus four standard deviations."""
+    mean = limit * fraction
+    return min(limit, math.ceil(mean + 4 * math.sqrt(mean)) + 2)
 
 
 class _MergedRow(msgspec.Struct, frozen=True, gc=False):
@@ -239,13 +259,40 @@ class _MergedRow(msgspec.Struct, frozen=True, gc=False):
         return self.is_chosen and dead.hides(self.newest.flags)
 
 
-def _plain_page(pages: dict[int, Page]) -> Page | None:
-    """Returns the page if all drives returned the same one and it has only chosen live rows, which is typical."""
-    first, *others = pages.values()
-    if any(page != first for page in others):
-        return None
-    kinds = {(row.flags, row.ballot is None, row.rolled_up) for row in first.rows}
-    return first if kinds == {(CHOSEN | LIVE, False, False)} else None
+def _plain_page(query: CoverQuery) -> Page | None:
+    """Returns the merged page if all drives agree on every row and it has only chosen live rows, which is typical."""
+    first, *others = query.pages.values()
+    if all(page == first for page in others):
+        page = first
+    else:
+        horizon = _horizon(query)
+        copies = Counter(
+            (row.row, row.ballot, row.flags & _FLAGS, row.encoded, row.rolled_up)
+            for one in query.pages.values()
+            for row in one.rows
+            if horizon is None or row.row < horizon
+        )
+        count_asked = _count_asked(query)
+        if any(count != count_asked(copy[0]) for copy, count in copies.items()):
+            return None
+        page = Page([ScanRow(*copy) for copy in sorted(copies, key=itemgetter(0))], horizon)
+    kinds = {(row.flags & _FLAGS, row.ballot is None, row.rolled_up) for row in page.rows}
+    return page if kinds == {(CHOSEN | LIVE, False, False)} else None
+
+
+def _horizon(query: CoverQuery) -> RowKey | None:
+    """Returns the row key below which the pages are jointly complete, or None if they reach the end."""
+    return min((page.next for page in query.pages.values() if page.next is not None), default=None)
+
+
+def _count_asked(query: CoverQuery) -> Callable[[RowKey], int]:
+    """Returns a function that counts the drives that have replied for the partition of a row."""
+    replied, cover = sum(1 << index for index in query.pages), query.cover
+    counts = {key: (group.members & replied).bit_count() for key, group in cover.reads.items()}
+    if len(distinct := set(counts.values())) == 1:
+        count = distinct.pop()
+        return lambda _: count
+    return lambda row: counts[cover.locate(row)]
 
 
 def _prefix_item(span: Span, row: RowKey) -> ScannedRow:
@@ -259,10 +306,9 @@ def _chosen_item(row: ScanRow, *, only_live: bool) -> ScannedRow | None:
     return None if is_hidden else ScannedRow(row.row, row.encoded)
 
 
-def _complete_rows(pages: dict[int, Page]) -> tuple[RowKey | None, list[_MergedRow]]:
+def _complete_rows(query: CoverQuery) -> tuple[RowKey | None, list[_MergedRow]]:
     """Returns the row key below which the pages are jointly complete, and the merged rows below it, in order."""
-    bounds = [page.next for page in pages.values() if page.next is not None]
-    horizon = min(bounds) if bounds else None
+    pages, horizon = query.pages, _horizon(query)
     first, *others = (page.rows for page in pages.values())
     if all(rows == first for rows in others):
         # Fast path when nothing is being written: whole pages are equal, so rows need no comparison.
@@ -272,7 +318,8 @@ def _complete_rows(pages: dict[int, Page]) -> tuple[RowKey | None, list[_MergedR
         for copy in page.rows:
             if horizon is None or copy.row < horizon:
                 rows.setdefault(copy.row, []).append(copy)
-    return horizon, [_merge_copies(row, rows[row], len(pages)) for row in sorted(rows)]
+    count_asked = _count_asked(query)
+    return horizon, [_merge_copies(row, rows[row], count_asked(row)) for row in sorted(rows)]
 
 
 def _merge_equal(copy: ScanRow) -> _MergedRow:
@@ -300,7 +347,7 @@ async def _scan_sets(
 ) -> _Rows:
     """Scans the sets concurrently, and merges their rows. `scan_set` takes a set and a number of rows.
 
-    Keys are hashed to sets, so each set is first asked only for its share of the page, plus four standard deviations.
+    Keys are hashed to sets, so each set is first asked only for its share of the page.
     If a set may have more rows in the page than that, as with common prefixes, all are asked again for a whole page.
     """
     if len(sets) == 1:
@@ -310,8 +357,7 @@ async def _scan_sets(
     async def scan(set_id: int, rows: int) -> None:
         pages[set_id] = await scan_set(set_id, rows)
 
-    mean = limit / len(sets)
-    share = min(limit, math.ceil(mean + 4 * math.sqrt(mean)) + 2)
+    share = _share_of(limit, 1 / len(sets))
     while True:
         await run_together(*(partial(scan, set_id, share) for set_id in sets))
         rows, cursor = _merge_sets(list(pages.values()), limit)

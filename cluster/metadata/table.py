@@ -1,4 +1,4 @@
-"""Reads and writes linearizable registers on the drives of their sets, with CASPaxos (ADR 1).
+"""Reads and writes linearizable registers on the drives of their partitions, with CASPaxos (ADR 1).
 
     read      gets the newest state from Qr drives, and first confirms it if it is not known to be chosen (I11)
     confirm   writes a state back at a new ballot
@@ -28,17 +28,20 @@ from cluster.base.errors import (
 from cluster.base.ids import OpId, RowKey
 from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
+from cluster.drives.drive import Drive
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Committer, Revise, TableSettings, UnreleasedError, date_version
-from cluster.metadata.members import DrivesOf, Members, MembersOf, members_under
-from cluster.metadata.queries import BodySearch, QuorumQuery
+from cluster.metadata.cover import AskCover, Cover, CoverQuery
+from cluster.metadata.directory import CurrentMembers, FixedMembers, MemberDirectory
+from cluster.metadata.members import DrivesOf, Members
+from cluster.metadata.queries import BodySearch, QuorumQuery, ask_each
 from cluster.metadata.rounds import RoundTimer
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
 from cluster.register.changes import Announcement, tell_observer
 from cluster.register.eras import any_revision
 from cluster.register.keys import owner_row, system_row
-from cluster.register.messages import Prepare, Query, ReadBody, Request
+from cluster.register.messages import Prepare, Query, ReadBody, Reply, Request
 from cluster.register.mutations import Mutation, Precondition, PutVersion
 from cluster.register.proposer import MAX_TRIES, Committed, Operation, newest_register
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
@@ -51,7 +54,7 @@ from cluster.register.tiering import (
     task_name,
 )
 
-_LAYOUTS_TRIED = 4  # attempts of one query while the replies keep reporting a newer layout
+_LAYOUTS_TRIED = 4  # attempts of one query while a newer layout cannot be fetched
 _QUERY_SECONDS = HistogramMeter(
     "metadata_query_duration_seconds", "The duration of quorum reads of metadata."
 )
@@ -111,7 +114,9 @@ class Table:
         `fetch_layout` must wait until the layout of the given epoch is in force here, or give up after a timeout.
         `locks` are the per-key write locks that the processes of this node share.
         """
-        self.members_of: MembersOf = members_under(layout, drives_of)
+        current = CurrentMembers(layout, drives_of)
+        self.layout, self.members_of = layout, current.of_partition
+        self.directory: MemberDirectory = current
         self.clock = clock
         self.wall_ms = runtime.wall_ms  # for user-visible dates only
         self.rng = runtime.rng
@@ -128,12 +133,16 @@ class Table:
             fetch_layout=fetch_layout,
         )
 
-    def with_members(self, members: Mapping[int, Members]) -> "Table":
-        """Returns a table that uses only these members. It shares this table's timer, and needs no `run` of its own."""
+    def with_covers(self, covers: Mapping[int, Cover]) -> "Table":
+        """Returns a table that uses only these drives of each set. It shares the timer, and needs no `run` of its own."""
         other = copy(self)
-        other.members_of = members.__getitem__
+        other.directory = FixedMembers(covers)
         other._fetch_layout = _fetch_nothing  # noqa: SLF001 - the same class
         return other
+
+    def members_for(self, ref: RegisterRef) -> Members:
+        """Returns the drives that hold a register now. A later layout may put it into another partition."""
+        return self.directory.of_row(ref.set_id, ref.row)
 
     @property
     def op_ttl_ms(self) -> int:
@@ -164,53 +173,74 @@ class Table:
         return Reading(chosen.ballot, chosen.state, {})
 
     async def _read_newest(self, ref: RegisterRef, *, bodies: bool, ask_all: bool) -> _Newest:
-        def ask(epoch: int, *, bodies: bool = bodies) -> Query:
-            return Query(row=ref.row, epoch=epoch, bucket_epoch=ref.bucket_epoch, bodies=bodies)
-
-        beside = partial(ask, bodies=False) if bodies else None  # one drive's copy is enough
-        query = await self.query(ref.set_id, ask, ask_all=ask_all, ask_beside=beside)
-        if len(query.values) < query.needed:
-            raise QuorumError(query.needed, len(query.values))
-        registers = {index: value.register for index, value in query.values.items()}
-        return _Newest(query, *newest_register(registers, query.members.electorate))
-
-    async def query(
-        self,
-        set_id: int,
-        ask: Callable[[int], Request],
-        *,
-        ask_all: bool = False,
-        ask_beside: Callable[[int], Request] | None = None,
-    ) -> QuorumQuery:
-        """Queries a read quorum of a set, or all of its voters. The caller must check that enough drives replied.
-
-        `ask` builds the request for a layout epoch, and `ask_beside` a smaller one for the drives of the quorum other
-        than the nearest. The query is retried while drives refuse it because they have yet to adopt this node's layout,
-        and after fetching a newer layout that a drive reports.
-
-        Raises:
-            StaleBucketError: The bucket is fenced at a higher epoch.
-        """
-        tried = 0
+        settings, tried = self._settings, 0
         while True:
-            members, tried = self.members_of(set_id), tried + 1
-            beside = ask_beside(members.epoch) if ask_beside is not None else None
-            query = QuorumQuery(members, ask(members.epoch), self.timer, beside=beside)
-            begun = trio.current_time()
+            members, tried = self.members_for(ref), tried + 1
+            request = Query(
+                row=ref.row, epoch=members.epoch, bucket_epoch=ref.bucket_epoch, bodies=bodies,
+                set_id=ref.set_id,
+            )  # fmt: skip
+            beside = (
+                replace(request, bodies=False) if bodies else None
+            )  # one drive's copy is enough
+            query, begun = (
+                QuorumQuery(members, request, self.timer, beside=beside),
+                trio.current_time(),
+            )
             await query.run(
                 ask_all=ask_all,
-                hedge_seconds=self._settings.hedge_seconds,
-                round_seconds=self._settings.round_seconds,
+                hedge_seconds=settings.hedge_seconds,
+                round_seconds=settings.round_seconds,
             )
             _QUERY_SECONDS.observe(trio.current_time() - begun)
-            if query.is_fenced:
-                raise StaleBucketError
-            if query.newer_epoch and tried < _LAYOUTS_TRIED:
-                await self._fetch_layout(query.newer_epoch)
-            elif query.is_too_early and tried < MAX_TRIES:
-                await trio.sleep(self._settings.adoption_seconds * tried)
-            else:
+            is_answered = query.has_quorum and not query.refusals.is_final
+            if is_answered or not await self._prepare_retry(query, tried):
+                break
+        if not query.has_quorum:
+            raise QuorumError(query.needed, len(query.values))
+        registers = {index: value.register for index, value in query.values.items()}
+        return _Newest(query, *newest_register(registers, members.electorate))
+
+    async def query_set(
+        self, set_id: int, ask: AskCover, owner: RowKey | None = None
+    ) -> CoverQuery:
+        """Queries a read quorum of each partition of a set, or only of the partition that holds the rows of `owner`.
+
+        Raises:
+            QuorumError: Too few drives of a partition replied.
+            StaleBucketError: The bucket is fenced at a higher epoch.
+        """
+        settings, tried = self._settings, 0
+        while True:
+            query, tried = (
+                CoverQuery(self.directory.of_set(set_id, owner), ask, self.timer),
+                tried + 1,
+            )
+            begun = trio.current_time()
+            await query.run(
+                hedge_seconds=settings.hedge_seconds, round_seconds=settings.round_seconds
+            )
+            _QUERY_SECONDS.observe(trio.current_time() - begun)
+            if not await self._prepare_retry(query, tried):
+                query.require_quorum()
                 return query
+
+    async def _prepare_retry(self, query: QuorumQuery | CoverQuery, tried: int) -> bool:
+        """Fetches a newer layout, or waits for drives to adopt this one, and returns whether to repeat the query."""
+        refusals = query.refusals
+        if refusals.is_fenced:
+            raise StaleBucketError
+        if refusals.newer_epoch and tried < MAX_TRIES:
+            await self._fetch_layout(refusals.newer_epoch)
+            return self.layout().epoch > refusals.epoch or tried < _LAYOUTS_TRIED
+        if refusals.is_early and not query.has_quorum and tried < MAX_TRIES:
+            await trio.sleep(self._settings.adoption_seconds * tried)
+            return True
+        return False
+
+    async def ask_each(self, questions: Sequence[tuple[Drive, Request]]) -> list[Reply | None]:
+        """Sends requests to given drives concurrently. Returns their replies in order, with None for a timeout."""
+        return await ask_each(questions, self.timer, self._settings.round_seconds)
 
     async def read_body(self, ref: RegisterRef, body: BodyRef) -> bytes | None:
         """Reads a body row from any drive. If none returns it, the result is None: read the register again.
@@ -218,7 +248,7 @@ class Table:
         Raises:
             CorruptError: Drives returned copies, but none matches the digest.
         """
-        members = self.members_of(ref.set_id)
+        members = self.members_for(ref)
         search = BodySearch(
             members,
             ReadBody(row=ref.row, body=body.id, epoch=members.epoch),
@@ -337,12 +367,13 @@ class Table:
         if not self._locks.try_acquire(ref.row):
             return None
         self._locks.release(ref.row)
-        members = self.members_of(ref.set_id)
+        members = self.members_for(ref)
         message = Prepare(
             row=ref.row,
             ballot=self.clock.tick(),
             epoch=members.epoch,
             bucket_epoch=ref.bucket_epoch,
+            set_id=ref.set_id,
         )
         return EarlyPrepare(members, self.timer, message)
 
@@ -381,7 +412,7 @@ class Table:
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
     ) -> Committed:
-        members_now = partial(self.members_of, ref.set_id)
+        members_now = partial(self.members_for, ref)
         read_bodies = partial(self.read_bodies, ref)
         begun = trio.current_time()
         try:
@@ -422,6 +453,7 @@ class Table:
             mutation=date_version(mutation, op_hlc),
             expect=expect,
             bodies=bodies if bodies is not None else {},
+            set_id=ref.set_id,
         )
 
     # -- system documents

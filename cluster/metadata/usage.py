@@ -1,27 +1,32 @@
 """Reads the usage of buckets from the totals that the drives keep (ADR 37).
 
-Every drive of a set has a row for each of the set's keys, so one drive for each set is enough. The others of a read
-quorum are asked too, because their hints show whether that drive has missed writes.
+Every voting drive of a partition has a row for each of its keys, so one drive for each partition is enough, and no
+object is counted twice while it moves. The others of a read quorum are asked too, because their hints show whether
+that drive has missed writes. A second round is needed only if the chosen drives have partitions in common.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial
+from itertools import repeat
 
-from cluster.base.errors import QuorumError
-from cluster.base.ids import BucketId
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import BucketId, DriveId, PartitionId
 from cluster.base.supervision import run_together
+from cluster.metadata.cover import CoverQuery
 from cluster.metadata.table import Table
 from cluster.register.counts import NO_COUNTS, Counts, DriveCounts, ReadCounts, add_counts
+from cluster.register.partitions import family_of
 
 _BUCKETS_AT_ONCE = 2000
+_TRIES = 3  # a drive may fail, or the layout change, between the two rounds
 
 
 async def read_usage(table: Table, buckets: Mapping[BucketId, Sequence[int]]) -> list[Counts]:
     """Returns the usage of buckets, each given with its placement sets, in the same order.
 
-    The sets are asked concurrently, in one round for each 2,000 buckets, however many objects they have. Writes in
-    flight may or may not be included. Raises QuorumError.
+    The sets are asked concurrently, in one or two rounds for each 2,000 buckets, however many objects they have. Writes in
+    flight may or may not be included. Raises UnavailableError.
     """
     by_set: defaultdict[int, list[BucketId]] = defaultdict(list)
     for bucket, placement_sets in buckets.items():
@@ -41,14 +46,56 @@ async def read_usage(table: Table, buckets: Mapping[BucketId, Sequence[int]]) ->
 
 
 async def _read_set(table: Table, set_id: int, buckets: Sequence[BucketId]) -> Sequence[Counts]:
-    query = await table.query(set_id, lambda epoch: ReadCounts(buckets=buckets, epoch=epoch))
-    replies = {at: one for at, one in query.counts.items() if len(one.counts) == len(buckets)}
-    if len(replies) < query.needed:
-        raise QuorumError(query.needed, len(replies), f"of set {set_id} reported the usage")
-    return replies[_most_current(replies)].counts
+    for _ in range(_TRIES):
+        query = await table.query_set(
+            set_id, lambda epoch, _: ReadCounts(buckets=buckets, epoch=epoch, set_id=set_id)
+        )
+        cover, totals = query.cover, list[Sequence[Counts]]()
+        questions = []
+        for index, partitions in _choose_drives(query).items():
+            if len(partitions) == len(cover.voted[index]):
+                totals.append(query.counts[index].counts)
+            else:
+                request = ReadCounts(
+                    buckets=buckets, epoch=cover.epoch, set_id=set_id, partitions=tuple(partitions)
+                )
+                questions.append((cover.drives[index], request))
+        replies = await table.ask_each(questions)
+        totals += [reply.counts if isinstance(reply, DriveCounts) else () for reply in replies]
+        if totals and all(len(counts) == len(buckets) for counts in totals):
+            return (
+                totals[0] if len(totals) == 1 else list(map(add_counts, zip(*totals, strict=True)))
+            )
+    raise UnavailableError(f"the drives of set {set_id} cannot report the usage now")
 
 
-def _most_current(replies: Mapping[int, DriveCounts]) -> int:
-    """Returns the position that has missed the fewest rows, according to the hints of all the drives."""
-    hints = [hint for reply in replies.values() for hint in reply.hints]
-    return min(replies, key=lambda position: sum(hint >> position & 1 for hint in hints))
+def _choose_drives(query: CoverQuery) -> dict[int, list[PartitionId]]:
+    """Chooses for each partition a drive that has missed the fewest rows. The result is empty if one has none."""
+    cover, missed = query.cover, _count_missed(query)
+    mask, chosen = cover.masks.get(cover.set_id, 0), dict[PartitionId, int]()
+    for index in sorted(
+        query.counts, key=lambda at: (missed[cover.drives[at].drive_id], -len(cover.voted[at]))
+    ):
+        voted = set(cover.voted[index])
+        for partition in cover.voted[index]:
+            if partition not in chosen:
+                family = family_of(partition, query.counts[index].tagged_mask, mask)
+                if voted.issuperset(
+                    family
+                ):  # it also takes the members that others had, to count it as a whole
+                    chosen |= dict.fromkeys(family, index)
+    by_drive: dict[int, list[PartitionId]] = {}
+    for partition, index in chosen.items() if len(chosen) == len(cover.partitions) else ():
+        by_drive.setdefault(index, []).append(partition)
+    return by_drive
+
+
+def _count_missed(query: CoverQuery) -> Counter[DriveId]:
+    """Counts the rows that each drive has missed, according to the hints of all that have replied."""
+    cover, missed = query.cover, Counter[DriveId]()
+    for reply in query.counts.values():
+        for hint, partition in zip(reply.hints, reply.hinted or repeat(cover.set_id), strict=False):
+            members = cover.partitions.get(PartitionId(partition))
+            drives = enumerate(members.drives if members is not None else ())
+            missed.update(drive.drive_id for position, drive in drives if hint >> position & 1)
+    return missed

@@ -20,7 +20,7 @@ from cluster.access.passwords import Passwords
 from cluster.access.registries import Registries
 from cluster.access.sessions import Sessions
 from cluster.base.clock import HybridClock
-from cluster.base.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background
 from cluster.drives.drive import ANSWERING
@@ -34,7 +34,7 @@ from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.feed.model import FeedSettings
 from cluster.feed.subscribers import SubscriberQueues
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import SYSTEM, Layout, describe_partition
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
 from cluster.membership.gossip import Gossip
@@ -125,7 +125,7 @@ class Coordinator(abc.ABC):
         )
         round_seconds = (settings.table or TableSettings()).round_seconds
         self.table = Table(
-            drives_of=self.layout_drives.drives_of, layout=lambda: self.layout, clock=self.clock,
+            drives_of=self.layout_drives.members_of, layout=lambda: self.layout, clock=self.clock,
             runtime=runtime, settings=settings.table, locks=settings.write_locks,
             fetch_layout=lambda epoch: self.agreement.wait_for(epoch, round_seconds),
         )  # fmt: skip
@@ -139,7 +139,6 @@ class Coordinator(abc.ABC):
             nursery=background,
             settings=settings.objects,
             writes=writes,
-            use_sets=self._use_sets,
         )
         self.queries = QueryAnswers()
         self.vault = Vault()
@@ -176,15 +175,16 @@ class Coordinator(abc.ABC):
         """Returns whether a node is this one or has answered its last ping."""
         return node == self.me or self.peers.node(node).is_up
 
-    def describe_lost_quorum(self, *set_ids: int) -> str:
-        """Describes the first of these sets (by default, of all) that has lost a quorum. Empty if none has."""
-        for set_id in set_ids or (*(one.set_id for one in self.layout.sets), SYSTEM):
-            members = self.table.members_of(set_id)
+    def describe_lost_quorum(self, *partitions: PartitionId) -> str:
+        """Describes the first of these partitions (by default, of all) that has lost a quorum. Empty if none has."""
+        layout = self.layout
+        for partition in partitions or (*(one.id for one in layout.partitions), SYSTEM):
+            members = self.table.members_of(partition)
             unable, electorate = members.unable(), members.electorate
             if electorate.cannot_accept(unable):
                 lacking = "read and write" if electorate.read.is_lost(unable) else "write"
                 voting = (electorate.read.members & ~unable).bit_count()
-                name = "the system set" if set_id == SYSTEM else f"set {set_id}"
+                name = describe_partition(layout, partition)
                 return (
                     f"{name}: {lacking} quorum lost ({voting} of {len(members.drives)} drives vote)"
                 )
@@ -193,14 +193,13 @@ class Coordinator(abc.ABC):
     def describe_faults(self) -> str:
         """Describes the first few nodes and drives that this process cannot use. Empty if there are none."""
         reasons = [peer.reason for peer in self.peers.known() if not peer.is_up]
+        holders = dict.fromkeys(p.ref for one in self.layout.partitions for p in one.positions)
+        drives = (self.layout_drives.drive(ref) for ref in holders if self.is_up(ref.node))
         reasons += [
             f"drive {drive.drive_id.hex()[:8]} is {drive.state.value}"
-            for erasure_set in self.layout.sets
-            for position, drive in zip(
-                erasure_set.positions, self.table.members_of(erasure_set.set_id).drives, strict=True
-            )
-            if drive.state not in ANSWERING and self.is_up(position.node)
-        ]  # fmt: skip
+            for drive in drives
+            if drive.state not in ANSWERING
+        ]
         more = len(reasons) - _FAULTS_SHOWN
         return "; ".join(reasons[:_FAULTS_SHOWN]) + (f"; and {more} more" if more > 0 else "")
 
@@ -209,10 +208,6 @@ class Coordinator(abc.ABC):
         self.store.drop_caches()
         for drive in self._own().values():
             drive.drop_caches()
-
-    @abc.abstractmethod
-    async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
-        """See cluster.topology.set_usage.UseSets."""
 
     def _on_layout(self, old: Layout, new: Layout) -> None:
         """A hook that is called after the layout has changed."""

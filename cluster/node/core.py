@@ -23,11 +23,11 @@ from cluster.drives.throttle import BackgroundSwitch
 from cluster.feed.service import ChangeFeed
 from cluster.healing.background_settings import BackgroundControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
-from cluster.healing.rebalance.full_sets import FullSets
+from cluster.healing.rebalance.rebalancer import Rebalancer
 from cluster.healing.repair.completion import Completion
 from cluster.healing.repair.shards import ShardRepair
 from cluster.healing.scheduler import Healing
-from cluster.layout.document import Layout
+from cluster.layout.document import DriveRef, Layout
 from cluster.membership.addresses import AddressBook
 from cluster.node.clock_watch import ClockWatch
 from cluster.node.coordinator import Coordinator, CoreSettings
@@ -39,7 +39,7 @@ from cluster.node.queries import ProcessQuery
 from cluster.node.stop_gate import StopGate
 from cluster.objects.write_counts import WriteCounts
 from cluster.topology.changes.history import LayoutAdopted, describe_change
-from cluster.topology.set_usage import SetUsage
+from cluster.topology.changes.positions import list_positions
 from cluster.transport.base import Transport
 
 STATUS_SECONDS = 5.0  # timeout for the status of a drive
@@ -81,7 +81,7 @@ class Core(Coordinator):
             writes=writes,
             addresses=addresses,
         )
-        self._set_usage, self._state_numbers = SetUsage(self.agreement, self.table), count()
+        self._state_numbers = count()
         self.gateways = GatewayGroup(self._describe_node)
         self.copies = CopyGuard(
             me, self.addresses, own, lambda node: self.peers.node(node).watermarks, runtime,
@@ -117,7 +117,7 @@ class Core(Coordinator):
             count_outages=self._count_outages,
         )
         completion = Completion(
-            me, self.agreement, self.table, self.layout_drives, own, settings.healing
+            self.agreement, self.table, self.layout_drives, own, settings.healing
         )
         self.repair = ShardRepair(
             me,
@@ -128,9 +128,12 @@ class Core(Coordinator):
             after_round=completion.step,
             switch=self.background.switch,
         )
-        self.full_sets = FullSets(
-            me, self.store, lambda: self.layout, settings.healing, self.background.switch
-        )
+        notices = self.store.context.stop_notices
+        self.rebalancer = Rebalancer(
+            me, self.agreement, self.table, self.layout_drives, self.peers.is_routable,
+            lambda node: notices.is_in_maintenance(node, trio.current_time()), runtime,
+            settings.healing, self.background.switch,
+        )  # fmt: skip
         self._feed = ChangeFeed(
             self.table, lambda: self.layout, own, self.drive_statuses, runtime.emit, settings.feed
         )
@@ -162,16 +165,21 @@ class Core(Coordinator):
         return self._feed
 
     async def drive_statuses(self) -> list[DriveStatus]:
-        """Returns the status of the layout's drives by set and position, followed by this node's other drives.
+        """Returns the status of the layout's drives, each once, followed by this node's other drives.
 
         All drives are queried concurrently.
         """
         layout, own = self.layout, self._own()
-        located = [
-            (some.set_id, number, self.layout_drives.drive(position.ref, some.set_id, number))
-            for some in layout.sets
-            for number, position in enumerate(some.positions)
-        ]
+        first: dict[DriveRef, tuple[int, int]] = {}
+        for target, position in list_positions(layout):
+            first.setdefault(position.ref, (target.set_id, target.position))
+        dropped = self.layout_drives.find_dropped()
+        # The health of a retired drive that holds nothing does not matter.
+        idle = {one.drive for one in layout.drives if one.state == "retiring"} | dropped
+        idle -= {ref.drive for ref in layout.all_drives()} - dropped
+        listed = (entry.ref for entry in layout.drives if entry.drive not in idle)
+        first = dict.fromkeys((*first, *listed), (0, 0)) | first
+        located = [(*place, self.layout_drives.drive(ref, *place)) for ref, place in first.items()]
         placed = {drive.drive_id for _, _, drive in located}
         located += [(0, 0, drive) for drive_id, drive in own.items() if drive_id not in placed]
         found: dict[DriveId, DriveStatus] = {}
@@ -199,9 +207,6 @@ class Core(Coordinator):
         """Counts the events that may have lost hints. A new gateway may replace one that has died."""
         of_peers = sum(peer.monitor.detector.outages for peer in self.peers.known())
         return self._settings.is_restart + of_peers + self.server.gateway_starts
-
-    async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
-        return await self._set_usage.use(set_ids)
 
     async def _notify(self, names: Sequence[bytes]) -> None:
         await run_together(partial(super()._notify, names), partial(self._notify_gateways, names))
@@ -274,9 +279,9 @@ class Core(Coordinator):
                 "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,
                 "repair": partial(self.repair.run, self.agreement.wait_changed),
+                "rebalancer": self.rebalancer.run,
                 "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
-                "full sets": self.full_sets.run,
                 "settings of background work": self.background.run,
                 "transport": partial(self._transport.serve, self.server.handle),
             },

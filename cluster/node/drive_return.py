@@ -8,8 +8,8 @@ from cluster.drives.drive import DriveState
 from cluster.drives.slots.absent_drive import AbsentDrive
 from cluster.drives.slots.slots import DriveSlots
 from cluster.layout.document import Layout
-from cluster.topology.changes.positions import find_position
-from cluster.topology.tolerance import set_tolerates, tolerates
+from cluster.topology.changes.positions import find_positions
+from cluster.topology.tolerance import partition_tolerates, tolerates
 
 _TRANSIENT_STATES = frozenset({DriveState.HUNG, DriveState.MISSING, DriveState.EXHAUSTED})
 
@@ -17,15 +17,16 @@ _TRANSIENT_STATES = frozenset({DriveState.HUNG, DriveState.MISSING, DriveState.E
 def is_needed(layout: Layout, down: Collection[DriveId], drive: DriveId) -> bool:
     """Returns whether a flapping drive should return as soon as it works, bypassing flap damping.
 
-    It should if requests are failing, or if other drives of its set are also down and the set cannot lose any more.
+    It should if requests are failing, or if other drives of a partition are also down and it cannot lose any more.
     """
     if tolerates(layout, down).drives < 0:
         return True
-    position = find_position(layout, drive)
-    if position is None:
-        return False
-    others = {one.drive for one in layout.erasure_set(position.set_id).positions} - {drive}
-    return not others.isdisjoint(down) and set_tolerates(layout, position.set_id, down).drives < 1
+    partitions = (layout.partition(one.partition) for one in find_positions(layout, drive))
+    return any(
+        any(one.drive != drive and one.drive in down for one in partition.positions)
+        and partition_tolerates(layout, partition.id, down).drives < 1
+        for partition in partitions
+    )
 
 
 async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) -> None:

@@ -14,6 +14,7 @@ from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.slots.drive_list import check_new_directory
 from cluster.drives.slots.slots import DriveSlots
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.preparation import write_node_record
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import only_directories
@@ -100,15 +101,16 @@ class NodeDrives:
     async def follow_layout(self) -> None:
         """Removes drives that have lost their position in the layout. Runs until cancelled.
 
-        Such drives hold stale rows, which would resurrect deleted data if they got a position again. The drives of a
-        removed set are empty, and remain as free drives.
+        At feature level 1, such drives hold stale rows, which would resurrect deleted data if they got a position
+        again. The drives of a removed set are empty, and stay. From level 2 on, only a retiring drive is removed.
         """
         while True:
             layout = self._agreement.current
-            left = placed_drives(self._followed) - placed_drives(layout)
-            for drive in (left - freed_drives(self._followed, layout)).intersection(
-                self._slots.by_id
-            ):
+            if layout.feature_level >= SECOND_LEVEL:
+                leaving = {one.drive for one in layout.drives if one.state == "retiring"}
+            else:
+                leaving = placed_drives(self._followed) - freed_drives(self._followed, layout)
+            for drive in (leaving - placed_drives(layout)).intersection(self._slots.by_id):
                 # If no drive can record the removal, this drive stays, without a position.
                 with suppress(ConfigError):
                     await self.remove(drive)

@@ -9,7 +9,7 @@ import math
 import trio
 
 from cluster.drives.drive import ANSWERING
-from cluster.layout.document import SYSTEM
+from cluster.layout.document import SYSTEM, describe_partition
 from cluster.node.running import Node
 
 _YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # how long a result of the stop gate is cached
@@ -58,12 +58,15 @@ class NodeHealth:
         return self._node.core.describe_faults()
 
     def _describe_unreadable_set(self) -> str:
-        layout = self._node.layout
-        for set_id in (*(one.set_id for one in layout.sets), SYSTEM):
-            members = self._node.table.members_of(set_id)
+        layout, core = self._node.layout, self._node.core
+        for partition in (*(one.id for one in layout.partitions), SYSTEM):
+            members = self._node.table.members_of(partition)
             if members.electorate.read.is_lost(members.unable()):
-                return self._node.core.describe_lost_quorum(set_id)
-            answering = sum(drive.state in ANSWERING for drive in members.drives)
-            if set_id != SYSTEM and answering < (k := layout.code_of(set_id).k):
-                return f"set {set_id}: {answering} drives answer, and object data needs {k}"
+                return core.describe_lost_quorum(partition)
+            answering = sum(
+                one.state in ANSWERING for one in core.layout_drives.drives_of(partition)
+            )
+            if partition != SYSTEM and answering < (k := layout.code_of(partition).k):
+                name = describe_partition(layout, partition)
+                return f"{name}: {answering} drives answer, and object data needs {k}"
         return ""

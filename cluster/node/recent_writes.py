@@ -39,14 +39,17 @@ class RecentWrites:
         def in_service_since(drive: DriveId) -> int:
             return self._out_at.get(drive, now_ms) + _NOTICE_MS
 
-        sets = [[one.drive for one in some.positions] for some in self._core.layout.sets]
+        sets = [
+            list({position.drive for one in partitions for position in one.positions})
+            for partitions in self._core.layout.by_set.values()
+        ]
         return discount_recent_writes(drives, sets, in_service_since, now_ms - RECENT_MS)
 
     def _sample(self) -> int:
         core, before = self._core, self._out_at
         now_ms, self._out_at = core.clock.tick().hlc, {}
-        for erasure_set in core.layout.sets:
-            for drive in core.layout_drives.drives_of(erasure_set.set_id):
+        for partition in core.layout.partitions:
+            for drive in core.layout_drives.drives_of(partition.id):
                 is_out = drive.state is not DriveState.ACTIVE
                 self._out_at[drive.drive_id] = (
                     now_ms if is_out else before.get(drive.drive_id, now_ms)

@@ -5,10 +5,10 @@ from collections.abc import Collection
 import msgspec
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import SYSTEM, Layout, set_of
 from cluster.layout.names import node_names
 from cluster.topology.changes.refusals import STALL_REMEDY
-from cluster.topology.changes.stalls import find_stalled_sets
+from cluster.topology.changes.stalls import find_stalled_partitions
 from cluster.topology.tolerance import tolerates
 
 LAST_RESORT = (
@@ -36,7 +36,7 @@ def list_stall_warnings(
     answering = {ref.drive for ref in layout.all_drives()}.difference(down)
     changes = (
         "the change of the system set" if set_id == SYSTEM else f"the rebuild in set {set_id}"
-        for set_id in find_stalled_sets(layout, answering, gone)
+        for set_id in dict.fromkeys(map(set_of, find_stalled_partitions(layout, answering, gone)))
     )
     return [
         f"{change} cannot end, because too few of the drives that it began with respond: {STALL_REMEDY}"
@@ -59,7 +59,7 @@ def warn_of_two_machines(layout: Layout) -> str:
 def list_remaining_steps(layout: Layout) -> list[str]:
     """Returns the steps that the operator still has to take after a forced recovery, in order."""
     names, excluded = node_names(layout.nodes), layout.excluded
-    lost = [p for one in layout.sets for p in one.positions if p.recovery == "lost"]
+    lost = [p for one in layout.partitions for p in one.positions if p.recovery == "lost"]
     used = {ref.node for ref in layout.all_drives()}
     steps = []
     if count := sum(position.node not in excluded for position in lost):

@@ -17,6 +17,7 @@ from cluster.access.directory import Directory
 from cluster.access.keyring import ClusterKeys
 from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
+from cluster.base.ids import PartitionId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import Drive
@@ -485,7 +486,10 @@ def core_settings(
             record_cache_bytes=config.row_cache_mib << 20,
         ),
         access=LeaseSettings(outage=config.outage_seconds),
-        healing=HealingSettings(auto_replace=config.auto_replace),
+        healing=HealingSettings(
+            rebuild_drive_seconds=60 * config.rebuild_drive_minutes,
+            rebuild_node_seconds=60 * config.rebuild_node_minutes,
+        ),
         feed=FeedSettings(
             max_queue_ratio=config.max_queue_ratio,
             max_queue_bytes=int(config.max_queue_mib * (1 << 20)),
@@ -527,8 +531,10 @@ def _first_layout(plan: Plan, name: str) -> Layout:
         epoch=1,
         cluster=plan.cluster,
         nodes=(entry,),
-        sets=form_sets([(m.drive, plan.node, m.set_id, m.position) for m in members], profile),
-        system_set=0,
+        partitions=form_sets(
+            [(m.drive, plan.node, m.set_id, m.position) for m in members], profile
+        ),
+        system_set=PartitionId(0),
         k=profile.k,
         m=profile.m,
         codec=CODEC,

@@ -1,4 +1,4 @@
-"""Warns about drives of unequal size, full drives, space that has yet to return, and unused sets that lack drives."""
+"""Warns about drives of unequal size, full drives that cannot be repaired, and space that has yet to return."""
 
 from collections.abc import Iterator, Sequence
 
@@ -7,8 +7,8 @@ import trio
 
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
-from cluster.drives.drive import ANSWERING, FULL, DriveStatus
-from cluster.layout.document import ErasureSet, Layout
+from cluster.drives.drive import FULL, DriveStatus
+from cluster.layout.document import Layout, Partition
 from cluster.node.core import Core, ask_status
 
 _EQUAL_ENOUGH = 0.9  # disks of one nominal size differ by less than this ratio
@@ -25,21 +25,16 @@ class UnequalDrives(msgspec.Struct, frozen=True):
 def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterator[str]:
     """Yields the warnings for `storectl cluster status`. Pure."""
     by_id = {drive.drive: drive for drive in drives}
-    for erasure_set in layout.sets:
-        members = [by_id[p.drive] for p in erasure_set.positions if p.drive in by_id]
+    for partition in list_narrow_sets(layout):
+        members = [by_id[p.drive] for p in partition.positions if p.drive in by_id]
         if unequal := describe_unequal(members):
             yield unequal
-        if not erasure_set.is_used and any(drive.state not in ANSWERING for drive in members):
+    for drive in drives:
+        if drive.state in FULL and drive.missing_shards and layout.positions_of(drive.drive):
             yield (
-                f"set {erasure_set.set_id} lacks drives, but holds no data yet. If it is not wanted, run "
-                f"`storectl layout remove {erasure_set.set_id}`"
+                f"{drive.path} has no space for the shards that it lacks. Objects that were written while "
+                "it was full have all their parity on other drives; others may have less until it has space"
             )
-        for drive in members:
-            if drive.state in FULL and drive.missing_shards:
-                yield (
-                    f"{drive.path} has no space for the shards that it lacks. Objects that were written while "
-                    "it was full have all their parity on other drives; others may have less until it has space"
-                )
     for drive in drives:
         usage = drive.usage
         if usage is not None and usage.reclaimable > usage.total * _NOTABLE_RATIO > 0:
@@ -50,6 +45,15 @@ def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
             )
 
 
+def list_narrow_sets(layout: Layout) -> list[Partition]:
+    """Returns a partition of each set that has only k + m drives. Any other set fills its drives in proportion."""
+    return [
+        some[0]
+        for some in layout.by_set.values()
+        if len({p.drive for one in some for p in one.positions}) == len(some[0].positions)
+    ]
+
+
 def describe_unequal(drives: Sequence[DriveStatus]) -> str:
     """Describes how the drives of one set differ in their reported sizes. Empty if they are about equal. Pure."""
     sizes = sorted((one.usage.total, one.path) for one in drives if one.usage and one.usage.total)
@@ -58,7 +62,7 @@ def describe_unequal(drives: Sequence[DriveStatus]) -> str:
     (least, small), (most, large) = sizes[0], sizes[-1]
     return (
         f"drives of one set are of unequal size: {small} has {least / most:.0%} of the size of {large}. When it is "
-        "full, new objects go to other sets, or take more space on the other drives. To move to a larger drive: "
+        "full, new objects take more space on the other drives. To move to a larger drive: "
         "`storectl drive add`, then `storectl drive retire`"
     )
 
@@ -72,11 +76,11 @@ async def log_unequal_drives(core: Core, runtime: Runtime) -> None:
     pause = _FIRST_RETRY_SECONDS
     while True:
         layout, is_complete = core.layout, True
-        for erasure_set in layout.sets:
-            members = frozenset(position.drive for position in erasure_set.positions)
-            if members in checked or all(p.node != core.me for p in erasure_set.positions):
+        for partition in list_narrow_sets(layout):
+            members = frozenset(position.drive for position in partition.positions)
+            if members in checked or all(p.node != core.me for p in partition.positions):
                 continue
-            drives = await _ask_drives(core, erasure_set)
+            drives = await _ask_drives(core, partition)
             if unequal := describe_unequal(drives):
                 runtime.emit(UnequalDrives(unequal))
             if unequal or all(drive.usage is not None for drive in drives):
@@ -89,5 +93,5 @@ async def log_unequal_drives(core: Core, runtime: Runtime) -> None:
         pause = _FIRST_RETRY_SECONDS if is_complete else min(2 * pause, _LAST_RETRY_SECONDS)
 
 
-async def _ask_drives(core: Core, erasure_set: ErasureSet) -> list[DriveStatus]:
-    return [await ask_status(core.layout_drives.drive(p.ref)) for p in erasure_set.positions]
+async def _ask_drives(core: Core, partition: Partition) -> list[DriveStatus]:
+    return [await ask_status(core.layout_drives.drive(p.ref)) for p in partition.positions]

@@ -7,7 +7,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import UnavailableError
-from cluster.base.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId, RowKey
 from cluster.drives.drive import ANSWERING, FULL, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
@@ -18,11 +18,13 @@ from cluster.drives.remote.peers import Peers
 from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
+from cluster.layout.document import set_of
 from cluster.layout.names import node_names
 from cluster.node.gateways.group import GatewayGroup
 from cluster.objects.context import StoreContext
+from cluster.register.partitions import partition_of
 from cluster.register.remote_bodies import ReferenceCheck
-from cluster.topology.stopping import describe_shortfall, drives_on, sets_with
+from cluster.topology.stopping import describe_shortfall, drives_on, partitions_with
 
 _REPLY_SECONDS = 3.0  # a peer that takes longer counts as down
 _CATCH_UP_SECONDS = 4.0  # how long one check waits for imminent repairs
@@ -109,11 +111,15 @@ class StopGate:
         shortfall = describe_shortfall(layout, stopping, absences.keys(), full)
         if not shortfall:
             return None
-        if whole and all(p.voting and p.data_complete for s in layout.sets for p in s.positions):
+        if whole and all(
+            p.voting and p.data_complete for s in layout.partitions for p in s.positions
+        ):
             return Obstacle(f"{whole}, even with all other drives in service", is_permanent=True)
         causes = list(dict.fromkeys(absences.values()))[:3]
         if any(
-            not p.data_complete and p.recovery != "lost" for s in layout.sets for p in s.positions
+            not p.data_complete and p.recovery != "lost"
+            for s in layout.partitions
+            for p in s.positions
         ):
             causes.append("a new drive is still being filled")
         return Obstacle(f"{shortfall} ({'; '.join(causes)})" if causes else shortfall)
@@ -150,25 +156,21 @@ class StopGate:
         absent = self._list_absences(nodes, outlooks).keys()
         stopping = drives_on(layout, nodes) - absent
         gone = stopping | absent
-        copiers = [
-            Copier(context.table, one, self._settings) for one in sets_with(layout, stopping)
-        ]
+        sets = dict.fromkeys(map(set_of, partitions_with(layout, stopping)))
+        copiers = [Copier(context.table, one, self._settings) for one in sets]
         for copier in copiers:
             lagging = await find_lagging_drive(copier, gone, ignored)
             if lagging is not None:
                 host = next(ref.node for ref in layout.all_drives() if ref.drive == lagging)
                 return f"node {node_names(layout.nodes)[host]} is still catching up on writes that it missed"
         # A check that moves from one node to another during the first round is found in the second.
-        for _ in range(2 if copiers and len(layout.sets) > 1 else 0):
+        for _ in range(2 if copiers and len(layout.by_set) > 1 else 0):
             again = await self.announce(nodes, StopIntent.ASK)
             if again.keys() != outlooks.keys() or any(one.has_checks for one in again.values()):
                 return "drives are still finding out which shards they have missed"
         for copier in copiers:
-            drives = context.drives_of(copier.set_id)
-            remaining = [drive for drive in drives if drive.drive_id not in gone]
-            leaving = [drive for drive in drives if drive.drive_id in stopping]
             k = layout.code_of(copier.set_id).k
-            if await has_exposed_body(copier, remaining, leaving, k, ignored):
+            if await has_exposed_body(copier, context.drives_of, gone, stopping, k, ignored):
                 return (
                     f"objects in set {copier.set_id} would be unreadable, because shards on other nodes are not "
                     "rebuilt yet"
@@ -202,12 +204,14 @@ class StopGate:
     async def _has_checks(self, nodes: Sequence[NodeId]) -> bool:
         """Returns whether a pending reference check on this node may reveal a missing shard on a remaining drive."""
         context, layout = self._context, self._context.layout()
-        if len(layout.sets) == 1:
+        if len(layout.by_set) == 1:
             return False
         leaving = {*nodes, *context.stop_notices.leaving(trio.current_time())}
 
         def reports_missing_shard(check: ReferenceCheck) -> bool:
-            found = layout.find_set(check.set_id)
+            found = layout.find_partition(
+                partition_of(layout.masks, check.set_id, RowKey(check.owner))
+            )
             positions = found.positions if found is not None else ()
             named = [p for number, p in enumerate(positions) if check.positions >> number & 1]
             is_removal = check.seen or check.dead or len(named) == len(positions)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from cluster.base.clock import HybridClock
-from cluster.base.ids import DataId, NodeId, new_data_id
+from cluster.base.ids import DataId, NodeId, PartitionId, RowKey, new_data_id
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background
 from cluster.drives.drive import Drive
@@ -15,7 +15,7 @@ from cluster.layout.placement import home_set
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
-from cluster.objects.free_space import FreeSpaceMeter
+from cluster.objects.full_drives import FullDrives
 from cluster.objects.hedging import ReadTimes
 from cluster.objects.model import Bucket
 from cluster.objects.quotas.enforcement import Quotas
@@ -25,14 +25,14 @@ from cluster.objects.stop_notices import StopNotices
 from cluster.objects.tier_storage import Tiers
 from cluster.register.changes import Announcement, Cause
 from cluster.register.keys import object_row
-from cluster.topology.set_usage import UseSets
+from cluster.register.partitions import partition_of
 
 
 class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     """The registers, drives, caches, buffers and settings of one object store."""
 
     table: Table
-    drives_of: Callable[[int], Sequence[Drive]]
+    drives_of: Callable[[PartitionId], Sequence[Drive]]  # by position
     layout: Callable[[], Layout]
     clock: HybridClock
     runtime: Runtime
@@ -43,8 +43,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     buffers: BufferPool
     slow_uploads: BufferPool  # for incomplete stripes of slow uploads; as large as `buffers`
     read_times: ReadTimes
-    free_space: FreeSpaceMeter
-    use_sets: UseSets
+    full_drives: FullDrives
     records: RecordCache
     quotas: Quotas
     stop_notices: StopNotices
@@ -56,6 +55,14 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
         """Returns a reference to the register of an object key, in its home set."""
         home = home_set(bucket.bucket_id, key, bucket.placement_sets)
         return RegisterRef(object_row(bucket.bucket_id, key), home, bucket.epoch)
+
+    def partition_for(self, set_id: int, owner: RowKey) -> PartitionId:
+        """Returns the partition that holds a key's shards in a set now."""
+        return partition_of(self.layout().masks, set_id, owner)
+
+    def drives_for(self, set_id: int, owner: RowKey) -> Sequence[Drive]:
+        """Returns the drives of that partition, by position."""
+        return self.drives_of(partition_of(self.layout().masks, set_id, owner))
 
     def announce(self, bucket: Bucket, key: bytes, cause: Cause) -> Announcement | None:
         """Returns the argument `announce` for the commit of a write, which is None if nobody follows it."""

@@ -60,7 +60,7 @@ async def create_upload(
     """Opens an upload. Raises QuotaExceededError, StorageFullError, TooManyUploadsError."""
     runtime, table = context.runtime, context.table
     ref = context.key_ref(bucket, key)
-    table.members_of(ref.set_id).require_free_space()
+    table.members_for(ref).require_free_space()
     upload_id = UploadId(runtime.rng.randbytes(16))
     upload = Upload(upload_id, BALLOT_ZERO, attributes, runtime.wall_ms())
     mutation = OpenUpload(upload=upload)
@@ -221,6 +221,7 @@ async def _scan_parts(
         start=part_row(bucket.bucket_id, upload, first),
         stop=part_row(bucket.bucket_id, upload, MAX_PART_NUMBER + 1),
         bucket_epoch=bucket.epoch,
+        owner=home.row,
     )
     return await Scanner(context.table).scan([home.set_id], span, limit)
 

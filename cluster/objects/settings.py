@@ -27,7 +27,7 @@ class ObjectSettings:
         queue_chunks: How many chunks of one body may be queued for one drive.
         overflow_seconds: How long a drive's queue may stay full before the drive is dropped from the PUT.
         stage_seconds: How long a PUT waits for D durable shards, and a GET for k shards, before it fails.
-        retry_seconds: The limit of a PUT while it can still use another set, or re-encode for fewer drives.
+        retry_seconds: The limit of a PUT while it can still re-encode for fewer drives.
         admission_seconds: How long a streamed PUT waits to learn whether a late drive is full.
         client_seconds: A client may hold as much memory as it fills or drains in this time.
         hedge_share: The fraction of shard reads that may be hedged. Zero disables hedging of late reads.

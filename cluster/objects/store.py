@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import HybridClock
 from cluster.base.errors import ClusterError, UnavailableError
-from cluster.base.ids import NodeId, UploadId
+from cluster.base.ids import NodeId, PartitionId, UploadId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, run_for_each
 from cluster.drives.drive import Drive
@@ -21,7 +21,7 @@ from cluster.objects import multipart
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE, Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
-from cluster.objects.free_space import FreeSpaceMeter
+from cluster.objects.full_drives import FullDrives
 from cluster.objects.hedging import ReadTimes
 from cluster.objects.listing import list_key_versions, list_objects, list_versions
 from cluster.objects.model import (
@@ -58,7 +58,6 @@ from cluster.register.changes import NO_CAUSE, Cause, Resubscribe
 from cluster.register.counts import Counts
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
-from cluster.topology.set_usage import UseSets, find_used_sets
 
 P = ParamSpec("P")
 _T = TypeVar("_T")
@@ -68,19 +67,18 @@ class ObjectStore:
     """The implementation of `Objects`, which documents the operations. `nursery` must outlive all requests."""
 
     def __init__(
-        self, *, table: Table, drives_of: Callable[[int], Sequence[Drive]],
+        self, *, table: Table, drives_of: Callable[[PartitionId], Sequence[Drive]],
         layout: Callable[[], Layout], clock: HybridClock, runtime: Runtime, node_id: NodeId,
         nursery: Background, settings: ObjectSettings | None = None,
-        writes: WriteCounts | None = None, use_sets: UseSets | None = None,
+        writes: WriteCounts | None = None,
     ) -> None:  # fmt: skip
         settings = settings if settings is not None else ObjectSettings()
-        use_sets = use_sets or partial(find_used_sets, layout)
 
         def counters_of(ref: RegisterRef) -> WriteCounters | None:
             return None if writes is None else writes.read(layout(), ref.set_id, ref.row)
 
         records = RecordCache(table.read, settings.record_cache_bytes, counters_of)
-        self._buckets = Buckets(table, runtime, layout, use_sets, records)
+        self._buckets = Buckets(table, runtime, layout, records)
         self.requests = 0  # client requests so far, counted by their bucket lookups
         self.context = StoreContext(
             table=table, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
@@ -88,19 +86,19 @@ class ObjectStore:
             buffers=BufferPool(settings.buffer_budget),
             slow_uploads=BufferPool(settings.buffer_budget),
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
-            free_space=FreeSpaceMeter(), use_sets=use_sets,
+            full_drives=FullDrives(),
             records=records,
             quotas=Quotas(table), stop_notices=StopNotices(),
         )  # fmt: skip
 
-    def check_put(self, set_id: int) -> None:
-        """Raises StorageFullError or UnavailableError if a PUT whose home set is `set_id` would fail now."""
+    def check_put(self, partition: PartitionId) -> None:
+        """Raises StorageFullError or UnavailableError if a PUT to this partition would fail now."""
         members_of = self.context.table.members_of
-        for members in (members_of(SYSTEM), members_of(set_id)):  # the system set has the bucket
+        for members in (members_of(SYSTEM), members_of(partition)):  # the system set has the bucket
             if members.electorate.cannot_accept(members.unable()):
                 raise UnavailableError("too few drives are available for a write quorum")
-        members_of(set_id).require_free_space()
-        SetChoice(self.context, set_id).first()
+        members_of(partition).require_free_space()
+        SetChoice(self.context, partition).first()
 
     def drop_caches(self) -> None:
         """Frees the cached records and the unused buffers."""

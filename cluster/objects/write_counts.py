@@ -8,7 +8,7 @@ import mmap
 from zlib import crc32
 
 from cluster.base.ids import SYSTEM_BUCKET, NodeId, RowKey
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import SYSTEM, Layout, set_of
 from cluster.layout.votes import voters_of
 
 WriteCounters = tuple[int, int]  # the counters of the system registers and of one row's slot
@@ -40,10 +40,10 @@ class WriteCounts:
         """
         if layout is not self._layout:
             self._layout = layout
-            self._local_sets = {
-                one_id
-                for one_id in (SYSTEM, *(one.set_id for one in layout.sets))
-                if all(ref.node == self._node for ref in voters_of(layout, one_id).refs)
+            self._local_sets = {SYSTEM, *layout.by_set} - {
+                set_of(partition)
+                for partition in (SYSTEM, *(one.id for one in layout.partitions))
+                if any(ref.node != self._node for ref in voters_of(layout, partition).refs)
             }
         if SYSTEM not in self._local_sets or set_id not in self._local_sets:
             return None

@@ -6,20 +6,28 @@ intact drives form a read quorum, that copy includes every acknowledged change. 
 
 import heapq
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import groupby
 
 import attrs
+import msgspec
 import xxhash
 
 from cluster.base.clock import BALLOT_BYTES, BALLOT_ZERO, Ballot
-from cluster.base.ids import DriveId, RowKey
+from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.index.group_commit import ROLLBACK
 from cluster.drives.index.rows import HeadRow, unpack_bodies
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import SYSTEM, Layout, Partition
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.votes import Voters, voters_of
 from cluster.offline.drives import OfflineDrive
 from cluster.offline.index import ReadOnlyIndex
+from cluster.register.holdings import Holdings, HoldingsRecord
+from cluster.register.partitions import partition_of
 from cluster.register.records import BodyRef, KeyState, decode_state
+from cluster.topology.agreement import read_copy
+
+_holdings_decoder = msgspec.msgpack.Decoder(HoldingsRecord)
 
 
 @attrs.frozen(eq=False)
@@ -30,6 +38,8 @@ class _Source:
     index: ReadOnlyIndex
     gc_floor: Ballot  # it may have purged tombstones below this ballot
     is_rolled_back: bool
+    holdings: Holdings
+    partitions: frozenset[PartitionId]  # those of the set for which its rows are used
 
     @property
     def is_intact(self) -> bool:
@@ -67,23 +77,31 @@ class OfflineRegisters:
     """The registers of one erasure set, or the system registers."""
 
     def __init__(self, layout: Layout | None, set_id: int, drives: Sequence[OfflineDrive]) -> None:
-        """Selects the drives that the layout assigns to the set, or all drives if there is no layout.
+        """Selects the drives that the layout assigns to each partition of the set, or all if there is no layout.
 
-        A replaced drive is ignored, because it still has keys that were deleted later. System registers are also read
-        from the drives that held them earlier, because an outdated bucket name is better than none.
+        The rows of a partition that has left a drive are ignored, because they include keys that were deleted later.
+        System registers are also read from the drives that held them earlier, because an outdated bucket name is better
+        than none.
         """
-        self._voters: Voters | None = voters_of(layout, set_id) if layout is not None else None
-        wanted = None if layout is None or set_id == SYSTEM else _row_holders(layout, set_id)
-        self._sources = [
-            _Source(
-                one.drive,
-                one.index,
-                _read_floor(one.index),
-                one.is_marked or bool(one.index.value(ROLLBACK)),
-            )
-            for one in drives
-            if one.drive and one.index and (wanted is None or one.drive in wanted)
-        ]
+        self._set_id, self._masks = set_id, {} if layout is None else layout.masks
+        self._voters: dict[PartitionId, Voters] = {}
+        holders: dict[PartitionId, set[DriveId]] = {}
+        if layout is not None:
+            if set_id != SYSTEM:
+                holders = {one.id: _row_holders(one) for one in layout.by_set[set_id]}
+            self._voters = {one: voters_of(layout, one) for one in holders or [SYSTEM]}
+        self._sources: list[_Source] = []
+        for one in drives:
+            if one.drive is None or one.index is None:
+                continue
+            holdings = _read_holdings(one.drive, one.index, layout)
+            held = {key for key, wanted in holders.items() if one.drive in wanted} - holdings.stale
+            if partitions := frozenset([SYSTEM] if set_id == SYSTEM else held):
+                is_rolled_back = one.is_marked or bool(one.index.value(ROLLBACK))
+                floor = _read_floor(one.index)
+                self._sources.append(
+                    _Source(one.drive, one.index, floor, is_rolled_back, holdings, partitions)
+                )
 
     @property
     def is_empty(self) -> bool:
@@ -92,8 +110,9 @@ class OfflineRegisters:
 
     @property
     def has_read_quorum(self) -> bool:
-        """Whether the intact drives form a read quorum, so that everything read so far is current and complete."""
-        return self._is_read_quorum([one for one in self._sources if one.is_intact])
+        """Whether the intact drives form a read quorum of every partition, so that all that was read is current."""
+        intact = [one for one in self._sources if one.is_intact]
+        return bool(self._voters) and all(self._is_read_quorum(one, intact) for one in self._voters)
 
     def is_bucket_deleted(self, bucket: bytes) -> bool:
         """Returns whether any drive has recorded that the bucket with this id is deleted."""
@@ -107,13 +126,22 @@ class OfflineRegisters:
         """Yields the registers in [start, stop) in order, holding only one row per drive in memory."""
 
         def read(source: _Source) -> Iterator[_Copy]:
-            return ((head, source) for head in source.index.heads(start, stop))
+            heads = source.index.heads(start, stop)
+            return ((head, source) for head in heads if self._is_used(head, source))
 
         merged = heapq.merge(*map(read, self._sources), key=_row_of)
         for row, group in groupby(merged, key=_row_of):
             copies = sorted(group, key=lambda copy: copy[0].ballot, reverse=True)
             if not self._was_purged(copies):
                 yield FoundRegister(row, decode_state(copies[0][0].state), copies)
+
+    def _locate(self, row: RowKey) -> PartitionId:
+        return SYSTEM if self._set_id == SYSTEM else partition_of(self._masks, self._set_id, row)
+
+    def _is_used(self, head: HeadRow, source: _Source) -> bool:
+        """Returns whether a row belongs to this set, and to a partition that its drive still holds."""
+        is_of_set = self._set_id in (SYSTEM, source.holdings.set_of(head.flags))
+        return is_of_set and self._locate(head.row) in source.partitions
 
     def _was_purged(self, copies: Sequence[_Copy]) -> bool:
         """Returns whether the row is a leftover, on a rolled-back drive, of a key whose tombstone was purged.
@@ -123,28 +151,43 @@ class OfflineRegisters:
         """
         ballot, holders = copies[0][0].ballot, {source.drive for _, source in copies}
         others = [one for one in self._sources if one.drive not in holders and one.is_intact]
-        return self._is_read_quorum([one for one in others if one.gc_floor >= ballot])
+        purgers = [one for one in others if one.gc_floor >= ballot]
+        return self._is_read_quorum(self._locate(copies[0][0].row), purgers)
 
-    def _is_read_quorum(self, sources: Sequence[_Source]) -> bool:
-        voters = self._voters
-        if voters is None or not sources:
+    def _is_read_quorum(self, partition: PartitionId, sources: Sequence[_Source]) -> bool:
+        voters = self._voters.get(partition)
+        drives = {one.drive for one in sources if partition in one.partitions}
+        if voters is None or not drives:
             return False
-        return voters.electorate.read.is_met(voters.bitmap({one.drive for one in sources}))
+        return voters.electorate.read.is_met(voters.bitmap(drives))
 
 
 def _row_of(copy: _Copy) -> RowKey:
     return copy[0].row
 
 
-def _row_holders(layout: Layout, set_id: int) -> set[DriveId]:
-    """Returns the drives of a set's positions, plus the predecessor of each drive that is still copying rows.
+def _row_holders(partition: Partition) -> set[DriveId]:
+    """Returns the drives of the positions, both drives of a handover, and the predecessor of one that copies rows.
 
     Drives abandoned in a forced recovery are left out, because the survivors continued without their writes.
     """
-    positions = layout.erasure_set(set_id).positions
+    positions = partition.positions
     present = {p.drive for p in positions if p.recovery != "lost"}
-    moving = [p for p in positions if not (p.voting or p.recovery)]
-    return present | {p.previous.drive for p in moving if p.previous is not None}
+    others = [p.previous for p in positions if not (p.voting or p.recovery)]
+    others += [p.partner for p in positions if p.handover]
+    return present | {one.drive for one in others if one is not None}
+
+
+def _read_holdings(drive: DriveId, index: ReadOnlyIndex, layout: Layout | None) -> Holdings:
+    """Returns the holdings that the drive would have after storing the layout, which may be newer than its own."""
+    record = None
+    with suppress(msgspec.DecodeError):
+        record = _holdings_decoder.decode(index.value("holdings") or b"")
+    own = read_copy(index.value("layout") or b"")
+    if record is None and own is not None and own.feature_level >= SECOND_LEVEL:
+        own = None  # the record is damaged, so only the layout tells what the drive holds
+    stored = Holdings.stored(drive, own, record)
+    return stored if layout is None else stored.under(drive, layout)
 
 
 def _read_floor(index: ReadOnlyIndex) -> Ballot:

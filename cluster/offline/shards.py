@@ -15,6 +15,7 @@ from cluster.erasure.shard_format import digest_root
 from cluster.layout.document import Layout
 from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, assemble
 from cluster.offline.drives import OfflineDrive
+from cluster.register.partitions import partition_of
 from cluster.register.records import Part
 
 _Blocks = dict[int, list[memoryview]]  # of one stripe, by position
@@ -27,19 +28,7 @@ class OfflineShards:
     """
 
     def __init__(self, layout: Layout, drives: Sequence[OfflineDrive]) -> None:
-        self._layout, self._files = layout, FileOps()
-        positions = {
-            position.drive: (erasure_set.set_id, number)
-            for erasure_set in layout.sets
-            for number, position in enumerate(erasure_set.positions)
-        }
-        self._placed: dict[tuple[int, int], list[OfflineDrive]] = {}
-        self._unplaced: list[OfflineDrive] = []
-        for one in drives:
-            if one.drive is not None and one.drive in positions:
-                self._placed.setdefault(positions[one.drive], []).append(one)
-            else:
-                self._unplaced.append(one)
+        self._layout, self._drives, self._files = layout, drives, FileOps()
 
     def read_part(self, owner: RowKey, part: Part) -> Iterator[memoryview]:
         """Yields the bytes of a part. `owner` is the row key of its object.
@@ -81,7 +70,7 @@ class OfflineShards:
     def _read_block(self, owner: RowKey, piece: Piece, position: int) -> list[memoryview] | None:
         header, first = piece.shard(owner, position), piece.run.start
         lengths = [piece.shape.block_bytes(first)]
-        for drive in self._holders(piece.part, position):
+        for drive in self._holders(owner, piece.part, position):
             if drive.index is not None and is_row_shard(first, lengths):
                 small = drive.index.small_shard(header.data_id, position)
                 if small is not None and len(small) == lengths[0]:
@@ -95,7 +84,7 @@ class OfflineShards:
         part, stripes = whole.part, whole.shape.stripes
         for position in range(part.k + part.m if stripes > 1 else 0):
             header = whole.shard(owner, position)
-            for drive in self._holders(part, position):
+            for drive in self._holders(owner, part, position):
                 with suppress(DriveError, OSError):
                     footer = read_footer(
                         drive.path, self._layout.origin, header, stripes, self._files
@@ -104,5 +93,9 @@ class OfflineShards:
                         return footer.digests
         return None
 
-    def _holders(self, part: Part, position: int) -> list[OfflineDrive]:
-        return [*self._placed.get((part.set_id, position), ()), *self._unplaced]
+    def _holders(self, owner: RowKey, part: Part, position: int) -> list[OfflineDrive]:
+        """Returns all drives, that of the position first. During a move, the shard may be on another."""
+        layout = self._layout
+        partition = layout.find_partition(partition_of(layout.masks, part.set_id, owner))
+        placed = partition.positions[position].drive if partition is not None else None
+        return sorted(self._drives, key=lambda one: one.drive != placed)

@@ -103,9 +103,7 @@ class OfflineStore:
         self.layout = layout = _find_layout(found)
         self._found, self._copies = found, OfflineCopies(layout.origin, tier_copies)
         self._system = OfflineRegisters(layout, SYSTEM, found.drives)
-        self._sets = {
-            one.set_id: OfflineRegisters(layout, one.set_id, found.drives) for one in layout.sets
-        }
+        self._sets = {one: OfflineRegisters(layout, one, found.drives) for one in layout.by_set}
         self._shards = OfflineShards(layout, found.drives)
         self._unreadable_buckets = False
         self._names = dict(self._read_bucket_names())

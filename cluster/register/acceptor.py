@@ -26,6 +26,7 @@ from cluster.base.ids import BucketId, RowKey, data_id_hlc
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import DropFences, Install, RowAt, RowChanged
 from cluster.register.eras import EVERY_BUCKET, find_fence, pack_bucket_epoch
+from cluster.register.holdings import Holding, Holdings, Role
 from cluster.register.keys import bucket_of
 from cluster.register.messages import (
     Accept,
@@ -39,7 +40,10 @@ from cluster.register.messages import (
     NotVoting,
     Prepare,
     Promise,
+    Query,
     Reply,
+    Scan,
+    ScanUploads,
     StaleBucket,
     StaleEpoch,
 )
@@ -57,6 +61,8 @@ from cluster.register.records import (
 PROMISED_BYTES = 8 << 20
 # Number of corrupt rows whose ballot bound is remembered. The others are bounded by the current ceiling.
 CORRUPT_KEPT = 1024
+REBUILDING = NotVoting("the drive is rebuilding")
+_NOT_HELD = NotVoting("the drive does not hold the partition")
 _NOTHING: frozenset[BodyId] = frozenset()
 CORRUPT = object()  # what a drive passes as `held` for a row that failed its checksum
 
@@ -67,6 +73,7 @@ class Control:
 
     epoch: int = 1
     layout: bytes = b""  # the encoded layout of that epoch; empty if the drive has none yet
+    holdings: bytes = b""  # the encoded HoldingsRecord of that layout; empty below level 2
     ceiling_ms: int = 0  # no promise was ever given for a ballot above this hybrid time
     gc_floor: Ballot = BALLOT_ZERO
     clock_ms: int = 0  # the last stored time of the drive's clock (cluster.drives.rows.drive_clock)
@@ -89,6 +96,7 @@ class WriteRow(_Decision, frozen=True):
     """The decision to store a row in one durable transaction, and then to reply Accepted (or Done, to an Install)."""
 
     message: Accept | Install
+    holding: Holding
     register: Register
     encoded: bytes  # the encoded state of `register`
     missed: bool  # this drive missed states between the replaced one and this one
@@ -120,7 +128,7 @@ class Acceptor:
         self, control: Control, *, set_id: int, position: int, limits: Limits | None = None
     ) -> None:
         self.control = control
-        self.set_id, self.position = set_id, position
+        self.holdings = Holdings.formatted_for(set_id, position)  # until the drive has a layout
         self.limits = limits if limits is not None else Limits()
         # Promises do not survive a restart, so any ballot up to the ceiling may already have been promised.
         self.boot_floor = floor_at(control.ceiling_ms) if control.ceiling_ms else BALLOT_ZERO
@@ -128,7 +136,6 @@ class Acceptor:
         self._promised_bytes = 0
         self._promise_floor = BALLOT_ZERO  # the highest promise evicted from `_promises`
         self._corrupt: OrderedDict[RowKey, Ballot] = OrderedDict()  # row -> see corrupt_bound
-        self.voting = True  # A rebuilding drive accepts states, but does not vote.
         self.is_gc_paused = False  # set from the layout after a forced recovery
 
     @property
@@ -141,16 +148,29 @@ class Acceptor:
         return None if epoch == self.control.epoch else StaleEpoch(self.control.epoch)
 
     def check_vote(self, epoch: int) -> Reply | None:
-        """Returns a refusal if the layout epoch differs or the drive may not vote, otherwise None."""
-        if epoch == self.control.epoch and not self.voting:
-            return NotVoting("the drive is rebuilding")
+        """Returns a refusal if the layout epoch differs or the drive votes in no partition, otherwise None."""
+        if epoch == self.control.epoch and not self.holdings.votes:
+            return REBUILDING
         return self.check_epoch(epoch)
 
-    def check_request(self, row: RowKey, epoch: int, bucket_epoch: int) -> Reply | None:
-        """Returns a refusal if `check_vote` does or if the row's bucket is fenced, otherwise None."""
-        if epoch == self.control.epoch and self.voting and not self.control.fences:
+    def check_request(self, request: Prepare | Query) -> Reply | None:
+        """Returns a refusal if the epoch differs, the drive does not vote on the row, or its bucket is fenced."""
+        if request.epoch != self.control.epoch:
+            return StaleEpoch(self.control.epoch)
+        if not self.holdings.votes_on(request.set_id, request.row):
+            return REBUILDING
+        if not self.control.fences:
             return None  # fast path: every client request passes here on several drives
-        return self.check_vote(epoch) or self._check_bucket(row, bucket_epoch)
+        return self._check_bucket(request.row, request.bucket_epoch)
+
+    def check_scan(self, request: Scan | ScanUploads) -> Reply | None:
+        """Like `check_request`, but it is enough that the drive votes in one partition of the set."""
+        places = self.holdings.of_set(request.set_id, request.start)
+        if request.epoch == self.control.epoch and all(p.role is not Role.VOTER for p in places):
+            return REBUILDING
+        return self.check_epoch(request.epoch) or self._check_bucket(
+            request.start, request.bucket_epoch
+        )
 
     def _check_bucket(
         self, row: RowKey, bucket_epoch: int, *, has_promises: bool = False
@@ -176,7 +196,7 @@ class Acceptor:
 
     def prepare(self, message: Prepare, held: Register | object) -> GivePromise | Reply:
         """Decides whether to promise the ballot of a PREPARE."""
-        refusal = self.check_request(message.row, message.epoch, message.bucket_epoch)
+        refusal = self.check_request(message)
         if refusal is not None:
             return refusal
         if not isinstance(held, Register):
@@ -225,6 +245,9 @@ class Acceptor:
             )
             if refusal is not None:
                 return refusal
+        holding = self.holdings.find(message.set_id, message.row)
+        if holding is None:
+            return _NOT_HELD
         ballot = message.ballot
         fenced = max(self.control.gc_floor, self.boot_floor)
         is_repair = False
@@ -255,10 +278,11 @@ class Acceptor:
             # Versions that return from a spill register may also be new to this drive.
             is_new = missed or _adds_older_versions(held.state, message.state, ballot)
             parts = all_parts(message.state) if is_new else introduced_parts(message.state, ballot)
-            repair = self._own_parts((*parts, *_parts_in_new_lists(message, bodies_held)))
+            repair = _own_parts(holding, (*parts, *_parts_in_new_lists(message, bodies_held)))
         held_data = bool(held.state.versions) and held.state.names_data
         return WriteRow(
             message=message,
+            holding=holding,
             register=stored.register,
             encoded=stored.encoded,
             missed=missed,
@@ -299,12 +323,15 @@ class Acceptor:
         bucket = bucket_of(message.row)
         if bucket in self.control.dead:
             return StaleBucket(self.control.fences[bucket])
+        holding = self.holdings.find(message.set_id, message.row)
+        if holding is None:
+            return _NOT_HELD
         if not isinstance(held, Register):
             return NotVoting("the row is corrupt")
         if changed:
             return RowChanged()
         ballot, state = message.ballot, message.state
-        if ballot < held.ballot or (self.voting and not message.chosen):
+        if ballot < held.ballot or not (message.chosen or holding.is_copying):
             return Nack(held.ballot)
         if ballot == held.ballot:
             if held.chosen or not message.chosen:
@@ -315,12 +342,15 @@ class Acceptor:
             return NeedBodies()
         return WriteRow(
             message=message,
+            holding=holding,
             register=Register(ballot=ballot, state=state, chosen=message.chosen),
             encoded=encode_state(state),
             missed=True,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed,
-            repair=self._own_parts((*all_parts(state), *_parts_in_new_lists(message, bodies_held))),
+            repair=_own_parts(
+                holding, (*all_parts(state), *_parts_in_new_lists(message, bodies_held))
+            ),
             superseded=_superseded(held, state),
             names_data=state.names_data or held.state.names_data,
         )
@@ -369,14 +399,6 @@ class Acceptor:
                         return True
         return False
 
-    def _own_parts(self, parts: Iterable[Part]) -> tuple[Part, ...]:
-        """Returns the parts whose shard belongs on this drive.
-
-        `Part.staged` does not prove that the drive has a shard. It may describe the previous drive at this position, or
-        a file whose index row was lost in a crash.
-        """
-        return tuple(part for part in parts if part.set_id == self.set_id)
-
     def learn(self, message: Learn, held: Register | object) -> MarkChosen | None:
         """Decides a LEARN. Returns None if the row is already marked as chosen, or is not at that ballot."""
         if isinstance(held, Register) and held.ballot == message.ballot and not held.chosen:
@@ -409,6 +431,17 @@ class Acceptor:
             self.control.dead.remove(bucket)
             del self.control.fences[bucket]
         return gone
+
+
+def _own_parts(holding: Holding, parts: Iterable[Part]) -> tuple[Part, ...]:
+    """Returns the parts whose shard belongs on this drive.
+
+    `Part.staged` does not prove that the drive has a shard. It may describe the previous drive at this position, or a
+    file whose index row was lost in a crash. A drive that has handed its position over gets no more shards.
+    """
+    if holding.role is Role.FORMER:
+        return ()
+    return tuple(part for part in parts if part.set_id == holding.set_id)
 
 
 def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:

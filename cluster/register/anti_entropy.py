@@ -1,7 +1,7 @@
-"""Anti-entropy messages, which bring the drives of a set to the same rows and remove garbage.
+"""Anti-entropy messages, which bring the drives of a partition to the same rows and remove garbage.
 
 They belong to the unions Request and Reply of cluster.register.messages. They carry no bucket epoch, because they
-introduce no new data and their results never reach a client.
+introduce no new data and their results never reach a client. `set_id` is as in that module.
 """
 
 import enum
@@ -30,6 +30,7 @@ class GetBallots(msgspec.Struct, frozen=True, kw_only=True):
 
     rows: Sequence[RowAt]
     epoch: int
+    set_id: int = -1
 
 
 class Purge(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,6 +43,7 @@ class Purge(msgspec.Struct, frozen=True, kw_only=True):
 
     rows: Sequence[RowAt]
     epoch: int
+    set_id: int = -1
 
 
 class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
@@ -49,7 +51,7 @@ class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
     `version` is the value that the receiving drive returned in HeldBallots or MissingRows before the state was read.
     The drive refuses the message if the row has changed since then, because a tombstone may have been written and
-    purged in between. Only a rebuilding drive installs states that are not known to be chosen.
+    purged in between. Only a drive that is copying the partition installs states that are not known to be chosen.
     """
 
     row: RowKey
@@ -59,6 +61,7 @@ class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     state: KeyState
     chosen: bool
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
+    set_id: int = -1
 
 
 class Sync(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,22 +78,26 @@ class Sync(msgspec.Struct, frozen=True, kw_only=True):
     fences: bool = False  # whether to return all bucket fences as well
     # In the survey for a forced recovery, non-voting drives answer as well.
     is_survey: bool = False
+    set_id: int = -1
+    partitions: Sequence[int] = ()  # if not empty, only the rows of these are returned
 
 
 class ListMissing(msgspec.Struct, frozen=True, kw_only=True):
     """Requests up to `limit` rows in [start, stop) that are missing, corrupt or not known to be chosen.
 
-    The range lets the caller select one set's rows: a drive of the system set holds rows of two sets.
+    The range separates the system registers from the rows of the set.
     """
 
     limit: int
     epoch: int
     start: RowKey = FIRST_ROW
     stop: RowKey | None = None
+    set_id: int = -1
 
-    def covers(self, row: RowKey) -> bool:
-        """Returns whether the row lies in the requested range."""
-        return row >= self.start and (self.stop is None or row < self.stop)
+    def covers(self, row: RowKey, set_id: int) -> bool:
+        """Returns whether a row of this set is requested."""
+        is_inside = row >= self.start and (self.stop is None or row < self.stop)
+        return is_inside and self.set_id in {-1, set_id}
 
 
 class RaiseFloor(msgspec.Struct, frozen=True, kw_only=True):
@@ -103,7 +110,8 @@ class RaiseFloor(msgspec.Struct, frozen=True, kw_only=True):
 class ListHints(msgspec.Struct, frozen=True, kw_only=True):
     """Requests the chosen rows that the drive at `position` missed, from up to `limit` hints in (after, stop).
 
-    The range must cover only one set's rows, because the same drive has a different position in the system set.
+    The range must cover only one set's rows, because the same drive has a different position in the system set. If
+    `drive` is given, it stands for that drive's position in the partition of each row.
     """
 
     position: int  # index among the drives that hold these registers
@@ -111,6 +119,8 @@ class ListHints(msgspec.Struct, frozen=True, kw_only=True):
     stop: RowKey | None  # None if the range has no upper bound
     limit: int
     epoch: int
+    set_id: int = -1
+    drive: bytes = b""
 
 
 class DropHints(msgspec.Struct, frozen=True, kw_only=True):
@@ -144,6 +154,7 @@ class ListRows(msgspec.Struct, frozen=True, kw_only=True):
     limit: int
     epoch: int
     before_ms: int = 0  # hybrid time
+    set_id: int = -1  # if it is not given, the rows of all sets are returned
 
 
 class DropUnneeded(msgspec.Struct, frozen=True, kw_only=True):
@@ -175,6 +186,7 @@ class ListMissingShards(msgspec.Struct, frozen=True, kw_only=True):
     after: DataId
     limit: int
     epoch: int
+    set_id: int = -1  # that of the shards
 
 
 class FindLacking(msgspec.Struct, frozen=True, kw_only=True):
@@ -200,7 +212,25 @@ class ListChecks(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
 
 
+class ReadHoldings(msgspec.Struct, frozen=True, kw_only=True):
+    """Asks how far a drive has followed the layout (level 2). With `sizes`, it also adds up its totals."""
+
+    epoch: int
+    sizes: bool = False
+
+
 # -- replies
+
+
+class HoldingsReport(msgspec.Struct, frozen=True):
+    """The reply to ReadHoldings."""
+
+    floor_ms: int  # hybrid time; neither the drive nor those whose promises it has taken over have promised more
+    stale: Sequence[int]  # the partitions whose old rows it has yet to delete
+    has_old_tags: bool  # it has yet to tag its rows after a split
+    # For each of the `sets`, the bytes of the objects whose records it has, before erasure coding.
+    sets: Sequence[int] = ()
+    set_bytes: Sequence[int] = ()
 
 
 class HeldBallots(msgspec.Struct, frozen=True):
@@ -272,7 +302,7 @@ class MissingShard(NamedTuple):
 
     data_id: DataId
     owner: RowKey
-    home: int | None  # the register's set, or None if that is the drive's own set
+    home: int | None  # the register's set, or None if that is the set of the shard
 
 
 class MissingShardPage(msgspec.Struct, frozen=True):

@@ -1,7 +1,7 @@
 """Defines what a register adds to the usage of its bucket, and the messages that read a drive's totals (ADR 37).
 
-A drive stores the counts of each row with the row, and updates the total of the bucket in the same transaction. The
-totals therefore always equal the sum over the drive's rows, whichever way the rows have come or gone.
+A drive stores the counts of each row with the row, and updates the total of its bucket and its tag in the same
+transaction. The totals therefore always equal the sum over the drive's rows, whichever way these have come or gone.
 """
 
 from collections.abc import Iterable, Sequence
@@ -35,17 +35,22 @@ class ReadCounts(msgspec.Struct, frozen=True, kw_only=True):
 
     buckets: Sequence[BucketId]
     epoch: int
+    set_id: int = -1
+    partitions: Sequence[int] = ()  # by default, all of the set in which the drive votes
 
 
 class DriveCounts(msgspec.Struct, frozen=True):
     """The reply to ReadCounts, in the order of the request.
 
     `hints` is a sample of the drive's hints. Each is a bitmap of the positions that have missed a row, and whose totals
-    may therefore be out of date.
+    may therefore be out of date. For a while after a split, the drive can only count whole families of partitions that
+    were one under `tagged_mask`. If the request cuts through a family, `counts` is empty.
     """
 
     counts: Sequence[Counts]
     hints: Sequence[int]
+    hinted: Sequence[int] = ()  # the partition of each hint; version 1.0 does not send it
+    tagged_mask: int = 0
 
 
 def counted_bytes(key: bytes, size: int, attributes: bytes = b"") -> int:

@@ -3,6 +3,10 @@
 Every request goes through the drive interface, even within one process, so that tests can delay, drop and duplicate it.
 `epoch` is the layout epoch. `bucket_epoch` is the packed era and epoch of the row's bucket (see cluster.register.eras),
 or 0 for system registers. A drive that may not vote replies NotVoting, and never reports a row as absent (I12).
+
+`set_id` is the set of the rows, which a drive cannot tell from their keys. Version 1.0 does not send it, and means the
+only set that the drive has at feature level 1. A request for a range concerns all of the set's partitions in which the
+drive votes.
 """
 
 import enum
@@ -23,6 +27,7 @@ from cluster.register.anti_entropy import (
     FindLacking,
     GetBallots,
     HeldBallots,
+    HoldingsReport,
     Install,
     Lacking,
     ListChecks,
@@ -34,6 +39,7 @@ from cluster.register.anti_entropy import (
     MissingShardPage,
     Purge,
     RaiseFloor,
+    ReadHoldings,
     RowChanged,
     RowPage,
     Sync,
@@ -51,6 +57,7 @@ class Prepare(msgspec.Struct, frozen=True, kw_only=True):
     ballot: Ballot
     epoch: int
     bucket_epoch: int
+    set_id: int = -1
 
 
 class StoredState(msgspec.Struct, frozen=True):
@@ -75,6 +82,7 @@ class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
     base: Ballot  # ballot of the state that this one was derived from
     state: KeyState
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
+    set_id: int = -1
 
     @functools.cached_property
     def stored(self) -> StoredState:
@@ -90,8 +98,9 @@ class Learn(msgspec.Struct, frozen=True, kw_only=True):
 
     row: RowKey
     ballot: Ballot
-    # Bitmap of the home set's positions. -1 means that more drives may still accept, so no hints are stored yet.
+    # Bitmap of the partition's positions. -1 means that more drives may still accept, so no hints are stored yet.
     acceptors: int = -1
+    set_id: int = -1
 
 
 class Query(msgspec.Struct, frozen=True, kw_only=True):
@@ -101,6 +110,7 @@ class Query(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
     bucket_epoch: int
     bodies: bool = False
+    set_id: int = -1
 
 
 class ReadBody(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,6 +123,7 @@ class ReadBody(msgspec.Struct, frozen=True, kw_only=True):
 
 # Flags of a stored row. CHOSEN: it is known to be chosen. LIVE: it has a newest version that is not a delete marker.
 # GONE: it is a tombstone, with neither versions nor uploads. CHANGES: it holds changes for subscribers.
+# The higher bits are the row's tag (see cluster.register.holdings), which may differ between drives.
 CHOSEN, LIVE, GONE, CHANGES = 1, 2, 4, 8
 
 
@@ -161,6 +172,7 @@ class Scan(msgspec.Struct, frozen=True, kw_only=True):
     delimiter: bytes = b""
     prefix_len: int = 0
     skip: Skip = Skip.NOTHING
+    set_id: int = -1
 
 
 class ScanUploads(msgspec.Struct, frozen=True, kw_only=True):
@@ -171,6 +183,7 @@ class ScanUploads(msgspec.Struct, frozen=True, kw_only=True):
     limit: int
     epoch: int
     bucket_epoch: int
+    set_id: int = -1
 
 
 class Fence(msgspec.Struct, frozen=True, kw_only=True):
@@ -212,6 +225,7 @@ Request = (
     | ListChecks
     | ReadCounts
     | DropChanges
+    | ReadHoldings
 )
 
 
@@ -333,6 +347,7 @@ Reply = (
     | Lacking
     | CheckPage
     | DriveCounts
+    | HoldingsReport
     | RowChanged
     | Done
     | NotVoting

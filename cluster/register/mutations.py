@@ -22,10 +22,8 @@ from cluster.register.order import (
     remove_version,
 )
 from cluster.register.records import (
-    BodyRef,
     CompletedUpload,
     KeyState,
-    Part,
     Upload,
     Version,
     encode_state,
@@ -158,30 +156,6 @@ class SetAttributes(_Data, frozen=True):
     attributes: bytes
 
 
-class MovePart(_Data, frozen=True):
-    """Replaces one part of the version with this ballot by a copy, without creating a new version.
-
-    It has no effect after the hybrid time `until_ms`, when the still unreferenced copy may have been garbage-collected.
-    """
-
-    version_ballot: Ballot
-    old: DataId
-    copy: Part  # its `intro` is set to the ballot of the commit
-    until_ms: int
-
-
-class MoveListedParts(_Data, frozen=True):
-    """Like MovePart, for a long part list. `new` is the list `old` with some parts replaced by copies.
-
-    The `intro` of each copy must be above the version ballot.
-    """
-
-    version_ballot: Ballot
-    old: BodyRef
-    new: BodyRef
-    until_ms: int
-
-
 class OpenUpload(_Data, frozen=True):
     """Adds an open upload, with `created` set to the ballot of the commit."""
 
@@ -220,8 +194,6 @@ Mutation: TypeAlias = (
     | DeleteVersion
     | NoteDeletion
     | SetAttributes
-    | MovePart
-    | MoveListedParts
     | SetTiered
     | OpenUpload
     | CountPart
@@ -271,10 +243,7 @@ def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None
         case DeleteVersion(version_id=version_id):
             is_here = may_delete(version_id, base)
         case (
-            SetAttributes(version_ballot=version_ballot)
-            | MovePart(version_ballot=version_ballot)
-            | MoveListedParts(version_ballot=version_ballot)
-            | SetTiered(version_ballot=version_ballot)
+            SetAttributes(version_ballot=version_ballot) | SetTiered(version_ballot=version_ballot)
         ):
             is_here = may_change(version_ballot, base)
         case _:
@@ -368,8 +337,6 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
                 for v in base.versions
             )
             return replace(base, versions=tuple(versions))
-        case MovePart() | MoveListedParts():
-            return _move(mutation, base, ballot)
         case SetTiered():
             return apply_tiered(mutation, base, ballot) or Unchanged()
         case OpenUpload() | CountPart():
@@ -395,24 +362,6 @@ def _change_uploads(
         else upload
         for upload in uploads
     )
-
-
-def _move(move: MovePart | MoveListedParts, base: KeyState, ballot: Ballot) -> KeyState | Unchanged:
-    if ballot.hlc > move.until_ms:
-        return Unchanged()
-
-    def moved(version: Version) -> Version:
-        if isinstance(move, MoveListedParts):
-            return replace(version, body=move.new) if version.body == move.old else version
-        copy = replace(move.copy, intro=ballot)
-        return replace(
-            version, parts=tuple(copy if p.data_id == move.old else p for p in version.parts)
-        )
-
-    versions = tuple(
-        moved(v) if v.version_ballot == move.version_ballot else v for v in base.versions
-    )
-    return Unchanged() if versions == base.versions else replace(base, versions=versions)
 
 
 def _introduce(

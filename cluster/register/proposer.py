@@ -1,6 +1,6 @@
 """The CASPaxos proposer: a state machine without I/O that runs one operation on one register.
 
-The caller generates a ballot, calls `begin`, and sends the resulting message to the drives of the home set. It passes
+The caller generates a ballot, calls `begin`, and sends the resulting message to the drives of the partition. It passes
 each reply to `on_reply` and acts on the returned step, by sending the ACCEPT, backing off and retrying, or finishing.
 
 An operation keeps its id across attempts, and every state lists the last operations applied to it in its op ring, so a
@@ -64,10 +64,11 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     announce: Announcement | None = None  # records the change for subscribers
     wall_ms: int = 0  # the time of that change
     release: Release = NO_RELEASE
+    set_id: int = -1
 
 
 class Send(msgspec.Struct, frozen=True):
-    """The caller must send this message to the drives of the home set."""
+    """The caller must send this message to the drives of the partition."""
 
     message: Prepare | Accept
 
@@ -173,7 +174,9 @@ class Proposer:
         op = self.operation
         # The promises that led to the first ACCEPT have validated a cached bucket record.
         asked = op.bucket_epoch if self.first_accept is None else any_revision(op.bucket_epoch)
-        return Send(Prepare(row=op.row, ballot=ballot, epoch=epoch, bucket_epoch=asked))
+        return Send(
+            Prepare(row=op.row, ballot=ballot, epoch=epoch, bucket_epoch=asked, set_id=op.set_id)
+        )
 
     def on_reply(self, index: int, reply: Reply, *, to: Ballot) -> Step | None:
         """Handles the reply of drive `index` to the message with ballot `to`. Returns None if more are needed."""
@@ -322,6 +325,7 @@ class Proposer:
                 base=base.ballot,
                 state=state,
                 bodies=bodies if bodies is not None else {},
+                set_id=op.set_id,
             )
         )
 

@@ -72,6 +72,11 @@ class Config:
         "",
         "The failure domain. Nodes with the same value are assumed to fail together. If empty, it is the node.",
     )
+    zone: str = _setting(
+        "node.zone",
+        "",
+        "The failure domain above the machine, such as a rack or a room. It takes effect at feature level 2.",
+    )
     workers: int = _setting(
         "node.workers",
         0,
@@ -286,7 +291,19 @@ class Config:
     auto_replace: bool = _setting(
         "healing.auto_replace",
         False,
-        "Whether free drives replace drives that have been faulty for a minute or unreachable for an hour.",
+        "Of version 1.0, and without effect: see healing.rebuild_drive_minutes.",
+    )
+    rebuild_drive_minutes: float = _setting(
+        "healing.rebuild_drive_minutes",
+        30.0,
+        "A drive that has been out of service for this long is rebuilt in the free space of the others.",
+        least=0.01,
+    )
+    rebuild_node_minutes: float = _setting(
+        "healing.rebuild_node_minutes",
+        360.0,
+        "The same for the drives of a node that does not respond, unless it has announced maintenance.",
+        least=0.01,
     )
     scrub_days: float = _setting(
         "healing.scrub_days",

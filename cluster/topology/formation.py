@@ -7,7 +7,7 @@ from itertools import zip_longest
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.erasure.profile import MAX_SHARDS, Profile, default_profile, parse_profile, whole_sets
-from cluster.layout.document import DriveRef, ErasureSet, Machines, Position
+from cluster.layout.document import DriveRef, Machines, Partition, Position
 
 CHOICES_NAMED = 3  # number of alternative codes that an error message suggests
 
@@ -28,7 +28,7 @@ def assign_positions(code: str | None, drives: int) -> tuple[str, list[tuple[int
 
 def form_sets(
     assignments: Sequence[tuple[DriveId, NodeId, int, int]], profile: Profile
-) -> tuple[ErasureSet, ...]:
+) -> tuple[Partition, ...]:
     """Builds the sets from (drive, node, set, position) tuples. Each position must occur exactly once."""
     by_set: dict[int, dict[int, Position]] = {}
     for drive, node, set_id, position in assignments:
@@ -36,7 +36,7 @@ def form_sets(
         by_set[set_id][position] = Position(drive=drive, node=node)
     assert all(sorted(taken) == list(range(profile.n)) for taken in by_set.values())
     return tuple(
-        ErasureSet(set_id=set_id, positions=tuple(by_set[set_id][p] for p in range(profile.n)))
+        Partition(set_id=set_id, positions=tuple(by_set[set_id][p] for p in range(profile.n)))
         for set_id in sorted(by_set)
     )
 
@@ -73,7 +73,7 @@ def form_pool(
     first_set: int = 0,
     since: int = 1,
     force: bool = False,
-) -> tuple[ErasureSet, ...]:
+) -> tuple[Partition, ...]:
     """Forms sets with ids from `first_set` upwards, spreading each machine's drives evenly over them.
 
     Raises:
@@ -86,7 +86,7 @@ def form_pool(
     if not force:
         _require_spread(order, sets, profile, machines)
     return tuple(
-        ErasureSet(
+        Partition(
             set_id=first_set + index,
             positions=tuple(
                 Position(drive=s.drive, node=s.node, since=since, vote_since=since)

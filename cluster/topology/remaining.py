@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
 from cluster.drives.drive import FULL, VOTING, DriveStatus
-from cluster.layout.document import ErasureSet, Layout
+from cluster.layout.document import Layout, Partition
 from cluster.topology.tolerance import Tolerance, set_tolerates, tolerates
 
 
@@ -47,21 +47,20 @@ def remaining_tolerance(
 ) -> RemainingTolerance:
     """Returns the remaining tolerance of one set, or of the whole cluster if `set_id` is None.
 
-    `can_write` says whether a PUT succeeds now, even if its data has to go to another set than its home set.
+    `can_write` says whether a PUT succeeds now.
     """
 
     def count(known: Layout, lost: Collection[DriveId]) -> Tolerance:
         return tolerates(known, lost) if set_id is None else set_tolerates(known, set_id, lost)
 
     if set_id is None:
-        sets, placed = layout.sets, {ref.drive for ref in layout.all_drives()}
+        placed = {ref.drive for ref in layout.all_drives()}
     else:
-        sets = (layout.erasure_set(set_id),)
-        placed = {position.drive for position in sets[0].positions}
+        placed = {p.drive for one in layout.by_set[set_id] for p in one.positions}
     drives = [drive for drive in drives if drive.drive in placed]
     down = placed - {drive.drive for drive in drives if drive.state in VOTING}
     full = {drive.drive for drive in drives if drive.state in FULL}
-    proven = count(replace(layout, sets=_as_proven(sets, drives, down)), down)
+    proven = count(replace(layout, partitions=_as_proven(layout.partitions, drives, down)), down)
     best = count(layout, down)
     writes = count(layout, down | full)
     return RemainingTolerance(
@@ -73,30 +72,37 @@ def remaining_tolerance(
 
 
 def _as_proven(
-    sets: Sequence[ErasureSet], drives: Sequence[DriveStatus], down: Collection[DriveId]
-) -> tuple[ErasureSet, ...]:
+    sets: Sequence[Partition], drives: Sequence[DriveStatus], down: Collection[DriveId]
+) -> tuple[Partition, ...]:
     """Returns the sets with only those drives marked as complete that are known to have all their shards."""
-    lacking = {drive.drive for drive in drives if drive.missing_shards != 0}
+    # The repair queue of a drive that is receiving a position lists the shards that the previous drive still has.
+    receiving = {
+        (p.partner.drive if p.handover == "copying" and p.partner else p.drive)
+        for one in sets
+        for p in one.positions
+        if p.handover or p.was_handed_over
+    }
+    lacking = {one.drive for one in drives if one.missing_shards != 0} - receiving
     with_hints = {drive.drive for drive in drives if drive.holds_hints}
 
-    def known(erasure_set: ErasureSet) -> ErasureSet:
-        members = {position.drive for position in erasure_set.positions}
+    def known(partition: Partition) -> Partition:
+        members = {position.drive for position in partition.positions}
         # A hint means that some drive of the set missed rows, and may lack shards without knowing it. If a drive of the
         # set is down, the hint is attributed to that drive.
         is_behind = members.isdisjoint(down) and not members.isdisjoint(with_hints)
         return replace(
-            erasure_set,
+            partition,
             positions=tuple(
                 replace(
                     position,
                     data_complete=position.data_complete
                     and not (is_behind or position.drive in lacking),
                 )
-                for position in erasure_set.positions
+                for position in partition.positions
             ),
         )
 
-    return tuple(known(erasure_set) for erasure_set in sets)
+    return tuple(known(partition) for partition in sets)
 
 
 def _known_or_none(proven: int, best: int) -> int | None:

@@ -5,10 +5,10 @@ This module only counts drives. cluster.healing.repair.exposure checks whether t
 
 from collections.abc import Collection, Set as AbstractSet
 
-from cluster.base.ids import DriveId, NodeId
-from cluster.layout.document import SYSTEM, Layout
+from cluster.base.ids import DriveId, NodeId, PartitionId
+from cluster.layout.document import SYSTEM, Layout, describe_partition
 from cluster.layout.votes import voters_of
-from cluster.topology.tolerance import set_tolerates
+from cluster.topology.tolerance import partition_tolerates
 
 
 def drives_on(layout: Layout, nodes: Collection[NodeId]) -> set[DriveId]:
@@ -16,12 +16,16 @@ def drives_on(layout: Layout, nodes: Collection[NodeId]) -> set[DriveId]:
     return {ref.drive for ref in layout.all_drives() if ref.node in nodes}
 
 
-def sets_with(layout: Layout, drives: AbstractSet[DriveId]) -> list[int]:
-    """Returns the sets in which one of these drives holds a position, or still serves data as its predecessor."""
+def partitions_with(layout: Layout, drives: AbstractSet[DriveId]) -> list[PartitionId]:
+    """Returns the partitions in which one of these drives holds a position, or a part of one that is moving."""
     return [
-        one.set_id
-        for one in layout.sets
-        if any(ref and ref.drive in drives for p in one.positions for ref in (p.ref, p.previous))
+        one.id
+        for one in layout.partitions
+        if any(
+            ref and ref.drive in drives
+            for p in one.positions
+            for ref in (p.ref, p.previous, p.partner)
+        )
     ]
 
 
@@ -37,12 +41,12 @@ def describe_shortfall(
     """
     stopping = stopping - down
     gone = stopping | down
-    for set_id in sets_with(layout, stopping):
-        left = set_tolerates(layout, set_id, gone)
+    for partition in partitions_with(layout, stopping):
+        left = partition_tolerates(layout, partition, gone)
         if left.drives < 0:
             failing = {"reads": left.read_drives, "writes": left.write_drives}
             what = " and ".join(name for name, spare in failing.items() if spare < 0)
-            return f"set {set_id} would have too few drives for {what}"
+            return f"{describe_partition(layout, partition)} would have too few drives for {what}"
     system = voters_of(layout, SYSTEM)
     if system.bitmap(stopping) and system.electorate.cannot_accept(system.bitmap(gone)):
         return "the system set would lose its quorum"
@@ -52,4 +56,6 @@ def describe_shortfall(
 
 
 def _takes_shards(layout: Layout, unusable: Collection[DriveId]) -> bool:
-    return any(set_tolerates(layout, one.set_id, unusable).write_drives >= 0 for one in layout.sets)
+    return any(
+        partition_tolerates(layout, one.id, unusable).write_drives >= 0 for one in layout.partitions
+    )

@@ -11,8 +11,8 @@ from collections.abc import Collection, Sequence
 import attrs
 import msgspec
 
-from cluster.base.ids import DriveId
-from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout, Machines
+from cluster.base.ids import DriveId, PartitionId
+from cluster.layout.document import SYSTEM, DriveRef, Layout, Machines, Partition
 from cluster.layout.quorum import Quorum, adaptive_data_shards
 from cluster.layout.votes import voters_of
 
@@ -42,16 +42,28 @@ class Threshold(msgspec.Struct, frozen=True):
 
 
 def tolerates(layout: Layout, down: Collection[DriveId] = ()) -> Tolerance:
-    """Returns the tolerance of the weakest set, including the system set, beyond the drives that are `down`."""
+    """Returns the tolerance of the weakest partition, including the system set, beyond the drives that are `down`."""
     needs = _needs_of_the_system_set(layout, down)
-    for erasure_set in layout.sets:
-        needs.add(_needs_of_a_set(layout, erasure_set, down))
+    for partition in layout.partitions:
+        needs.add(_needs_of_a_partition(layout, partition, down))
     return needs.tolerance(layout.machines)
 
 
+def partition_tolerates(
+    layout: Layout, partition: PartitionId, down: Collection[DriveId] = ()
+) -> Tolerance:
+    """Returns the tolerance of one partition. Raises KeyError if it is unknown."""
+    return _needs_of_a_partition(layout, layout.partition(partition), down).tolerance(
+        layout.machines
+    )
+
+
 def set_tolerates(layout: Layout, set_id: int, down: Collection[DriveId] = ()) -> Tolerance:
-    """Returns the tolerance of one set. Raises KeyError for an unknown set."""
-    return _needs_of_a_set(layout, layout.erasure_set(set_id), down).tolerance(layout.machines)
+    """Returns the tolerance of a set's weakest partition. Raises KeyError for an unknown set."""
+    needs = _Needs()
+    for partition in layout.by_set[set_id]:
+        needs.add(_needs_of_a_partition(layout, partition, down))
+    return needs.tolerance(layout.machines)
 
 
 @attrs.define
@@ -74,20 +86,27 @@ class _Needs:
         )
 
 
-def _needs_of_a_set(layout: Layout, erasure_set: ErasureSet, down: Collection[DriveId]) -> _Needs:
-    up = [p for p in erasure_set.positions if p.drive not in down]
+def _needs_of_a_partition(
+    layout: Layout, partition: Partition, down: Collection[DriveId]
+) -> _Needs:
+    up = [p for p in partition.positions if p.drive not in down]
     everyone = [p.ref for p in up]
-    complete = [p.ref for p in up if p.data_complete]
-    code = layout.code_of(erasure_set.set_id)
-    voters = voters_of(layout, erasure_set.set_id)
-    read, accept = (
+    # During a move, the shards of a position are divided between two drives.
+    complete = [
+        p.ref
+        for p in up
+        if p.data_complete or (p.was_handed_over and p.previous and p.previous.drive not in down)
+    ]
+    code = layout.code_of(partition.set_id)
+    voters = voters_of(layout, partition.id)
+    read, *accepts = (
         _threshold(voters.members_of(group), group.needed, down)
         for group in (voters.electorate.read, *voters.electorate.accept)
     )
-    fewest = fewest_live_for_a_put(code.k, code.m, erasure_set.lost)
+    fewest = fewest_live_for_a_put(code.k, code.m, partition.lost)
     return _Needs(
         reads=[read, Threshold(complete, code.k)],
-        writes=[accept, Threshold(everyone, fewest)],
+        writes=[*accepts, Threshold(everyone, fewest)],
     )
 
 

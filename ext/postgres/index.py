@@ -6,7 +6,8 @@ from typing import Any
 
 from cluster.base.ids import BucketId
 from cluster.drives.index.check import SqlChecks
-from cluster.register.counts import NO_COUNTS, Counts
+from cluster.drives.index.totals import total_suffix
+from cluster.register.counts import NO_COUNTS, Counts, add_counts
 from ext.postgres.connections import PgSession, SessionPool, fetch_rows, translating_errors
 from ext.postgres.dialect import translate_query
 
@@ -43,10 +44,12 @@ class PostgresIndex(SqlChecks[_Queries]):
     def drop_cache(self) -> None:
         """Does nothing, because the server has the cache."""
 
-    def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
+    def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:
         """See IndexReads."""
-        found = {bucket: Counts(*counts) for bucket, *counts in self._among(_TOTALS, buckets)}
-        return [found.get(bucket, NO_COUNTS) for bucket in buckets]
+        keys = [[bucket + total_suffix(tag) for tag in tags] for bucket in buckets]
+        rows = self._among(_TOTALS, [key for some in keys for key in some])
+        found = {key: Counts(*counts) for key, *counts in rows}
+        return [add_counts(found.get(key, NO_COUNTS) for key in some) for some in keys]
 
     def spare_bytes(self) -> int:
         """Returns 0, because the drive does not measure its space."""

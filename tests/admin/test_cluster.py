@@ -76,4 +76,4 @@ def replace_a_drive(remote, cluster):
     assert "the repair queues are empty" in remote("heal", "status", "--wait").stdout
     refused = remote("node", "retire", str(dead["node"]), "--yes")
     assert refused.returncode == exits.CONFIG
-    assert not re.search(r"node [0-9]{5}", refused.stderr + remote("layout", "plan").stdout)
+    assert not re.search(r"node [0-9]{5}", refused.stderr + remote("layout", "show").stdout)

@@ -64,10 +64,10 @@ class Loader:
     """
 
     def __init__(self, node, bucket):
-        (erasure_set,) = node.layout.sets
+        (partition,) = node.layout.partitions
         roots = {drive.drive_id: drive.root for drive in node.drives}
-        self._roots = [roots[position.drive] for position in erasure_set.positions]
-        self._layout, self._set_id = node.layout, erasure_set.set_id
+        self._roots = [roots[position.drive] for position in partition.positions]
+        self._layout, self._set_id = node.layout, partition.set_id
         self._clock, self._node_id = node.table.clock, node.plan.node
         self._bucket_id, self._attributes = bucket.bucket_id, encode(ObjectMeta())
         self._rng, self._rowid = random.Random(1), 0

@@ -30,7 +30,6 @@ from cluster.node.join.bootstrap import first_layout
 from cluster.node.join.server import BootstrapNode
 from cluster.topology.changes.members import set_node_state
 from cluster.topology.remaining import remaining_tolerance
-from cluster.topology.spares import choose_successors
 from cluster.transport.tls.identity import make_authority
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import put_request
@@ -77,11 +76,7 @@ def plan(count):
     ]
     with timed("planning the first layout"):
         layout = first_layout(CLUSTER, nodes, CODE)
-    print(f"the layout has {len(layout.sets)} sets and {len(encode_layout(layout)):,} bytes")
-    rack = nodes[:PER_RACK]
-    free = {one.entry.node: [DriveId(rng.randbytes(16)) for _ in one.drives] for one in rack}
-    with timed(f"choosing spares for {len(rack)} nodes"):
-        choose_successors(layout, [drive for one in rack for drive in one.drives], free)
+    print(f"the layout has {len(layout.partitions)} sets and {len(encode_layout(layout)):,} bytes")
     return layout
 
 
@@ -90,7 +85,7 @@ async def open_cores(stack, nursery, layout, options):
     now_ms = runtime.wall_ms()
     network = Cluster(authority=make_authority(CLUSTER, now_ms), runtime=runtime)
     drives = {entry.node: {} for entry in layout.nodes}
-    for one in layout.sets:
+    for one in layout.partitions:
         for number, position in enumerate(one.positions):
             drives[position.node][position.drive] = MemoryDrive(
                 position.drive, runtime, nursery, set_id=one.set_id, position=number
@@ -158,7 +153,7 @@ async def measure_requests(core):
     with timed("the status: asking all drives"):
         statuses = await core.drive_statuses()
     with timed("the status: computing the fault tolerance"):
-        for set_id in (None, *(one.set_id for one in core.layout.sets)):
+        for set_id in (None, *(one.set_id for one in core.layout.partitions)):
             remaining_tolerance(core.layout, statuses, can_read=True, can_write=True, set_id=set_id)
 
 

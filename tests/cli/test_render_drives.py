@@ -69,4 +69,4 @@ def test_what_may_be_lost_while_a_node_is_retired_is_told(capsys):
     output.print_node_retirement("7", [plan])
     assert "set 3 can lose no other drive; afterwards 2." in capsys.readouterr().out
     output.print_node_retirement("7", [replace(plan, degraded_sets=[])])
-    assert "serve their data until the new ones have all of it" in capsys.readouterr().out
+    assert "serve their data until the others have all of it" in capsys.readouterr().out

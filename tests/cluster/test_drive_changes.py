@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -17,6 +18,7 @@ from cluster.state.config import Config
 from tests.cluster.test_admin_operations import OPERATIONS, call_admin
 from tests.e2e.node import lose_directory
 from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all
+from tests.version_1 import add_pool
 
 pytestmark = pytest.mark.slow
 
@@ -69,6 +71,13 @@ class Machine:
         assert await self.call("POST", "/drive/replace", **arguments) == (status, content)
         assert (self.node.layout, list(self.node.slots.by_id)) == before
         return status, content["error"]
+
+    async def add_set(self, profile=None):
+        """Forms a set of all free drives, as version 1.0 did."""
+        core = self.node.core
+        free = core.layout_drives.free_drives()
+        change = partial(add_pool, name="second", drives_of=free, profile=profile)
+        await core.agreement.propose(core.table, change)
 
     async def row(self, drive):
         return next(row for row in await self.ask("/drives") if row["drive"] == drive)
@@ -178,7 +187,7 @@ async def test_what_cannot_be_replaced_is_refused_with_advice(machine):
         assert await machine.ask("/drive/replace") == {"planned": [], "refused": []}
         machine.pull(3, put_in=False)
         status, why = await machine.refusal(old=str(machine.directory(3)))
-        assert (status, "does not exist" in why, "there is no spare drive" in why) == (
+        assert (status, "does not exist" in why, "Mount an empty disk" in why) == (
             400,
             True,
             True,
@@ -229,19 +238,18 @@ async def test_all_dead_drives_can_be_replaced_by_one_command(machine):
         assert (refused["drive"], "does not exist" in refused["reason"]) == (rows[4]["drive"], True)
 
 
-async def test_new_directories_wait_as_spares_until_they_make_a_set(machine):
+async def test_new_directories_wait_as_spares_until_they_get_a_position(machine):
     machine.drives = 2  # 1+1
     async with machine.running():
         for number in (3, 4):
             machine.directory(number).mkdir()
         first = await machine.tell("/drive/add", directory=str(machine.directory(3)))
         assert (await machine.row(first["drive"]))["state"] == "free"
-        assert "1 more free drive" in (await machine.ask("/layout/plan"))["lacking"]
         for directory, why in (("d9", "absolute path"), (str(machine.directory(3)), "already")):
             status, content = await machine.call("POST", "/drive/add", directory=directory)
             assert (status, why in content["error"]) == (400, True)
         second = await machine.tell("/drive/add", directory=str(machine.directory(4)))
-        assert (await machine.tell("/layout/apply"))["sets"] == 1
+        await machine.add_set()
         assert (await machine.row(second["drive"]))["set"] == 1
     async with machine.running():
         assert {row["state"] for row in await machine.ask("/drives")} == {"active"}
@@ -253,11 +261,11 @@ async def test_a_drive_is_emptied_while_it_serves_and_then_let_go(machine):
         await machine.node.store.put(bucket, b"large", put_request(noise(300_000)))
         old, *others = await machine.ask("/drives")
         status, content = await machine.call("GET", "/drive/retire", drive=old["drive"])
-        assert (status, "add an empty drive" in content["error"]) == (400, True)
+        assert (status, "cannot be retired" in content["error"]) == (400, True)
         machine.directory(7).mkdir()
         spare = (await machine.tell("/drive/add", directory=str(machine.directory(7))))["drive"]
         planned = await machine.tell("/drive/retire", drive=str(machine.directory(1)))
-        assert planned["drive"] == spare
+        assert planned["moves"] > 0
         with trio.fail_after(60):
             while any(row["drive"] == old["drive"] for row in await machine.ask("/drives")):  # noqa: ASYNC110 - as the command does
                 await trio.sleep(0.1)
@@ -267,16 +275,43 @@ async def test_a_drive_is_emptied_while_it_serves_and_then_let_go(machine):
         assert await read_all(machine.node.store, bucket, b"large") == noise(300_000)
 
 
-async def test_a_spare_is_let_go_at_once(machine):
+async def test_an_unused_drive_is_let_go_at_once(machine):
     async with machine.running():
         machine.directory(7).mkdir()
         spare = (await machine.tell("/drive/add", directory=str(machine.directory(7))))["drive"]
-        assert (await machine.tell("/drive/retire", drive=spare[:6]))["drive"] is None
-        assert len(await machine.ask("/drives")) == 6
+        assert (await machine.tell("/drive/retire", drive=spare[:6]))["moves"] == 0
+        with trio.fail_after(30):
+            while len(await machine.ask("/drives")) != 6:  # noqa: ASYNC110 - as the command does
+                await trio.sleep(0.1)
         status, content = await machine.call(
             "POST", "/drive/add", directory=str(machine.directory(7))
         )
         assert (status, "has left this node" in content["error"]) == (400, True)
+
+
+async def test_a_seventh_drive_is_planned_and_filled_and_the_set_stays_one_row(machine):
+    async with machine.running():
+        bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")
+        await machine.node.store.put(bucket, b"large", put_request(noise(300_000)))
+        rows = await machine.ask("/drives")
+        wish = {"node": rows[0]["node_name"], "capacity": rows[0]["total_bytes"] // 6}
+        plan = await machine.tell("/layout/plan", add=[wish])
+        assert plan["after"]["usable_bytes"] > 1.1 * plan["before"]["usable_bytes"]
+        assert (len(plan["drives"]), plan["moved_bytes"] > 0) == (7, True)
+        status, content = await machine.call("POST", "/layout/plan", remove=[rows[0]["drive"]])
+        assert status == 400, content
+        machine.directory(7).mkdir()
+        await machine.tell("/drive/add", directory=str(machine.directory(7)))
+        await machine.tell("/layout/apply")
+        with trio.fail_after(60):
+            while True:
+                (found,) = (await machine.ask("/layout"))["sets"]
+                if len(found["positions"]) == 7 and not found["moves"]:
+                    break
+                await trio.sleep(0.1)
+        (health,) = (await machine.ask("/cluster/status"))["sets"]
+        assert (health["drives"], health["tolerates"]["write_drives"]) == (7, 2)
+        assert await read_all(machine.node.store, bucket, b"large") == noise(300_000)
 
 
 async def test_a_peer_may_forward_only_operations_that_are_meant_for_that(machine):

@@ -1,20 +1,18 @@
-"""Operators name drives by id or path, and a spare has to be as large as what it takes over."""
+"""Operators name drives by id or path."""
 
 import pytest
 
 from cluster.admin.known_drives import (
     KnownDrive,
     find_known_drive,
-    large_enough_spares,
     most_used,
 )
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
 from cluster.drives.shared_space import divide_shared_space
-from cluster.topology.changes.members import set_node_state
 from cluster.topology.changes.positions import PositionRef
-from tests.topology.layouts import drive_ref, make_layout
+from tests.topology.layouts import drive_ref
 
 ME = NodeId(1)
 
@@ -59,13 +57,8 @@ def test_an_id_may_be_shortened_as_long_as_it_names_one_drive():
             find_known_drive(DRIVES, text, ME)
 
 
-def test_a_spare_holds_what_the_fullest_drive_of_the_set_holds():
-    layout = make_layout(3, 1, 2, 1)
+def test_a_replacement_is_measured_against_the_fullest_drive_of_the_set():
     assert most_used(DRIVES, 0) == 95
-    small, large = known(1, 8, "/mnt/small", total=90), known(2, 8, "/mnt/large", total=95)
-    spares = [*DRIVES[:2], FAR, small, large]
-    assert large_enough_spares(layout, spares, 0) == {2: [large.ref.drive]}
-    assert large_enough_spares(set_node_state(layout, NodeId(2), "draining"), spares, 0) == {}
     assert most_used(DRIVES, 1) == 0
 
 

@@ -34,7 +34,7 @@ async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch, ev
         for number in (3, 4):
             machine.directory(number).mkdir()
             await machine.tell("/drive/add", directory=str(machine.directory(number)))
-        await machine.tell("/layout/apply")
+        await machine.add_set()
         (event,) = await logged(events, UnequalDrives)
         assert f"{machine.directory(4)} has 40% of the size" in event.warning
         warnings = (await machine.ask("/cluster/status"))["warnings"]

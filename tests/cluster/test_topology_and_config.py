@@ -27,7 +27,7 @@ def layout_of(sets, k, m):
         epoch=1,
         cluster=ClusterId(bytes(16)),
         nodes=(),
-        sets=sets,
+        partitions=sets,
         system_set=0,
         k=k,
         m=m,

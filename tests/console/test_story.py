@@ -116,10 +116,10 @@ def add_and_retire_a_spare(console, cluster):
     console.press("Add a drive")
     page.get_by_role("combobox", name="Node").select_option(label="store3")
     page.get_by_role("textbox", name="Directory").fill(str(directory))
-    expect(page.get_by_role("dialog")).to_contain_text("is formatted as a spare drive")
+    expect(page.get_by_role("dialog")).to_contain_text("is formatted as a drive")
     console.press("Add the drive")
     row = page.get_by_role("row", name="/drive3 store3")
-    expect(row).to_contain_text("Spare")
+    expect(row).to_contain_text("Unused")
     console.check("drives")
 
     row.get_by_role("button", name="Actions").click()

@@ -169,16 +169,16 @@ def test_every_gateway_tells_of_maintenance(node):
             assert statuses(clients, "GET", "/-/ready") == {status}
 
 
-def test_a_gateway_takes_a_new_set_into_use(node):
+def test_a_gateway_takes_new_drives_into_use(node):
     for number in (4, 5, 6):
         node.drive(number).mkdir()
     done(node, "drive", "add", *(str(node.drive(number)) for number in (4, 5, 6)), "--yes")
-    node.storectl("layout", "apply")
-    until(lambda: len(node.status()["sets"]) == 2)
+    node.wait_logged("has all its data")
     with client_of(node) as client:
         assert client.ask("PUT", "/wide")[0] == 200
         assert {client.ask("PUT", f"/wide/{number}", LARGE)[0] for number in range(24)} == {200}
-    assert list(node.drive(4).glob("shards/*/*"))
+    until(lambda: all(list(node.drive(number).glob("shards/*/*")) for number in (4, 5, 6)))
+    check(node, "some")
 
 
 def test_a_gateway_that_is_killed_is_replaced_and_no_key_is_away_meanwhile(node):

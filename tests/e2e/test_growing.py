@@ -1,4 +1,4 @@
-"""A store of one node becomes a cluster: two nodes join, their drives make a pool, and the system set spreads."""
+"""A store of one node becomes a cluster: two nodes join, and the data spreads to them."""
 
 import contextlib
 import json
@@ -66,45 +66,30 @@ def grown_cluster(root, *, drives, erasure):
                     node.kill()
 
 
-def test_two_nodes_that_join_a_store_of_one_make_new_sets(tmp_path):
+def holds_shards(node):
+    return any(node.root.glob("drive*/shards/*/*"))
+
+
+def test_two_nodes_that_join_a_store_of_one_take_their_share_of_an_old_bucket(tmp_path):
     with grown_cluster(tmp_path, drives=2, erasure="1+1") as cluster:
-        use_new_sets(cluster)
+        use_new_nodes(cluster)
 
 
-def use_new_sets(cluster):
+def use_new_nodes(cluster):
     first, second, third = cluster.nodes
     ids = [row["node"] for row in said(first, "node", "list")]
     for node in cluster.nodes:
         assert [(row["node"], row["drives"]) for row in said(node, "node", "list")] == [(i, 2) for i in ids]  # fmt: skip
-    status, why = refused(second, "node", "retire", str(ids[0]), "--yes")
-    assert (status, "with the code 1+1" in " ".join(why.split())) == (exits.CONFIG, True), why
-    wait_for(lambda: said(third, "layout", "plan")["sets"] == 2)
-    assert said(third, "layout", "apply")["sets"] == 2
-    assert len(said(third, "layout", "show")["sets"]) == 3
-    assert said(third, "layout", "plan")["sets"] == 0
+    with contextlib.closing(cluster.client(1)) as client:
+        for key in range(20):
+            assert ask(client, "PUT", f"/old/{key}", body(300_000))[0] == 200
+    wait_for(lambda: holds_shards(second) and holds_shards(third))
     history = said(third, "layout", "history")
-    assert sum("joined" in row["change"] for row in history) == 2
-    wait_for(lambda: said(first, "layout", "history")[: len(history)] == history)
-
-    with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(contextlib.closing(cluster.client(i))) for i in (1, 2)]
-        assert ask(clients[0], "PUT", "/new")[0] == 200
-        for key in map(str, range(20)):  # new buckets use the new sets: two thirds of the keys
-            assert ask(clients[1], "PUT", f"/new/{key}", body(300_000))[0] == 200
-            if said(first, "object", "inspect", "new", key)["home_set"]:
-                break
-        else:
-            raise AssertionError("every object is in the first set")
-        assert ask(clients[1], "GET", "/old/key") == (200, body(300_000))
-
-        def is_spread():
-            layout = said(second, "layout", "show")
-            return {drive["node"] for drive in layout["system"]} == set(ids) and not layout["is_system_changing"]  # fmt: skip
-
-        # Without the first node its own set is missed, and nothing else: the system set has spread.
-        wait_for(is_spread)
-        first.kill()
-        assert ask(clients[0], "GET", f"/new/{key}") == (200, body(300_000))
+    wait_for(lambda: history[-1] in said(first, "layout", "history"))
+    with contextlib.closing(cluster.client(2)) as client:
+        for key in ("key", *range(20)):
+            assert ask(client, "GET", f"/old/{key}") == (200, body(300_000))
+    first.kill()
 
     def list_missing():
         return [row for row in said(second, "node", "list") if not row["is_up"]]
@@ -119,20 +104,14 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
     with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
         first, second, third = cluster.nodes
         own, other, guest = map(id_of, cluster.nodes)
-        plan = said(second, "layout", "plan")  # a set needs a third machine beside the first
-        assert (plan["sets"], "1 more free drive on machines other than" in plan["lacking"]) == (
-            0,
-            True,
-        )
-        assert said(third, "layout", "apply")["sets"] == 0
-
+        said(first, "heal", "pause")  # the nodes that joined receive no data
         assert refused(first, "node", "remove", "7")[0] == exits.NOT_FOUND
         assert refused(first, "node", "remove", "x")[0] == exits.NOT_FOUND
         assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
         status, why = refused(first, "node", "remove", str(own))
         assert (status, "cannot remove itself" in why) == (exits.CONFIG, True)
         status, why = refused(second, "node", "remove", str(own))
-        assert (status, "position 0 of set 0" in why) == (exits.CONFIG, True)
+        assert (status, "retire" in why) == (exits.CONFIG, True)
 
         said(second, "node", "maintenance", "on")
         assert not is_ready(second)

@@ -109,16 +109,18 @@ def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
         pull(node, 1, put_in=True)
         said(node, "drive", "replace", str(node.drive(1)), "--yes", "--force", "--no-wait")
         kill_until_whole(node)
+        said(node, "heal", "pause")  # so that the move does not end between the commands
         node.drive(7).mkdir()
         said(node, "drive", "add", str(node.drive(7)), "--yes", "--force")
         spare = node.storectl("scrub", "start", str(node.drive(7)), "--wait")
         assert "is in no erasure set" in spare.stderr
-        said(node, "heal", "pause")  # so that it does not end between the two commands
         begun, again = (
             said(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
             for _ in range(2)
         )
-        assert begun[0]["drive"] == again[0]["drive"]  # the same command looks after it
+        assert (
+            begun[0]["old"]["drive"] == again[0]["old"]["drive"]
+        )  # the same command looks after it
         said(node, "heal", "resume")
         kill_until_whole(node)
         old = str(node.drive(2))  # the restarted node knows it, and no set has it
@@ -213,12 +215,17 @@ def operate_on_another_node(asked, owner):
     with pytest.raises(AdminError, match=r"^node .*of this node already") as caught:
         send_request(asked.state, AddDrive(path, node=name))
     assert caught.value.status == 400
+    said(asked, "heal", "pause")  # so that the new drive receives no data
     owner.drive(3).mkdir()
     spare = send_request(asked.state, AddDrive(str(owner.drive(3)), node=name)).drive
     assert state_of(asked, spare) == state_of(owner, spare) == "free"
-    assert send_request(asked.state, RetireDrive(spare)).drive is None
-    for node in (asked, owner):
-        assert spare not in {row.drive for row in send_request(node.state, ListDrives())}
+    assert send_request(asked.state, RetireDrive(spare)).moves == 0
+
+    def is_listed(node):
+        return spare in {row.drive for row in send_request(node.state, ListDrives())}
+
+    wait_for(lambda: not is_listed(asked) and not is_listed(owner))
+    said(asked, "heal", "resume")
 
     assert send_request(asked.state, SetMaintenance("on", force=True, node=name)).ok
     assert not is_ready(owner)
@@ -263,7 +270,7 @@ def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
         wait_for(lambda: any(not row["is_up"] for row in said(first, "node", "list")))
         operate_on_a_node_that_is_down(first, drive)
         status, why = refused(first, "node", "retire", str(dead), "--yes")
-        assert (status, "add 2 empty drives" in why) == (exits.CONFIG, True), why
+        assert (status, "machine" in why) == (exits.CONFIG, True), why
         cluster.join(tmp_path / "node3", 2, cluster.token())
         cluster.wait_ready(3)
         wait_for(lambda: len(said(first, "drive", "list")) == 8)

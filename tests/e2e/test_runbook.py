@@ -15,6 +15,7 @@ from tests.e2e.client import Client
 from tests.e2e.cluster import READY_SECONDS, ClusterOfProcesses, free_port, running_cluster
 from tests.e2e.node import NodeProcess, lose_directory, running_node
 from tests.e2e.runbook import TESTED, Runbook, entry, read_entries
+from tests.e2e.test_growing import wait_for
 from tests.e2e.test_returning import fail_disks
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -231,6 +232,7 @@ def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
         assert "storectl cluster resume-gc" in warnings_of(first)
         runbook.run_command(resume)
         assert "resume-gc" not in warnings_of(first)
+        wait_for(lambda: all(row["is_complete"] for row in ask(first, "drive", "list")))
         first.kill()  # from now on every read needs the new node's drives
         verify(cluster.client(2))
 

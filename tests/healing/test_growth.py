@@ -1,4 +1,4 @@
-"""Free drives become sets when an operator asks, unless they hold old rows."""
+"""Free drives form no sets, and get no position if they hold old rows."""
 
 import contextlib
 from random import Random
@@ -42,7 +42,7 @@ async def test_no_set_forms_by_itself(autojump_clock):
         nursery.start_soon(driver.run)
         await add_drives(world, nursery, 10, 11, 12)
         await trio.sleep(120)
-        assert (len(world.layout.sets), (await driver.plan()).sets) == (1, 1)
+        assert len(world.layout.partitions) == 1
 
 
 async def test_a_drive_that_has_held_rows_is_left_alone(autojump_clock):
@@ -51,14 +51,5 @@ async def test_a_drive_that_has_held_rows_is_left_alone(autojump_clock):
         world.drives[drive_ref(1, 12).drive].disk.index = world.drives[
             world.layout.system[0].drive
         ].disk.index
-        assert (await driver.plan()).sets == 0
-        assert (await driver.apply()).spare == 3
-        assert len(world.layout.sets) == 1
-
-
-async def test_an_operator_forms_sets(autojump_clock):
-    async with growing() as (world, driver, nursery):
-        await add_drives(world, nursery, 10, 11, 12)
-        assert (await driver.apply()).sets == 1
-        assert len(world.layout.sets) == 2
-        assert (await driver.apply()).sets == 0
+        drives = [drive_ref(1, number).drive for number in (10, 11, 12)]
+        assert await driver.choose_fresh({ME: drives}) == {ME: drives[:2]}

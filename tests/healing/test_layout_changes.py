@@ -20,7 +20,7 @@ from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement
 from cluster.topology.changes.positions import (
     PositionRef,
     begin_replacement,
-    find_position,
+    find_positions,
     position_at,
     replace_drive,
 )
@@ -39,7 +39,7 @@ class World:
     def __init__(self, nursery):
         runtime = SimRuntime(Random(1))
         layout = make_layout(1, 4, 2, 2, system=1)
-        refs = [*(p.ref for p in layout.sets[0].positions), drive_ref(1, 9)]
+        refs = [*(p.ref for p in layout.partitions[0].positions), drive_ref(1, 9)]
         self.drives = {
             s.drive: MemoryDrive(s.drive, runtime, nursery, position=min(i, 3))
             for i, s in enumerate(refs)
@@ -91,21 +91,21 @@ async def test_a_drive_takes_anothers_place_and_votes_when_it_knows_what_was_pro
     autojump_clock,
 ):
     async with world() as w:
-        place, old = PositionRef(0, 3), w.layout.sets[0].positions[3].ref
+        place, old = PositionRef(0, 3), w.layout.partitions[0].positions[3].ref
         w.drives[old.drive].faults.hung = True
         await w.change(lambda layout: replace_drive(layout, place, drive_ref(1, 9)))
         new = w.drives[drive_ref(1, 9).drive]
         assert new.state is DriveState.REBUILDING
         # Rows of two would do; the ceilings have to be those of three.
-        missing = w.layout.sets[0].positions[2].ref
+        missing = w.layout.partitions[0].positions[2].ref
         w.drives[missing.drive].faults.hung = True
         await w.layout_changer.step()
-        assert not w.layout.sets[0].positions[3].voting
+        assert not w.layout.partitions[0].positions[3].voting
         w.drives[missing.drive].faults.hung = False
         await w.layout_changer.step()
-        assert w.layout.sets[0].positions[3].voting
+        assert w.layout.partitions[0].positions[3].voting
         assert new.state is DriveState.ACTIVE
-        others = [w.control(p.ref).ceiling_ms for p in w.layout.sets[0].positions[:3]]
+        others = [w.control(p.ref).ceiling_ms for p in w.layout.partitions[0].positions[:3]]
         assert w.control(drive_ref(1, 9)).gc_floor.hlc >= min(others)
 
 
@@ -125,14 +125,14 @@ async def test_a_rebuild_ends_although_its_node_restarts_after_every_step(autoju
             await w.make_changer(rows=1).step()
             await trio.sleep(1)
             new.crash()
-        assert w.layout.sets[0].positions[3].voting
+        assert w.layout.partitions[0].positions[3].voting
         assert new.disk.index.rows.keys() >= set(rows)
 
 
 async def test_a_rebuild_ignores_the_checkpoint_of_an_earlier_one(autojump_clock):
     async with world() as w:
         rows, new = await begin_rebuild(w, 1)
-        earlier = w.layout.sets[0].positions[3].since - 1
+        earlier = w.layout.partitions[0].positions[3].since - 1
         new.sync_checkpoints.save(0, SyncCheckpoint(earlier, synced=tuple(w.drives)))
         await trio.sleep(1)
         await w.layout_changer.step()
@@ -159,7 +159,7 @@ async def test_a_dead_drive_with_system_registers_is_replaced_by_one_change(auto
         for _ in range(2):
             await w.layout_changer.step()
         old, new = w.layout.system[1], drive_ref(1, 9)
-        place = find_position(w.layout, old.drive)
+        (place,) = find_positions(w.layout, old.drive)
         del w.drives[old.drive]  # its node has let it go
         await w.change(lambda layout: begin_replacement(layout, place, new))
         assert position_at(w.layout, place).learner == new

@@ -42,10 +42,12 @@ async def test_trouble_makes_the_walk_hurry(autojump_clock, trouble):
             await w.put(b"%d" % number)
         outages = []
         rows = AntiEntropyScan(bytes(16), 60.0, lambda: len(outages))
-        assert await rows.step(w.copier, w.drives[0], w.layout, 10**6) > 50
+        assert await rows.step(w.copier, w.drives[0], w.layout, 10**6, {0}) > 50
         if trouble == "outage":
             outages.append("a peer")
         elif trouble == "drive":
             w.drives[1].fail("broken")
         await trio.sleep(60)
-        assert (await rows.step(w.copier, w.drives[0], w.layout, 10**6) > 50) == (trouble == "none")
+        assert (await rows.step(w.copier, w.drives[0], w.layout, 10**6, {0}) > 50) == (
+            trouble == "none"
+        )

@@ -52,7 +52,7 @@ async def test_a_layout_that_its_coordinator_took_along_when_it_died_comes_into_
         assert w.layout.epoch == chosen.epoch - 1
         await trio.sleep(2)
         assert w.layout.epoch >= chosen.epoch
-        assert w.layout.sets[0].positions[3].drive == drive_ref(1, 9).drive
+        assert w.layout.partitions[0].positions[3].drive == drive_ref(1, 9).drive
         assert events == []
 
 
@@ -77,7 +77,7 @@ async def test_tombstones_go_as_fast_as_there_are_many(autojump_clock):
             return True
 
         await for_each(refs, 64, bury)
-        drive = w.drives[w.layout.sets[0].positions[0].drive]
+        drive = w.drives[w.layout.partitions[0].positions[0].drive]
         rows = drive.disk.index.rows
         assert sum(ref.row in rows for ref in refs) == len(refs)
         await trio.sleep(HealingSettings().purge_after_ms / 1000 + 3 * 60)

@@ -94,9 +94,11 @@ async def test_nothing_is_forgotten_while_the_set_changes(autojump_clock):
         await w.put()
         await w.delete()
         await trio.sleep(OLD_SECONDS)
-        settled, positions = w.layout, w.layout.sets[0].positions
+        settled, positions = w.layout, w.layout.partitions[0].positions
         rebuilding = (replace(positions[0], voting=False), *positions[1:])
-        w.layout = replace(settled, sets=(replace(settled.sets[0], positions=rebuilding),))
+        w.layout = replace(
+            settled, partitions=(replace(settled.partitions[0], positions=rebuilding),)
+        )
         assert await run(w) == 0
         assert (
             await purge(w.copier, replace(settled, epoch=2), w.drives[0], after_ms=AGE_MS)
@@ -123,9 +125,9 @@ def test_a_set_is_settled_when_its_members_are_all_that_hold_its_rows():
     layout = make_layout(4, 1, 2, 2)
     assert is_settled(layout, 0)
     assert is_settled(layout, SYSTEM)
-    positions = layout.sets[0].positions
+    positions = layout.partitions[0].positions
     rebuilding = (replace(positions[0], voting=False), *positions[1:])
-    changing = replace(layout, sets=(replace(layout.sets[0], positions=rebuilding),))
+    changing = replace(layout, partitions=(replace(layout.partitions[0], positions=rebuilding),))
     assert not is_settled(changing, 0)
     assert not is_settled(changing, SYSTEM)
     named = make_layout(4, 1, 2, 2, system=3)

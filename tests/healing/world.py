@@ -34,7 +34,9 @@ class World:
         self.nursery = nursery
         self.runtime = SimRuntime(Random(1))
         self.layout = make_layout(K + M, 1, K, M)
-        self.drives = [self.make(p.drive, i) for i, p in enumerate(self.layout.sets[0].positions)]
+        self.drives = [
+            self.make(p.drive, i) for i, p in enumerate(self.layout.partitions[0].positions)
+        ]
         self.clock = HybridClock(self.runtime.wall_ms, 7)
         self.table = Table(
             drives_of=lambda _: self.drives, layout=lambda: self.layout, clock=self.clock,

@@ -47,7 +47,7 @@ def test_a_node_that_asks_again_is_the_same_node_with_what_it_says_now():
     formed.add(joining(2, count=2, uses=1))
     assert formed.present == 2
     formed.add(joining(3))
-    assert len(formed.layout().sets[0].positions) == 6
+    assert len(formed.layout().partitions[0].positions) == 6
 
 
 def test_a_token_for_one_node_lets_one_in():

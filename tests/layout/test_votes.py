@@ -7,16 +7,7 @@ from hypothesis import given, settings, strategies as st
 
 from cluster.layout.document import SYSTEM, check_layout, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
-from cluster.topology.changes.positions import (
-    Evidence,
-    PositionRef,
-    activate,
-    begin_move,
-    cancel_move,
-    complete_data,
-    replace_drive,
-    switch_move,
-)
+from cluster.topology.changes.positions import Evidence, PositionRef, replace_drive, switch_move
 from cluster.topology.changes.refusals import LayoutRefusedError
 from cluster.topology.changes.system_set import (
     begin_system_change,
@@ -25,7 +16,8 @@ from cluster.topology.changes.system_set import (
     switch_system_set,
 )
 from cluster.topology.tolerance import tolerates
-from tests.topology.layouts import drive_ref, make_layout
+from tests.topology.layouts import activate, complete_data, drive_ref, make_layout
+from tests.version_1 import begin_move, cancel_move
 
 
 @cache
@@ -51,7 +43,7 @@ def always_meet(reader, writer, set_id):
 
 
 def check_intersections(before, after):
-    for set_id in [*(s.set_id for s in before.sets), SYSTEM]:
+    for set_id in [*(s.set_id for s in before.partitions), SYSTEM]:
         for one, other in ((before, before), (before, after), (after, before), (after, after)):
             assert always_meet(one, other, set_id), set_id
 
@@ -70,7 +62,7 @@ class Willing:
 def attempts(layout, numbers):
     """Every possible change, by name."""
     evidence = Willing(layout).evidence
-    for place in (PositionRef(s.set_id, p) for s in layout.sets for p in range(layout.n)):
+    for place in (PositionRef(s.set_id, p) for s in layout.partitions for p in range(layout.n)):
         for node in layout.nodes:
             new = drive_ref(node.node, next(numbers))
             yield (

@@ -22,7 +22,7 @@ from cluster.drives.local.format import inspect_directory
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.erasure.codec import CODEC
-from cluster.layout.document import ErasureSet, Layout, Position
+from cluster.layout.document import Layout, Partition, Position
 from cluster.metadata.table import Table
 from cluster.objects.model import Bucket, Object, PutRequest, Seal
 from cluster.objects.settings import ObjectSettings
@@ -82,7 +82,7 @@ class LocalStore:
 def make_layout(cluster: ClusterId, drives: Sequence[Drive]) -> Layout:
     positions = tuple(Position(drive=drive.drive_id, node=NodeId(1)) for drive in drives)
     return Layout(
-        epoch=1, cluster=cluster, nodes=(), sets=(ErasureSet(set_id=0, positions=positions),),
+        epoch=1, cluster=cluster, nodes=(), partitions=(Partition(set_id=0, positions=positions),),
         system_set=0, k=DATA, m=PARITY, codec=CODEC,
     )  # fmt: skip
 

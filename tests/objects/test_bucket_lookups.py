@@ -101,9 +101,11 @@ def test_counts_say_nothing_where_other_nodes_have_the_drives(tmp_path):
     async def main():
         async with open_store(tmp_path) as local:
             layout = make_layout(bytes(16), local.drives)
-            here, *rest = layout.sets[0].positions
+            here, *rest = layout.partitions[0].positions
             elsewhere = replace(here, node=NodeId(2))
-            spread = replace(layout, sets=(replace(layout.sets[0], positions=(elsewhere, *rest)),))
+            spread = replace(
+                layout, partitions=(replace(layout.partitions[0], positions=(elsewhere, *rest)),)
+            )
             system, row = system_row(b"bucket/b"), object_row(bytes(range(16)), b"key")
             writes = WriteCounts(NodeId(1))
             before = writes.read(layout, SYSTEM, system)

@@ -268,9 +268,7 @@ async def test_a_bucket_whose_deletion_is_refused_again_and_again_is_there(tmp_p
 
         with pytest.raises(NotEmptyError):
             await store.delete_bucket(bucket)
-        contested = Contested(
-            local.table, local.runtime, store.context.layout, store.context.use_sets
-        )
+        contested = Contested(local.table, local.runtime, store.context.layout)
         assert await contested.retry_after_fence(bucket, read) == len(b"kept")
         assert refused == 3
 
@@ -281,7 +279,7 @@ async def test_who_finishes_a_deletion_that_others_have_finished_and_begun_anew_
     async with open_store(tmp_path) as local:
         store, fence_set = local.store, bucket_deletion.fence_set
         elsewhere = buckets.Buckets(
-            local.table, local.runtime, store.context.layout, store.context.use_sets
+            local.table, local.runtime, store.context.layout
         )  # another node's
         bucket = await store.create_bucket("bucket", "me", b"")
         await store.put(bucket, b"key", put_request(b"kept"))
@@ -310,7 +308,7 @@ async def test_who_deletes_a_bucket_is_told_so_though_a_reader_finishes_it(
     async with open_store(tmp_path) as local:
         store, fence_set = local.store, bucket_deletion.fence_set
         elsewhere = buckets.Buckets(
-            local.table, local.runtime, store.context.layout, store.context.use_sets
+            local.table, local.runtime, store.context.layout
         )  # another node's
         for moment in range(
             2
@@ -336,9 +334,7 @@ async def test_who_deletes_a_bucket_is_told_so_though_a_reader_finishes_it(
 async def test_one_of_many_that_delete_a_bucket_is_told_that_it_did(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         store = local.store
-        elsewhere = buckets.Buckets(
-            local.table, local.runtime, store.context.layout, store.context.use_sets
-        )
+        elsewhere = buckets.Buckets(local.table, local.runtime, store.context.layout)
         for number in range(8):
             bucket = await store.create_bucket(f"bucket-{number}", "me", b"")
             told: list[bool] = []
@@ -362,9 +358,7 @@ async def test_a_deletion_that_a_reader_refuses_was_refused(
     """A reader finds the bucket full, and another client then empties and deletes it: the first is told that it was full."""
     async with open_store(tmp_path) as local:
         store, fence_set = local.store, bucket_deletion.fence_set
-        elsewhere = buckets.Buckets(
-            local.table, local.runtime, store.context.layout, store.context.use_sets
-        )
+        elsewhere = buckets.Buckets(local.table, local.runtime, store.context.layout)
         bucket = await store.create_bucket("bucket", "me", b"")
         await store.put(bucket, b"key", put_request(b"data"))
 

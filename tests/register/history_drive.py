@@ -17,6 +17,7 @@ from cluster.register.anti_entropy import (
     MissingRows,
     Purge,
 )
+from cluster.register.holdings import Holdings, Role
 from cluster.register.keys import is_part
 from cluster.register.messages import (
     CHOSEN,
@@ -77,11 +78,14 @@ class Drive:
         if self.mutant == "no-ceiling":
             self.control.ceiling_ms = 0
         self.acceptor = Weakened(self.control, set_id=0, position=self.position, limits=self.limits)
-        self.acceptor.mutant, self.acceptor.voting = self.mutant, self.voting
+        self.acceptor.mutant = self.mutant
+        self.vote(self.voting)
         self.up = True
 
     def vote(self, voting):
-        self.voting = self.acceptor.voting = voting
+        self.voting, (position,) = voting, self.acceptor.holdings.positions
+        role = Role.VOTER if voting else Role.REBUILDING
+        self.acceptor.holdings = Holdings.formatted_for(0, position, role)
 
     def held(self, row):
         return self.rows.get(row, BOTTOM)

@@ -43,7 +43,6 @@ from cluster.register.mutations import (
     ETagNotIn,
     HeadIs,
     ModifiedAt,
-    MovePart,
     OpenUpload,
     Present,
     PutVersion,
@@ -173,26 +172,6 @@ def test_an_upload_is_opened_completed_and_remembered():
     assert done.done[-1].upload_id == UPLOAD
     assert apply_mutation(AbortUpload(upload_id=UPLOAD), opened, B3).uploads == ()
     assert removed_data(done, EMPTY) == (data_id(1),)
-
-
-def test_a_version_refers_to_a_copy_of_its_data_unless_it_has_changed_or_the_copy_is_old():
-    old, kept, copy = (
-        part(data_id(1), intro=B1),
-        part(data_id(2), intro=B1),
-        part(data_id(3), set_id=1),
-    )
-    base = KeyState(versions=(version("w", version_ballot=B1, parts=(old, kept)),))
-    move = MovePart(version_ballot=B1, old=old.data_id, copy=copy, until_ms=B3.hlc)
-    new = apply_mutation(move, base, B3)
-    assert new.live == attrs_replace(base.live, parts=(attrs_replace(copy, intro=B3), kept))
-    assert removed_data(base, new) == (old.data_id,)
-    for late_or_gone, state in (
-        (attrs_replace(move, until_ms=B3.hlc - 1), base),
-        (attrs_replace(move, version_ballot=B2), base),
-        (move, new),
-        (move, EMPTY),
-    ):
-        assert isinstance(apply_mutation(late_or_gone, state, B3), Unchanged)
 
 
 def test_states_survive_their_encoding():

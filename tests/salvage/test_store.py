@@ -14,13 +14,14 @@ from cluster.drives.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.drives.index.sqlite import Index
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import digest_root, stripe_digest
-from cluster.layout.document import DriveRef, ErasureSet, Layout, Position, encode_layout
+from cluster.layout.document import DriveRef, Layout, Partition, Position, encode_layout
 from cluster.objects.buckets.records import BucketRecord
 from cluster.objects.tier_format import Frames, copy_name
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.index import ReadOnlyIndex
 from cluster.offline.store import OfflineStore
 from cluster.register.keys import object_row, spill_row, system_row
+from cluster.register.partitions import partition_of
 from cluster.register.records import (
     BodyRef,
     KeyState,
@@ -52,7 +53,7 @@ class Drives:
         self._root, self._stack = root, stack
         self.batches = [Batch() for _ in range(REPLACED + 1)]
         sets = tuple(
-            ErasureSet(set_id, tuple(Position(drive_id(number), 1) for number in numbers))
+            Partition(set_id, tuple(Position(drive_id(number), 1) for number in numbers))
             for set_id, numbers in enumerate((HOME, OTHER_SET))
         )
         self.layout = Layout(1, bytes(16), (), sets, 0, 2, 1, CODEC)
@@ -126,19 +127,19 @@ def test_a_replaced_drive_brings_no_key_back(drives):
 
 
 def test_a_drive_that_a_forced_recovery_gave_up_brings_no_key_back(drives):
-    first, *others = drives.layout.sets[0].positions
+    first, *others = drives.layout.partitions[0].positions
     lost = replace(first, voting=False, recovery="lost")
-    sets = (ErasureSet(0, (lost, *others)), drives.layout.sets[1])
-    drives.layout = replace(drives.layout, sets=sets)
+    sets = (Partition(0, (lost, *others)), drives.layout.partitions[1])
+    drives.layout = replace(drives.layout, partitions=sets)
     drives.write([0], key("undone"), 10, b"value")
     assert drives.read() == {}
 
 
 def test_the_former_drive_of_a_position_counts_until_the_new_one_votes(drives):
-    first, *others = drives.layout.sets[0].positions
+    first, *others = drives.layout.partitions[0].positions
     moving = replace(first, voting=False, previous=DriveRef(drive_id(REPLACED), 1))
-    sets = (ErasureSet(0, (moving, *others)), drives.layout.sets[1])
-    drives.layout = replace(drives.layout, sets=sets)
+    sets = (Partition(0, (moving, *others)), drives.layout.partitions[1])
+    drives.layout = replace(drives.layout, partitions=sets)
     drives.write((1, REPLACED), key("kept"), 10, b"value")
     assert drives.read(0, 2, REPLACED) == {"data/kept": b"value"}
 
@@ -228,3 +229,18 @@ def test_an_object_with_a_key_of_the_client_is_listed_as_such(drives):
     assert describe_object(found, {})["encryption"] == "SSE-C"
     with pytest.raises(SealedError, match="SSE-C"):
         next(read_plaintext(found, {}))
+
+
+def test_rows_of_a_partition_that_has_left_a_drive_are_ignored(drives):
+    stayed, other = drives.layout.partitions
+    moved = tuple(Position(drive_id(number), 1) for number in (1, 2, REPLACED))
+    halves = replace(stayed, bits=1), replace(stayed, positions=moved, index=1, bits=1)
+    drives.layout = replace(drives.layout, partitions=(*halves, other), feature_level=2)
+    names = [f"key{number}" for number in range(20)]
+    for name in names:
+        drives.write([0], key(name), 10, b"first")
+        drives.write([REPLACED], key(name), 10, b"second")
+    assert drives.read() == {
+        f"data/{name}": b"second" if partition_of({0: 1}, 0, key(name)) else b"first"
+        for name in names
+    }

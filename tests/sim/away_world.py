@@ -23,6 +23,7 @@ from tests.sim.checkers import ViolationError
 from tests.sim.content import content, part_request, put_request
 from tests.sim.spread import Plan, Spread
 from tests.sim.world import persist
+from tests.version_1 import bodies_leave_weak_sets
 
 KEYS = (b"a", b"b", b"c")
 SIZES = (100, 20_000, 70_000, 150_000)
@@ -297,7 +298,7 @@ async def scenario(rng, trace, *, turns=8):
         await world.settle()
         nursery.start_soon(world.upkeep)
         await persist(lambda: world.lives[world.nodes[0]].store.create_bucket("sim", "root", b""))
-        with trio.CancelScope() as faults:
+        with bodies_leave_weak_sets(), trio.CancelScope() as faults:
             async with trio.open_nursery() as clients:
 
                 async def run_clients():

@@ -9,23 +9,24 @@ from functools import partial
 from itertools import count
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, NodeEntry
 from cluster.layout.votes import voters_of
-from cluster.topology.changes.members import add_node, add_pool, remove_node
+from cluster.topology.changes.members import add_node, remove_node
 from cluster.topology.changes.positions import (
     PositionRef,
-    begin_move,
     begin_replacement,
-    cancel_move,
+    change_positions,
     position_at,
 )
 from cluster.topology.changes.system_set import begin_system_change, cancel_system_change
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES, ClusterWorld, LocalFace
+from tests.version_1 import add_pool, begin_move, bodies_leave_weak_sets
 
 GUEST = NodeId(4)
 CHANGES = ("replace", "replace", "move", "system", "cancel", "guest", "guest", "pool")
@@ -121,7 +122,7 @@ class ChangingWorld(ClusterWorld):
             ]
             self._newest = layout
             by_id = {drive.drive_id: drive for drive in (*self.drives, *self.hosted)}
-            self._sets = [[by_id[p.drive] for p in one.positions] for one in layout.sets]
+            self._sets = [[by_id[p.drive] for p in one.positions] for one in layout.partitions]
             self.drives = [drive for drives in self._sets for drive in drives]
         return layout
 
@@ -158,7 +159,7 @@ class ChangingWorld(ClusterWorld):
     @property
     def is_whole(self):
         """Whether nothing is owed and nothing under way: only then may a drive be lost for good."""
-        positions = [p for one in self.newest_layout.sets for p in one.positions]
+        positions = [p for one in self.newest_layout.partitions for p in one.positions]
         present = {drive.drive_id for drive in self.hosted}
         settled = all(
             p.drive in present and p.voting and p.data_complete and p.learner is None
@@ -172,7 +173,9 @@ class ChangingWorld(ClusterWorld):
         while True:
             await trio.sleep(self.rng.uniform(0.1, 1))
             layout = self.follow()
-            place = PositionRef(self.rng.randrange(len(layout.sets)), self.rng.randrange(layout.n))
+            place = PositionRef(
+                self.rng.randrange(len(layout.partitions)), self.rng.randrange(layout.n)
+            )
             position = position_at(layout, place)
             left = left or self.rng.sample(CHANGES, len(CHANGES))
             what = left.pop()
@@ -187,7 +190,7 @@ class ChangingWorld(ClusterWorld):
                 await self.change("cancel-move", lambda now, place=place: cancel_move(now, place))
             elif what == "guest":
                 await self.guest()
-            elif what == "pool" and self.is_whole and len(layout.sets) < MOST_SETS:
+            elif what == "pool" and self.is_whole and len(layout.partitions) < MOST_SETS:
                 await self.pool()
 
     def begin_system(self, size, layout):
@@ -238,9 +241,7 @@ class ChangingWorld(ClusterWorld):
         members = [node.node for node in self.newest_layout.nodes]
         node = self.rng.choice(members)
         new = self.add_drive(node, place)
-        await self.change(
-            "move", lambda now: begin_move(now, place, DriveRef(new.drive_id, node), force=True)
-        )
+        await self.change("move", lambda now: begin_move(now, place, DriveRef(new.drive_id, node)))
 
     async def pool(self):
         """A new set over new drives of all members, whose space is used at once."""
@@ -249,9 +250,9 @@ class ChangingWorld(ClusterWorld):
         drives_of = {node: [] for node in members}
         for position in range(layout.n):
             node = members[position % len(members)]
-            new = self.add_drive(node, PositionRef(len(layout.sets), position))
+            new = self.add_drive(node, PositionRef(len(layout.partitions), position))
             drives_of[node].append(new.drive_id)
-        await self.change("pool", lambda now: add_pool(now, "second", drives_of, force=True))
+        await self.change("pool", lambda now: add_pool(now, "second", drives_of))
 
     async def guest(self):
         """A fourth node comes, and goes when it holds nothing; it may come back to where it is no member."""
@@ -311,6 +312,14 @@ class ChangingWorld(ClusterWorld):
         return self.rng.choice(sorted(self.processes))
 
 
+def cancel_move(layout, place):
+    """Returns the layout without the successor of a position, as version 1.0 could make it."""
+    position = position_at(layout, place)
+    if position.learner is None:
+        raise ConfigError(f"{place} is not moving")
+    return change_positions(layout, {place: lambda *_: replace(position, learner=None)})
+
+
 def has_moved(before, after, place):
     """Whether the position went to its learner between these layouts."""
     learner = position_at(before, place).learner
@@ -319,7 +328,9 @@ def has_moved(before, after, place):
 
 def places_of(layout):
     """All positions of all sets."""
-    return [PositionRef(one.set_id, number) for one in layout.sets for number in range(layout.n)]
+    return [
+        PositionRef(one.set_id, number) for one in layout.partitions for number in range(layout.n)
+    ]
 
 
 async def scenario(rng, trace, *, mutate=None, make_world=ChangingWorld):
@@ -328,7 +339,7 @@ async def scenario(rng, trace, *, mutate=None, make_world=ChangingWorld):
         world = make_world(rng, nursery, trace, mutate)
         trace.say("links", world.links)
         trace.say("nasty", *world.nasty.turned)
-        with world.nasty.applied():
+        with world.nasty.applied(), bodies_leave_weak_sets():
             await world.settle()
             await world.live_through(
                 world.chaos, world.operate, world.finish, world.collect, world.look, world.pass_days

@@ -157,6 +157,8 @@ class ClusterWorld(World):
     shares = (0.0, 0.1, 0.1, 0.3)  # of what can be turned nasty
     layout_seconds = 5.0  # between two looks at the layout's register
     grow_after_seconds = math.inf  # scenarios change the layout themselves
+    rebuild_seconds = math.inf  # until a drive that is out of service is rebuilt on the others
+    profile, make_oracle = PROFILE, Oracle
     harms_drives = True  # in ways that last
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None) -> None:
@@ -166,6 +168,7 @@ class ClusterWorld(World):
         self.nasty = Nasty.draw(
             rng, round_seconds=1.0, hedge_seconds=0.05, grace_ms=5_000, shares=self.shares,
             layout_seconds=self.layout_seconds, grow_after_seconds=self.grow_after_seconds,
+            rebuild_seconds=self.rebuild_seconds,
         )  # fmt: skip
         self.settings = self.nasty.core
         self.drives = [
@@ -173,20 +176,20 @@ class ClusterWorld(World):
                 DriveId(bytes([i]) * 16), self.runtime, nursery, position=i, limits=self.nasty.limits,
                 grace_ms=self.nasty.grace_ms, cache_bytes=self.nasty.cache_bytes,
             )
-            for i in range(PROFILE.n)
+            for i in range(self.profile.n)
         ]  # fmt: skip
-        self.oracle = Oracle()
+        self.oracle = self.make_oracle()
         watched = [
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
         self.faces = [LossyFace(drive, rng, self.nasty.drop_replies) for drive in watched]
         self.hosted = list(self.faces)  # also those that have no place in the layout
         sets = form_sets(
-            [(d.drive_id, self.node_of(d), 0, i) for i, d in enumerate(self.drives)], PROFILE
+            [(d.drive_id, self.node_of(d), 0, i) for i, d in enumerate(self.drives)], self.profile
         )
         self.layout = Layout(
-            epoch=1, cluster=CLUSTER, nodes=tuple(NodeEntry(node, f"n{node}") for node in self.nodes), sets=sets,
-            system_set=0, k=PROFILE.k, m=PROFILE.m, codec=CODEC, block=self.nasty.block, chunk=self.nasty.chunk,
+            epoch=1, cluster=CLUSTER, nodes=tuple(NodeEntry(node, f"n{node}") for node in self.nodes), partitions=sets,
+            system_set=0, k=self.profile.k, m=self.profile.m, codec=CODEC, block=self.nasty.block, chunk=self.nasty.chunk,
         )  # fmt: skip
         self.links = rng.choice(sorted(LINKS))
         self.network = SimNetwork(
@@ -196,7 +199,7 @@ class ClusterWorld(World):
             trace.say,
         )
         habits = Habits.draw(
-            rng, PROFILE.k, self.nasty.block, self.nasty.chunk, (0, 0.001, 0.01, 0.1, 0.5)
+            rng, self.profile.k, self.nasty.block, self.nasty.chunk, (0, 0.001, 0.01, 0.1, 0.5)
         )
         self.clients = self.make_clients(rng, trace, habits)
         self.clients.acknowledged = self.oracle.acknowledged

@@ -23,7 +23,7 @@ from cluster.objects.model import (
     VersionPosition,
 )
 from cluster.register.messages import CHANGES
-from tests.sim import changing, cluster
+from tests.sim import changing, cluster, moving
 from tests.sim.changing import ChangingWorld
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import ClusterWorld
@@ -289,5 +289,10 @@ class ChangingFeedWorld(WithFeed, ChangingWorld):
     """Drives are also replaced and moved, and sets are added."""
 
 
+class MovingFeedWorld(WithFeed, moving.MovingWorld):
+    """Partitions split and move."""
+
+
+moving_scenario = partial(moving.scenario, make_world=MovingFeedWorld)
 scenario = partial(cluster.scenario, make_world=FeedWorld)
 changing_scenario = partial(changing.scenario, make_world=ChangingFeedWorld)

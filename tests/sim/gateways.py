@@ -8,9 +8,7 @@ from random import Random
 import attrs
 import trio
 
-from cluster.base.errors import UnavailableError
 from cluster.node.gateways.core import GatewayCore
-from cluster.node.gateways.messages import StorageReply
 from cluster.transport.base import PeerDownError, Traffic
 from tests.sim.cluster import ClusterWorld, Process, ProcessTransport, scenario
 
@@ -43,7 +41,7 @@ class GatewayLife:
             await trio.sleep_forever()
         if self.core is None:
             self.core = GatewayCore(
-                state, ask_storage=self._ask, transport=GatewayNetwork(self), nursery=world._nursery,
+                state, transport=GatewayNetwork(self), nursery=world._nursery,
                 runtime=SharedClocks(self.storage.runtime, Random(world.rng.getrandbits(64))),
                 settings=world.settings,
             )  # fmt: skip
@@ -58,14 +56,6 @@ class GatewayLife:
             await self.died.wait()
             nursery.cancel_scope.cancel()
         await self.core.table.run()  # requests of this life still have to be told that time is up
-
-    async def _ask(self, request):
-        try:
-            await self.storage.store.context.use_sets(request.set_ids)
-        except UnavailableError as error:
-            return StorageReply(ok=False, reason=str(error))
-        await self.storage.core.gateways.sync()
-        return StorageReply(ok=True)
 
     def die(self) -> None:
         self.died.set()

@@ -5,20 +5,19 @@ spreads: in an order that the seed draws, as far as one step does not need anoth
 """
 
 from collections import Counter
-from contextlib import suppress
 
 import trio
 
-from cluster.base.errors import ClusterError
 from cluster.layout.document import DriveRef, NodeEntry
 from cluster.topology.changes.members import add_node
-from cluster.topology.changes.positions import PositionRef, begin_move
+from cluster.topology.changes.positions import PositionRef
 from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.tolerance import tolerates
 from tests.sim import changing
 from tests.sim.changing import ChangingWorld
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
+from tests.version_1 import begin_move
 
 FIRST = NODES[0]
 SYSTEM_DRIVES = 3
@@ -62,7 +61,7 @@ class GrowingWorld(ChangingWorld):
     def is_growing(self):
         """Whether the loss of a node would still be the loss of the cluster."""
         layout = self.newest_layout
-        return len(layout.sets) == 1 or tolerates(layout).write_nodes < 1
+        return len(layout.partitions) == 1 or tolerates(layout).write_nodes < 1
 
     async def join(self):
         """The next node. Clients ask it, and faults meet it, from when it is a member."""
@@ -77,7 +76,7 @@ class GrowingWorld(ChangingWorld):
     async def extend(self):
         """A pool over all three."""
         layout = self.newest_layout
-        if len(layout.nodes) == len(NODES) and len(layout.sets) == 1 and self.is_whole:
+        if len(layout.nodes) == len(NODES) and len(layout.partitions) == 1 and self.is_whole:
             await self.pool()
 
     async def widen(self):
@@ -89,7 +88,7 @@ class GrowingWorld(ChangingWorld):
     async def spread(self):
         """One position of the first set moves to where the fewest are."""
         layout = self.newest_layout
-        positions = layout.sets[0].positions
+        positions = layout.partitions[0].positions
         count = Counter({node.node: 0 for node in layout.nodes})
         count.update(position.node for position in positions)
         (out_of_space, most), (roomy, fewest) = count.most_common()[0], count.most_common()[-1]
@@ -125,28 +124,14 @@ async def scenario(rng, trace):
 
 
 class SelfGrowingWorld(GrowingWorld):
-    """The nodes bring free drives. An operator applies the plan, and the cluster spreads the system set."""
+    """The cluster spreads the system set by itself."""
 
     grow_after_seconds = 1.0
-    has_free_drives = False
 
     async def widen(self):
         """Left to the cluster."""
 
-    async def extend(self):
-        """Every node gets drives that no layout names, and one node is told to form a set of them."""
-        layout = self.newest_layout
-        if len(layout.nodes) == len(NODES) and not self.has_free_drives:
-            self.has_free_drives = True
-            for number in range(layout.n):
-                place = PositionRef(len(layout.sets), number)
-                self.add_drive(NODES[number % len(NODES)], place)
-        process = self.processes[self.rng.choice(sorted(self.processes))]
-        if self.has_free_drives and not process.died.is_set():
-            with trio.move_on_after(10), suppress(ClusterError):
-                await process.core.healing.growth.apply()
-
 
 async def self_growing_scenario(rng, trace):
-    """Runs one seed in which the cluster plans its growth itself."""
+    """Runs one seed in which the cluster spreads the system set itself."""
     return await changing.scenario(rng, trace, make_world=SelfGrowingWorld)

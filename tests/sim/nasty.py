@@ -57,7 +57,7 @@ class Nasty:
     @classmethod
     def draw(
         cls, rng, *, round_seconds, hedge_seconds, grace_ms, shares=(0.0, 0.1, 0.1, 0.3), layout_seconds=5.0,
-        grow_after_seconds=math.inf,
+        grow_after_seconds=math.inf, rebuild_seconds=math.inf,
     ):  # fmt: skip
         """A kind of seed: how much is turned, then what."""
         share = rng.choice(shares)
@@ -84,6 +84,8 @@ class Nasty:
             at_once=turn("healing_at_once", 16, 1),
             layout_change_seconds=0.5,
             grow_after_seconds=grow_after_seconds,
+            rebuild_drive_seconds=rebuild_seconds,
+            rebuild_node_seconds=rebuild_seconds,
             layout_seconds=layout_seconds,
             catch_up_seconds=turn("catch_up", 1.0, 0.3),
             cleanup_seconds=turn("forget", 2.0, 0.4),

@@ -122,7 +122,7 @@ class Recovering(Spread):
         planned, _ = await prepare_recovery(core)
         survey = Survey(core.table, core.layout, core.layout_drives, planned.survivors.drives)
         assert list((await survey.bucket_names()).values()) == ["bucket"]
-        for one in core.layout.sets:
+        for one in core.layout.partitions:
             found, following = await survey.check_page(one.set_id, span_of(one.set_id)[0])
             assert following is None
             self.undecodable |= {object_key(lost.owner) for lost in found}
@@ -133,7 +133,7 @@ class Recovering(Spread):
         """A new node joins, and its drives take all lost positions. Waits until the layout is whole."""
         places = [
             PositionRef(one.set_id, number)
-            for one in self.core.layout.sets
+            for one in self.core.layout.partitions
             for number, position in enumerate(one.positions)
             if position.recovery == "lost"
         ]
@@ -151,11 +151,11 @@ class Recovering(Spread):
 
 def _has_pairs(layout):
     """Whether every set has the two drives that shards need."""
-    return all(len(one.positions) - one.lost >= 2 for one in layout.sets)
+    return all(len(one.positions) - one.lost >= 2 for one in layout.partitions)
 
 
 def _is_whole(layout):
-    positions = [position for one in layout.sets for position in one.positions]
+    positions = [position for one in layout.partitions for position in one.positions]
     is_moving = layout.system_forced or layout.system_next or layout.system_previous
     return not is_moving and all(p.voting and p.data_complete for p in positions)
 

@@ -62,7 +62,7 @@ class SingleNode(World):
             [(d.drive_id, NodeId(1), 0, i) for i, d in enumerate(self.drives)], profile
         )
         self.layout = Layout(
-            epoch=1, cluster=ClusterId(b"c" * 16), nodes=(), sets=sets, system_set=0, k=profile.k, m=profile.m, codec=CODEC,
+            epoch=1, cluster=ClusterId(b"c" * 16), nodes=(), partitions=sets, system_set=0, k=profile.k, m=profile.m, codec=CODEC,
             block=self.nasty.block, chunk=self.nasty.chunk,
         )  # fmt: skip
         self.clocks: list[SimRuntime] = []

@@ -12,7 +12,7 @@ from cluster.drives.remote.node import PeerSettings
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import Code, ErasureSet, Layout, NodeEntry, Position
+from cluster.layout.document import Code, Layout, NodeEntry, Partition, Position
 from cluster.metadata.commit import TableSettings
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
@@ -35,7 +35,7 @@ class Plan:
     nodes: int = 3
     machines: tuple[str, ...] = ()  # of the nodes; none: each has one for itself
     sets: int = 1
-    later_profile: Profile | None = None  # of all sets but the first, which are then unused
+    later_profile: Profile | None = None  # of all sets but the first
     links: LinkSettings = attrs.field(factory=LinkSettings)
     objects: ObjectSettings = attrs.field(factory=ObjectSettings)
     table: TableSettings = attrs.field(factory=TableSettings)
@@ -61,7 +61,7 @@ class Spread:
         self.layout = Layout(
             epoch=1, cluster=CLUSTER,
             nodes=tuple(NodeEntry(n, f"n{n}", machine=m) for n, m in zip(self.nodes, machines, strict=True)),
-            sets=tuple(map(self._set, range(plan.sets))), system_set=0, k=plan.profile.k, m=plan.profile.m,
+            partitions=tuple(map(self._set, range(plan.sets))), system_set=0, k=plan.profile.k, m=plan.profile.m,
             codec=CODEC,
         )  # fmt: skip
         self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, say)
@@ -69,12 +69,12 @@ class Spread:
         for node in self.nodes:
             self.start(node)
 
-    def _set(self, set_id: int) -> ErasureSet:
+    def _set(self, set_id: int) -> Partition:
         positions = tuple(Position(d.drive_id, self.node_of(d.drive_id)) for d in self.bare[set_id])
         later = self.plan.later_profile
         if later is None or set_id == 0:
-            return ErasureSet(set_id, positions)
-        return ErasureSet(set_id, positions, Code(later.k, later.m), is_used=False)
+            return Partition(set_id, positions)
+        return Partition(set_id, positions, Code(later.k, later.m))
 
     def _drive(self, set_id: int, position: int) -> MemoryDrive:
         return MemoryDrive(

@@ -1,6 +1,5 @@
-"""Bodies go to another set where the home set has no room, or not enough drives; records and readers follow."""
+"""New bodies stay in their home set. Those that version 1.0 has stored in another set are read and repaired there."""
 
-from collections import Counter
 from functools import partial
 from random import Random
 
@@ -17,6 +16,7 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveState
+from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveRef
 from cluster.objects.model import PartChoice, Seal
@@ -27,8 +27,9 @@ from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import content, part_request, put_request
 from tests.sim.run import simulate
 from tests.sim.spread import Face, Plan, Spread, in_a_spread
-from tests.sim.test_puts import holders, keep_stages, timed_put
+from tests.sim.test_puts import holders, timed_put
 from tests.sim.test_reads import read
+from tests.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 SIZE = 200_000
@@ -48,7 +49,7 @@ async def bucket_in_the_first_set(world: Spread):
     layout, store = world.layout, world.lives[world.nodes[0]].store
     keys = iter(range(1_000_000))
     bucket = await store.create_bucket("sim", "me", b"")
-    assert bucket.placement_sets == tuple(s.set_id for s in layout.sets)
+    assert bucket.placement_sets == tuple(s.set_id for s in layout.partitions)
 
     def key():
         while True:
@@ -59,8 +60,9 @@ async def bucket_in_the_first_set(world: Spread):
     return store, bucket, key
 
 
-@pytest.mark.parametrize("size", [SIZE, 6_000_000])
-def test_a_full_home_set_sends_bodies_to_another_and_they_are_read_from_there(size):
+@pytest.mark.parametrize(("size", "k", "m"), [(SIZE, 4, 2), (6_000_000, 4, 2), (SIZE, 8, 4)])
+@bodies_leave_weak_sets()
+def test_bodies_in_another_set_are_read_from_there(size, k, m):
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
         at_home, away = key(), key()
@@ -70,8 +72,8 @@ def test_a_full_home_set_sends_bodies_to_another_and_they_are_read_from_there(si
         await trio.sleep(2)
         version = await store.put(bucket, away, put_request((1, size), Random(1)))
         part = version.parts[0]
-        assert (part.set_id, part.k, part.staged) == (1, 4, 0b111111)
-        assert holders(world, part, 1) == list(range(6))
+        assert (part.set_id, part.k, part.staged) == (1, k, 2 ** (k + m) - 1)
+        assert holders(world, part, 1) == list(range(k + m))
         assert holders(world, part, 0) == []
         for node in world.nodes:
             for name in (at_home, away):
@@ -79,51 +81,37 @@ def test_a_full_home_set_sends_bodies_to_another_and_they_are_read_from_there(si
         world.crash(world.nodes[1])
         await read(store, bucket, away, size)
 
-    run(work)
+    run(work, Plan(sets=2, later_profile=Profile(k, m)))
 
 
-def test_drives_that_turn_out_to_be_full_send_a_body_that_is_still_at_hand_elsewhere():
+@pytest.mark.parametrize("fault", ["broken", "full"])
+def test_a_weak_home_set_takes_a_weaker_code_or_refuses_although_another_set_is_whole(fault):
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
-        keep_stages(world)
-        fill_up(world, 0)  # the other nodes do not know yet
-        version = await store.put(bucket, key(), put_request((1, SIZE), Random(1)))
-        assert version.parts[0].set_id == 1
-
-    run(work)
-
-
-def test_a_weak_home_set_sends_bodies_to_a_set_with_more_drives():
-    async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
-        for drive in world.bare[0][:2]:
-            drive.fail("broken")
+        if fault == "full":
+            fill_up(world, 0, 2)
+        else:
+            for drive in world.bare[0][:2]:
+                drive.fail(fault)
         await trio.sleep(2)
         name = key()
-        version = await store.put(bucket, name, put_request((1, SIZE), Random(1)))
-        assert (version.parts[0].set_id, version.parts[0].k) == (1, 4)
+        (part,) = (await store.put(bucket, name, put_request((1, SIZE), Random(1)))).parts
+        assert (part.set_id, part.k < 4) == (0, True)
         await read(store, bucket, name, SIZE)
-
-    run(work)
-
-
-def test_where_no_set_is_whole_the_home_set_takes_a_weaker_code_and_then_the_strongest_other():
-    async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
-        for drives in world.bare:
-            for drive in drives[:2]:
-                drive.faults.full = True
-        await trio.sleep(2)
-        version = await store.put(bucket, key(), put_request((1, SIZE), Random(1)))
-        assert (version.parts[0].set_id, version.parts[0].k) == (0, 2)
         fill_up(world, 0)
-        await trio.sleep(2)
-        version = await store.put(bucket, key(), put_request((1, SIZE), Random(1)))
-        assert (version.parts[0].set_id, version.parts[0].k) == (1, 2)
-        fill_up(world, 1)
         await trio.sleep(2)
         with pytest.raises(StorageFullError):
             await store.put(bucket, key(), put_request((1, SIZE), Random(1)))
+
+    run(work)
+
+
+def test_a_new_bucket_leaves_out_a_set_that_is_unused():
+    async def work(world):
+        core, (first, second) = world.lives[world.nodes[0]].core, world.layout.partitions
+        sets = first, replace(second, is_used=False)
+        core.agreement._put_in_force(replace(world.layout, partitions=sets))
+        assert (await core.store.create_bucket("sim", "me", b"")).placement_sets == (0,)
 
     run(work)
 
@@ -140,36 +128,7 @@ def test_without_enough_drives_anywhere_there_is_no_place():
     run(work)
 
 
-def test_free_space_weighs_and_is_measured_now_and_then():
-    async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
-        fill_up(world, 0)
-        asked = Counter()
-        for set_id, free in ((1, 1 << 30), (2, 9 << 30)):
-            for drive in world.bare[set_id]:
-
-                async def status(inner=drive.status, set_id=set_id, free=free):
-                    asked[set_id] += 1
-                    found = await inner()
-                    return replace(found, usage=replace(found.usage, available=free))
-
-                drive.status = status
-        await trio.sleep(2)
-        await store.put(bucket, key(), put_request((1, 20_000), Random(1)))
-        await trio.sleep(1)
-        asked.clear()
-        went = Counter()
-        begun = trio.current_time()
-        for _ in range(100):
-            version = await store.put(bucket, key(), put_request((1, 20_000), Random(1)))
-            went[version.parts[0].set_id] += 1
-        assert 2 <= went[1] <= 20
-        assert went[1] + went[2] == 100
-        assert asked[1] <= 6 * (1 + (trio.current_time() - begun) / 5)
-
-    run(work, Plan(sets=3))
-
-
+@bodies_leave_weak_sets()
 def test_multipart_and_copy_use_any_set():
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
@@ -233,31 +192,7 @@ def test_a_listing_that_one_of_several_sets_cannot_answer_fails_as_itself():
     run(work)
 
 
-def test_a_body_may_go_to_a_set_that_was_added_while_its_first_bytes_were_awaited():
-    async def work(world):
-        store, agreement = (
-            world.lives[world.nodes[0]].core.store,
-            world.lives[world.nodes[0]].core.agreement,
-        )
-        agreement._put_in_force(msgspec.structs.replace(world.layout, sets=world.layout.sets[:1]))
-        bucket = await store.create_bucket("sim", "me", b"")
-        fill_up(world, 0)
-        await trio.sleep(2)
-        request = put_request((1, SIZE), Random(1))
-        readinto = request.source.readinto
-
-        async def grow(buffer):
-            agreement._put_in_force(world.layout)
-            request.source.readinto = readinto
-            return await readinto(buffer)
-
-        request.source.readinto = grow
-        version = await store.put(bucket, b"key", request)
-        assert version.parts[0].set_id == 1
-
-    run(work)
-
-
+@bodies_leave_weak_sets()
 def test_a_drive_that_takes_over_a_position_owes_what_other_sets_registers_keep_there():
     limits = Limits(op_ttl_ms=2_000, max_put_ms=5_000)
 
@@ -300,7 +235,7 @@ def test_what_lies_in_a_set_that_a_node_has_not_heard_of_is_unavailable():
         context = store.store.context
         key = next(b"%d" % n for n in range(99) if context.key_ref(bucket, b"%d" % n).set_id == 1)
         behind.core.agreement._put_in_force(
-            msgspec.structs.replace(world.layout, sets=world.layout.sets[:1])
+            msgspec.structs.replace(world.layout, partitions=world.layout.partitions[:1])
         )
         for size in (1, SIZE):
             with pytest.raises(UnavailableError, match="set 1 is not known here yet"):

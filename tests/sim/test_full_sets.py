@@ -4,15 +4,14 @@ from random import Random
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, StorageFullError
 from cluster.drives.drive import DriveState
 from cluster.objects.model import PartChoice, Seal
+from cluster.objects.write import put
 from tests.sim.content import part_request, put_request
 from tests.sim.spread import Plan
 from tests.sim.test_data_sets import bucket_in_the_first_set, fill_up, run
-from tests.sim.test_puts import holders
 from tests.sim.test_reads import read
 
 pytestmark = pytest.mark.sim
@@ -26,33 +25,17 @@ async def crowd(world, set_id, count=6):
     assert world.bare[set_id][0].state is DriveState.OUT_OF_SPACE
 
 
-def test_a_small_body_goes_to_another_set_where_its_record_has_no_room_for_it():
-    async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
-        fill_up(world, 0)
-        await trio.sleep(2)
-        names = {size: key() for size in (0, 1, SMALL)}
-        for size, name in names.items():
-            version = await store.put(bucket, name, put_request((1, size), Random(1)))
-            assert version.body is None
-            assert [part.set_id for part in version.parts] == ([1] if size else [])
-        assert holders(world, version.parts[0], 1) == list(range(6))
-        for node in world.nodes:
-            for size, name in names.items():
-                await read(world.lives[node].store, bucket, name, size)
-
-    run(work)
-
-
-def test_a_small_body_finds_no_place_where_there_is_no_other_set():
+@pytest.mark.parametrize("sets", [1, 2])
+def test_a_full_set_refuses_a_small_body_but_takes_an_empty_one(sets):
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
         fill_up(world, 0)
         await trio.sleep(2)
         with pytest.raises(StorageFullError):
             await store.put(bucket, key(), put_request((1, SMALL), Random(1)))
+        await store.put(bucket, key(), put_request((1, 0), Random(1)))
 
-    run(work, Plan(sets=1))
+    run(work, Plan(sets=sets))
 
 
 @pytest.mark.parametrize("sets", [1, 2])
@@ -105,11 +88,11 @@ def test_a_few_crowded_drives_get_records_but_no_bodies_in_them():
         await crowd(world, 0, 2)
         name = key()
         version = await store.put(bucket, name, put_request((1, SMALL), Random(1)))
-        assert (version.body, version.parts[0].set_id) == (None, 1)
+        assert (version.body, version.parts[0].k) == (None, 2)
         await read(store, bucket, name, SMALL)
         world.crash(world.nodes[1])  # with two of the six: that is no matter of room
         await trio.sleep(3)
-        await store.put(bucket, key(), put_request((1, SMALL), Random(1)))
+        await store.put(bucket, key(), put_request((1, 0), Random(1)))
 
     run(work)
 
@@ -128,19 +111,23 @@ def test_a_new_bucket_leaves_out_sets_that_take_no_records():
     run(work)
 
 
-def test_a_body_whose_home_set_became_crowded_while_it_came_in_is_taken():
+def test_a_body_whose_home_set_became_crowded_while_it_came_in_is_taken(monkeypatch):
     """Its shards are durable: to throw them away would cost more than a record."""
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
-        request = put_request((1, LARGE), Random(1))
-        seal = request.seal
+        store_shards = put.store_shards
 
-        def late(size):
+        async def store_and_crowd(*args, **options):
+            stored = await store_shards(*args, **options)
             for drive in world.bare[0]:
                 drive.faults.out_of_space = True
-            return seal(size)
+            return stored
 
-        await store.put(bucket, key(), replace(request, seal=late))
+        monkeypatch.setattr(put, "store_shards", store_and_crowd)
+        name = key()
+        await store.put(bucket, name, put_request((1, LARGE), Random(1)))
+        assert world.bare[0][0].state is DriveState.OUT_OF_SPACE
+        await read(store, bucket, name, LARGE)
 
     run(work)

@@ -23,7 +23,7 @@ def test_seeds(request, batch):
     sweep(scenario, range(batch, seeds, BATCHES), "growing")
 
 
-def test_free_drives_become_sets_under_load_and_faults(request):
+def test_the_system_set_spreads_by_itself_under_load_and_faults(request):
     seeds = range(request.config.getoption("--seeds") // SHARE)
     sweep(self_growing_scenario, seeds, "self-growing")
 
@@ -55,7 +55,7 @@ def test_keys_that_go_to_new_sets_when_there_are_any_are_missed(monkeypatch):
     key_ref = StoreContext.key_ref
 
     def by_layout(self, bucket, key):
-        sets = tuple(range(len(self.layout().sets)))
+        sets = tuple(range(len(self.layout().partitions)))
         return key_ref(self, replace(bucket, placement_sets=sets), key)
 
     monkeypatch.setattr(StoreContext, "key_ref", by_layout)

@@ -26,6 +26,7 @@ from tests.sim.recovering import DISASTERS, KEYS, NEW_NODE, Recovering, scenario
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, sweep
 from tests.sim.spread import Plan
+from tests.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 
@@ -106,9 +107,9 @@ def test_old_members_that_return_change_nothing(monkeypatch):
 
     def next_epoch_and_no_exclusion(layout, *arguments):
         planned, epoch = usual(layout, *arguments), layout.epoch + 1
-        positions = tuple(replace(p, vote_since=1) for p in planned.layout.sets[0].positions)
+        positions = tuple(replace(p, vote_since=1) for p in planned.layout.partitions[0].positions)
         forced = replace(
-            planned.layout, epoch=epoch, sets=(replace(layout.sets[0], positions=positions),),
+            planned.layout, epoch=epoch, partitions=(replace(layout.partitions[0], positions=positions),),
             recovery=replace(planned.layout.recovery, epoch=epoch, excluded=()),
         )  # fmt: skip
         return replace(planned, layout=forced)
@@ -273,6 +274,7 @@ async def replaced_body_is_named_again(rng, trace):
         await world.check(key)
 
 
+@bodies_leave_weak_sets()
 def test_garbage_that_a_recovered_record_names_again_is_kept():
     simulate(replaced_body_is_named_again, seed=1)
 
@@ -308,7 +310,7 @@ async def replaced_while_away(rng, trace, *, is_older, holders):
             partial(begin_replacement, target=PositionRef(0, 1), new=new, force=True)
         )
         await trio.sleep(60)
-        position = world.core.layout.sets[0].positions[1]
+        position = world.core.layout.partitions[0].positions[1]
         assert position.voting
         assert (position.previous is not None) == (len(holders) >= 2)
 

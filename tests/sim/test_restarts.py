@@ -7,12 +7,12 @@ import pytest
 import trio
 
 from cluster.base.errors import UnavailableError
-from cluster.erasure.profile import Profile
 from cluster.objects.stop_notices import NOTICE_SECONDS
 from tests.sim.content import Bytes, content, put_request
 from tests.sim.spread import Spread
 from tests.sim.test_puts import SIX, THREE, run
 from tests.sim.test_reads import read
+from tests.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 SIZE, LARGE = 20_000, 5 << 20
@@ -94,6 +94,7 @@ def test_a_rolling_restart_under_load_fails_no_request(has_slow_node):
 
 
 @pytest.mark.parametrize("is_remote", [False, True])
+@bodies_leave_weak_sets()
 def test_a_node_that_has_returned_keeps_the_gate_shut_until_it_has_its_shards(is_remote):
     """At first it does not even know what it has missed. Of bodies in another set it learns by reference checks."""
 
@@ -230,18 +231,3 @@ def test_an_object_that_is_lost_already_does_not_keep_the_gate_shut():
         assert await core_of(world, world.nodes[0]).maintenance.enter() is None
 
     run(work, THREE)
-
-
-def test_no_body_leaves_its_home_set_for_one_that_depends_on_a_stopping_node():
-    async def work(world):
-        client, first = await Client(world).begin(), world.nodes[0]
-        await core_of(world, first).maintenance.enter(force=True)
-        homes = set()
-        while len(homes) < 2:
-            part = await client.put()
-            home = client.store.context.key_ref(client.bucket, client.keys[-1]).set_id
-            assert part.set_id == home
-            homes.add(home)
-
-    # The only drive of the second set is on the first node.
-    run(work, attrs.evolve(TWO_SETS, later_profile=Profile(1, 0)))

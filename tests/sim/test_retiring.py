@@ -1,22 +1,36 @@
-"""A node is emptied, alive or dead: its places go to free drives of another one, and nothing is missed after that."""
+"""A node is emptied, alive or dead: its places go to the drives of another one, and nothing is missed after that."""
 
 import pytest
 import trio
 
 from cluster.admin.retirement import cancel_node_retirement
 from cluster.layout.document import NodeEntry
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.topology.changes.members import add_node, remove_node, set_node_state, uses_of
-from cluster.topology.changes.positions import PositionRef
+from cluster.topology.changes.positions import PositionRef, list_positions
 from tests.objects.local_store import read_all
 from tests.sim.changing import GUEST
 from tests.sim.cluster import NODES
 from tests.sim.content import content, put_request
+from tests.sim.moving import upgraded
+from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
-from tests.sim.test_takeovers import quiet_changes
+from tests.sim.test_takeovers import QuietChanges
 
 pytestmark = pytest.mark.sim
 FIRST, SECOND, THIRD = NODES
+GUEST_ENTRY = NodeEntry(GUEST, "n4", supported_level=SECOND_LEVEL)
 VALUES = [(number, size) for number, size in enumerate((100, 70_000, 300_000) * 4)]
+
+
+class Rebalancing(QuietChanges):
+    """New drives are listed, and the drives may hold several partitions."""
+
+    grow_after_seconds = 1.0
+
+
+def quiet_changes(rng, trace):
+    return quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=Rebalancing)
 
 
 async def retire(rng, trace, *, is_dead):
@@ -29,8 +43,9 @@ async def retire(rng, trace, *, is_dead):
 
         for value in VALUES:
             await store.put(bucket, b"%d" % value[0], put_request(value, rng))
+        await world.propose(upgraded)
         world.start(GUEST)
-        await world.propose(lambda now: add_node(now, NodeEntry(GUEST, "n4")))
+        await world.propose(lambda now: add_node(now, GUEST_ENTRY))
         for position in range(2):
             world.add_drive(GUEST, PositionRef(0, position))
         if is_dead:
@@ -56,21 +71,23 @@ async def stop_a_retirement(rng, trace):
     async with quiet_changes(rng, trace) as (world, _):
 
         def own_positions():
-            return [one for one in world.newest_layout.sets[0].positions if one.node == THIRD]
+            positions = list_positions(world.newest_layout)
+            return [one for _, one in positions if one.node == THIRD]
 
+        await world.propose(upgraded)
         world.start(GUEST)
-        await world.propose(lambda now: add_node(now, NodeEntry(GUEST, "n4")))
+        await world.propose(lambda now: add_node(now, GUEST_ENTRY))
         for position in range(2):
             world.add_drive(GUEST, PositionRef(0, position))
         await world.propose(lambda now: set_node_state(now, THIRD, "draining"))
         with trio.fail_after(300):
-            while not own_positions()[-1].learner:  # noqa: ASYNC110 - a simulator may poll
+            while not any(one.handover for one in own_positions()):  # noqa: ASYNC110 - a simulator may poll
                 await trio.sleep(0.01)
         await cancel_node_retirement(world.processes[FIRST].core, THIRD)
-        kept = [one.drive for one in own_positions()]
+        kept = {one.drive for one in own_positions()}
         await trio.sleep(60)
         assert kept
-        assert [one.drive for one in own_positions()] == kept
+        assert {one.drive for one in own_positions()} == kept
 
 
 def test_a_node_whose_retirement_is_stopped_keeps_its_remaining_drives():

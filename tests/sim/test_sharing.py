@@ -16,7 +16,6 @@ from cluster.erasure.profile import Profile
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.gc.lost_referrers import restore_referrers
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
-from cluster.healing.rebalance.data_moves import Mover
 from cluster.healing.repair.lost_data import find_lost_data
 from cluster.healing.row_repair import Copier
 from cluster.metadata.table import Table
@@ -41,6 +40,7 @@ from tests.sim.sharing_world import (
 )
 from tests.sim.spread import Spread
 from tests.sim.world import persist
+from tests.version_1 import move_body
 
 pytestmark = pytest.mark.sim
 SIZE = 5000
@@ -341,14 +341,7 @@ def test_a_shared_body_is_repaired_and_moved():
                 await read_and_verify(world.lives[node].store, world.bucket, b"a")
             await trio.sleep(5)
             assert drive.disk.holds(stored.data_id, 0)
-
-            async def go_on(_):
-                return True
-
-            for drive in world.bare[body.set_id]:
-                drive.faults.full = True
-            await trio.sleep(2)
-            await Mover(context, referrers.body_ref(body), LIMITS.max_put_ms).move(version, go_on)
+            await move_body(context, referrers.body_ref(body), version, 1 - body.set_id)
             await trio.sleep(6)
             assert not any(drive.disk.index.shards for drive in world.bare[body.set_id])
             assert [await world.read(key) for key in (b"a", b"b")] == [VALUE] * 2

@@ -1,19 +1,16 @@
 """A drive that is full, or too small for a shard, never costs an acknowledged object its tolerance for a node's loss."""
 
-from random import Random
-
 import attrs
 import pytest
 import trio
 
 from cluster.base.errors import NotFoundError, StorageFullError
 from cluster.drives.drive import DriveFullError, DriveState
-from cluster.objects import free_space
+from cluster.objects import full_drives
 from cluster.objects.settings import ObjectSettings
-from tests.sim.content import put_request
 from tests.sim.spread import Plan
 from tests.sim.test_data_sets import SIZE, bucket_in_the_first_set, fill_up, run
-from tests.sim.test_full_set_relief import put_upload
+from tests.sim.test_moved_bodies import put_upload
 from tests.sim.test_puts import timed_put
 from tests.sim.test_reads import read
 
@@ -85,22 +82,8 @@ def test_a_drive_that_fills_up_in_the_middle_of_a_put_fails_it_and_the_next_one_
     run(work, ONE_SET)
 
 
-def test_another_set_is_preferred_to_fewer_data_shards_and_older_bodies_follow():
-    async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
-        old, new = key(), key()
-        await store.put(bucket, old, put_request((1, SIZE), Random(1)))
-        fill_up(world, 0, 1)
-        (part,) = (await store.put(bucket, new, put_request((1, SIZE), Random(1)))).parts
-        assert (part.set_id, part.k) == (1, 4)
-        await world.lives[world.nodes[0]].core.full_sets.relieve_all()
-        assert (await store.get(bucket, old)).version.parts[0].set_id == 1
-
-    run(work)
-
-
 def test_a_drive_that_refused_a_shard_is_spared_for_a_while_and_then_asked_again(monkeypatch):
-    monkeypatch.setattr(free_space, "REFUSAL_SECONDS", 3.0)
+    monkeypatch.setattr(full_drives, "REFUSAL_SECONDS", 3.0)
 
     async def work(world):
         drive = world.bare[0][2]

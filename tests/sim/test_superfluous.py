@@ -26,6 +26,7 @@ from tests.sim.content import content, part_request, put_request
 from tests.sim.spread import Plan
 from tests.sim.test_data_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.sim.test_reads import read
+from tests.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 QUICK = Limits(op_ttl_ms=2_000, max_put_ms=5_000, ceiling_lease_ms=1_000)
@@ -46,7 +47,9 @@ async def upkeep(world):
 async def bucket_of_before_the_pool(world, store):
     """Its registers are all in the first set."""
     agreement = world.lives[world.nodes[0]].core.agreement
-    agreement._put_in_force(msgspec.structs.replace(world.layout, sets=world.layout.sets[:1]))
+    agreement._put_in_force(
+        msgspec.structs.replace(world.layout, partitions=world.layout.partitions[:1])
+    )
     bucket = await store.create_bucket("sim", "me", b"")
     agreement._put_in_force(world.layout)
     return bucket
@@ -95,6 +98,7 @@ def test_a_note_that_names_a_set_which_is_not_there_waits():
     run(work)
 
 
+@bodies_leave_weak_sets()
 def test_a_hint_about_what_some_drives_lacked_does_not_hide_that_it_is_superfluous():
     async def work(world):
         world.crash(world.nodes[2])
@@ -111,6 +115,7 @@ def test_a_hint_about_what_some_drives_lacked_does_not_hide_that_it_is_superfluo
     run(work, Plan(sets=2, limits=QUICK, healing=QUICKLY, grace_ms=3_000))
 
 
+@bodies_leave_weak_sets()
 def test_a_hint_that_was_lost_is_made_up_for(monkeypatch):
     """All nodes lose power between the ACCEPT and the LEARN of a deletion: of a long list nothing else tells."""
     monkeypatch.setattr(ReferenceChecks, "on_unreferenced", lambda *_: None)
@@ -144,6 +149,7 @@ def test_debt_for_a_body_that_no_record_names_goes_though_the_first_drive_does_n
     run(work, Plan(limits=QUICK, healing=QUICKLY))
 
 
+@bodies_leave_weak_sets()
 def test_what_is_due_is_done_page_after_page(monkeypatch):
     """And not a page in a period: whoever overwrites faster than that would fill the set."""
     monkeypatch.setattr(reference_checks, "CHECKS_AT_A_TIME", 4)

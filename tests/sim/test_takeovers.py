@@ -131,7 +131,7 @@ async def read_after_a_new_set(rng, trace):
             await store.put(bucket, key, put_request((number, 1), rng))
         await world.pool()
         await trio.sleep(5)
-        assert len(world.processes[FIRST].core.layout.sets) == 2
+        assert len(world.processes[FIRST].core.layout.partitions) == 2
         for key in keys:
             try:
                 await store.get(bucket, key)
@@ -144,7 +144,7 @@ def test_keys_that_go_to_new_sets_when_there_are_any_are_missed(monkeypatch):
     key_ref = StoreContext.key_ref
 
     def by_layout(self, bucket, key):
-        sets = tuple(range(len(self.layout().sets)))
+        sets = tuple(range(len(self.layout().partitions)))
         return key_ref(self, replace(bucket, placement_sets=sets), key)
 
     monkeypatch.setattr(StoreContext, "key_ref", by_layout)

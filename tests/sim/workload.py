@@ -31,6 +31,7 @@ UPLOAD_TURNS = {"open", "part", "complete", "abort", "list parts", "list uploads
 KEYS = (b"a", b"b/1", b"b/2", b"b/2/x", b"b0", b"c", b"c/", b"d/e/f")
 SPANS = ((b"", b""), (b"", b""), (b"", b"/"), (b"", b"/"), (b"b", b"/"), (b"b/", b"/"), (b"b/", b""), (b"c", b""))  # fmt: skip
 LIVE_SECONDS = 5.0  # what an operation may take when nothing is broken any more
+STILL_BUCKET = "still"  # a world may keep one of this name, which no client touches
 
 
 @attrs.define(kw_only=True)
@@ -192,6 +193,7 @@ class Workload(Multipart):
 
         whole = Op(kind="get", key="all buckets")
         if await self.attempt(whole, who, look):
+            found = [bucket for bucket in found if bucket.name != STILL_BUCKET]
             incarnations = {bucket.name: int(bucket.owner) for bucket in found}
             if len(incarnations) != len(found) or incarnations.keys() - set(self.habits.names):
                 raise ViolationError(f"listed buckets that nobody made, or one twice: {found}")

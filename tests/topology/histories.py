@@ -10,17 +10,16 @@ import attrs
 
 from cluster.base.ids import DriveId
 from cluster.layout.votes import voters_of
-from cluster.topology.changes.positions import (
-    Evidence,
-    PositionRef,
-    activate,
-    begin_move,
-    complete_data,
-    replace_drive,
-    switch_move,
-)
+from cluster.topology.changes.positions import Evidence, PositionRef, replace_drive, switch_move
 from cluster.topology.changes.refusals import LayoutRefusedError
-from tests.topology.layouts import drive_ref, make_layout, with_system_apart
+from tests.topology.layouts import (
+    activate,
+    complete_data,
+    drive_ref,
+    make_layout,
+    with_system_apart,
+)
+from tests.version_1 import begin_move
 
 
 @attrs.define
@@ -53,7 +52,7 @@ class History:
         k, m = self.rng.choice([(1, 1), (2, 1), (2, 2), (3, 2), (4, 2)])
         layout = with_system_apart(make_layout(k + m, 1, k, m))
         self.layouts = {1: layout}
-        self.drives = {p.drive: Held() for p in layout.sets[0].positions}
+        self.drives = {p.drive: Held() for p in layout.partitions[0].positions}
         self.synced = {}
         self.numbers = iter(range(100, 10_000))
         self.values = iter(range(1, 10_000))
@@ -93,7 +92,7 @@ class History:
             return
         write = self.rng.choice(self.writes[-4:])
         layout = self.layouts[write.epoch]
-        refs = {p.drive for p in layout.sets[0].positions}
+        refs = {p.drive for p in layout.partitions[0].positions}
         able = sorted(refs & self.at(write.epoch) - write.accepted)
         if not able:
             return
@@ -123,11 +122,13 @@ class History:
 
     def sync(self):
         """A rebuilding drive copies the present rows of another one."""
-        learning = [p for p in self.now.sets[0].positions if not p.voting]
+        learning = [p for p in self.now.partitions[0].positions if not p.voting]
         if not learning:
             return
         mine = self.rng.choice(learning)
-        others = [p.drive for p in self.now.sets[0].positions if p.drive != mine.drive and p.voting]
+        others = [
+            p.drive for p in self.now.partitions[0].positions if p.drive != mine.drive and p.voting
+        ]
         if mine.previous is not None:
             others.append(mine.previous.drive)
         source = self.rng.choice(others)
@@ -139,7 +140,7 @@ class History:
     def change(self):
         layout = self.now
         place = PositionRef(0, self.rng.randrange(layout.n))
-        present = layout.sets[0].positions[place.position]
+        present = layout.partitions[0].positions[place.position]
         evidence = Evidence(
             epochs={d: held.epoch for d, held in self.drives.items()},
             synced=self.synced,
@@ -169,7 +170,9 @@ class History:
             changed = what()
         except LayoutRefusedError:
             return
-        self.activations += not present.voting and changed.sets[0].positions[place.position].voting
+        self.activations += (
+            not present.voting and changed.partitions[0].positions[place.position].voting
+        )
         self.layouts[changed.epoch] = changed
         for one in changed.all_drives():  # a new drive begins with the layout that names it
             if one not in changed.system:

@@ -1,9 +1,12 @@
 """Layouts for tests."""
 
+from functools import partial
+
 from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout, NodeEntry, Position
+from cluster.layout.document import SYSTEM, DriveRef, Layout, NodeEntry, Partition, Position
+from cluster.topology.changes.positions import activated, change_positions, completed
 from cluster.topology.formation import interleave
 
 CLUSTER = ClusterId(b"c" * 16)
@@ -28,12 +31,12 @@ def make_layout(
     n = k + m
     assert len(order) >= sets * n
     built = tuple(
-        ErasureSet(s, tuple(Position(o.drive, o.node) for o in order[s * n : (s + 1) * n]))
+        Partition(s, tuple(Position(o.drive, o.node) for o in order[s * n : (s + 1) * n]))
         for s in range(sets)
     )
     layout = Layout(
         epoch=1, cluster=CLUSTER, nodes=tuple(NodeEntry(NodeId(i + 1), f"10.0.0.{i + 1}:9001") for i in range(nodes)),
-        sets=built, system_set=0, k=k, m=m, codec="isa_l_rs_cauchy/8",
+        partitions=built, system_set=0, k=k, m=m, codec="isa_l_rs_cauchy/8",
     )  # fmt: skip
     if system:
         layout = replace(layout, system_set=SYSTEM, system=tuple(order[:system]))
@@ -43,3 +46,13 @@ def make_layout(
 def with_system_apart(layout: Layout) -> Layout:
     """The system registers lie on a drive without a position: so any number of positions may rebuild."""
     return replace(layout, system_set=SYSTEM, system=(drive_ref(1, 99),))
+
+
+def activate(layout, target, evidence):
+    """Returns the next layout, in which one rebuilding position votes."""
+    return change_positions(layout, {target: partial(activated, evidence=evidence)})
+
+
+def complete_data(layout, target):
+    """Returns the next layout, in which one position has all its shards."""
+    return change_positions(layout, {target: completed})

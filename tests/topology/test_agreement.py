@@ -37,7 +37,7 @@ class World:
         self.runtime = SimRuntime(Random(1))
         self.drives = [
             MemoryDrive(p.drive, self.runtime, nursery, position=i)
-            for i, p in enumerate(LAYOUT.sets[0].positions)
+            for i, p in enumerate(LAYOUT.partitions[0].positions)
         ]
         self.nodes = [self.node(nursery, drive) for drive in self.drives]
 

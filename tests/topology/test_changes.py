@@ -4,18 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import SYSTEM, ErasureSet, NodeEntry
-from cluster.topology.changes.members import add_node, add_pool, remove_node, set_node_state
-from cluster.topology.changes.positions import (
-    Evidence,
-    PositionRef,
-    activate,
-    begin_move,
-    cancel_move,
-    complete_data,
-    replace_drive,
-    switch_move,
-)
+from cluster.layout.document import SYSTEM, NodeEntry, Partition
+from cluster.topology.changes.members import add_node, remove_node, set_node_state
+from cluster.topology.changes.positions import Evidence, PositionRef, replace_drive, switch_move
 from cluster.topology.changes.refusals import (
     ChangeInFlightError,
     DataLossError,
@@ -37,7 +28,14 @@ from cluster.topology.changes.system_set import (
     switch_system_set,
 )
 from cluster.topology.formation import TooManyPositionsError
-from tests.topology.layouts import drive_ref, make_layout, with_system_apart
+from tests.topology.layouts import (
+    activate,
+    complete_data,
+    drive_ref,
+    make_layout,
+    with_system_apart,
+)
+from tests.version_1 import begin_move, cancel_move
 
 LAYOUT = make_layout(6, 1, 4, 2)  # Qw 4, Qr 3
 FIRST, SECOND, THIRD = PositionRef(0, 0), PositionRef(0, 1), PositionRef(0, 2)
@@ -45,7 +43,7 @@ NEW, OTHER, MORE = drive_ref(1, 7), drive_ref(2, 7), drive_ref(3, 7)
 
 
 def at(layout, place):
-    return layout.sets[place.set_id].positions[place.position]
+    return layout.partitions[place.set_id].positions[place.position]
 
 
 def evidence(layout, new, sources, *, hold=(), epoch=None, gone=()):
@@ -251,7 +249,7 @@ def test_a_move_that_would_stop_writes_is_refused(code):
 
 def test_nodes_join_without_data_and_leave_when_nothing_is_theirs():
     joined = add_node(LAYOUT, NodeEntry(NodeId(9), "n9:1"))
-    assert (joined.epoch, joined.sets) == (2, LAYOUT.sets)
+    assert (joined.epoch, joined.partitions) == (2, LAYOUT.partitions)
     assert remove_node(joined, NodeId(9)).nodes == LAYOUT.nodes
     with pytest.raises(DriveInUseError):
         add_node(joined, NodeEntry(NodeId(9), "n9:1"))
@@ -267,24 +265,6 @@ def test_nodes_join_without_data_and_leave_when_nothing_is_theirs():
     assert len(remove_node(complete_data(voting, FIRST), NodeId(1)).nodes) == 6
     with pytest.raises(LayoutRefusedError, match="is inconsistent"):
         add_node(LAYOUT, NodeEntry(NodeId(9), "x" * 300))
-
-
-def test_a_pool_adds_sets_and_moves_nothing():
-    drives = {NodeId(i): [drive_ref(i, 7).drive] for i in range(1, 7)}
-    grown = add_pool(LAYOUT, "second", drives)
-    assert (grown.epoch, grown.sets[0]) == (2, LAYOUT.sets[0])
-    assert [p.ref for p in grown.sets[1].positions] == [drive_ref(i, 7) for i in range(1, 7)]
-    assert [(p.name, p.sets) for p in grown.pools] == [("", (0,)), ("second", (1,))]
-    assert {(p.since, p.vote_since) for p in grown.sets[1].positions} == {(2, 2)}
-    fresh = {NodeId(i): [drive_ref(i, 8).drive] for i in range(1, 7)}
-    with pytest.raises(DriveInUseError, match="another name"):
-        add_pool(grown, "second", fresh)
-    with pytest.raises(DriveInUseError):
-        add_pool(grown, "third", drives)
-    with pytest.raises(TooManyPositionsError):
-        add_pool(LAYOUT, "x", {NodeId(1): [drive_ref(1, i).drive for i in range(7, 13)]})
-    with pytest.raises(ChangeInFlightError):
-        add_pool(begin_move(LAYOUT, FIRST, NEW), "third", fresh)
 
 
 # -- the system set
@@ -345,7 +325,7 @@ def test_the_system_set_grows_in_three_epochs():
 
 def test_a_set_that_is_the_system_set_can_hand_it_over():
     learning = begin_system_change(LAYOUT, 3)
-    olds = [p.drive for p in LAYOUT.sets[0].positions]
+    olds = [p.drive for p in LAYOUT.partitions[0].positions]
     assert learning.system_set == 0
     taken = {ref.drive: olds[:3] for ref in learning.system_next}
     with pytest.raises(NotAdoptedError, match="4 must"):
@@ -369,7 +349,7 @@ def test_a_set_that_is_the_system_set_can_hand_it_over():
 
 def test_a_drive_that_died_in_its_new_office_is_waited_for_by_nobody():
     learning = begin_system_change(LAYOUT, 3)
-    olds = [p.drive for p in LAYOUT.sets[0].positions]
+    olds = [p.drive for p in LAYOUT.partitions[0].positions]
     taken = {ref.drive: olds for ref in learning.system_next}
     leading = switch_system_set(learning, Evidence(epochs=dict.fromkeys(olds, 2), synced=taken))
     dead, *others = [ref.drive for ref in leading.system]
@@ -393,12 +373,12 @@ def test_a_drive_with_system_registers_keeps_its_place():
     with pytest.raises(SystemMemberError):  # the whole set is the system set, and it changes
         replace_drive(begin_system_change(LAYOUT, 3), PositionRef(0, 5), drive_ref(6, 7))
     with pytest.raises(StillInUseError, match="system drive"):
-        remove_node(replace(layout, sets=(ErasureSet(0, at_nodes(layout, 6)),)), NodeId(1))
+        remove_node(replace(layout, partitions=(Partition(0, at_nodes(layout, 6)),)), NodeId(1))
 
 
 def at_nodes(layout, node):
     """Moves all positions to one node."""
     return tuple(
         replace(p, node=NodeId(node), drive=drive_ref(node, i + 7).drive)
-        for i, p in enumerate(layout.sets[0].positions)
+        for i, p in enumerate(layout.partitions[0].positions)
     )

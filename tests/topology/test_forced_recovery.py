@@ -12,21 +12,13 @@ from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_stall_warnings
 from cluster.topology.changes.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
 from cluster.topology.changes.members import add_node
-from cluster.topology.changes.positions import (
-    Evidence,
-    PositionRef,
-    activate,
-    begin_move,
-    begin_replacement,
-    complete_data,
-    refuse_in_flight,
-    switch_move,
-)
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
 from cluster.topology.changes.refilling import refill_sources
 from cluster.topology.changes.refusals import LayoutRefusedError, NotSyncedError
 from cluster.topology.changes.system_set import begin_system_change, switch_system_set
 from cluster.topology.growth import find_system_size
-from tests.topology.layouts import drive_ref, make_layout
+from tests.topology.layouts import activate, complete_data, drive_ref, make_layout
+from tests.version_1 import begin_move
 
 NOW_MS = 1_800_000_000_000
 
@@ -35,7 +27,7 @@ def without(layout, *, nodes=(), drives=(), rolled_back=()):
     """The survivors when these nodes, and the drives at these (set, position), are gone."""
 
     def at(places):
-        return frozenset(layout.sets[s].positions[p].drive for s, p in places)
+        return frozenset(layout.partitions[s].positions[p].drive for s, p in places)
 
     left = {ref.drive for ref in layout.all_drives() if ref.node not in nodes} - at(drives)
     return Survivors(
@@ -115,20 +107,15 @@ def test_a_position_that_was_moving_keeps_the_drive_that_has_its_shards():
     moving = switch_move(begin_move(ONE, place, new), place)
     forced = force(moving, drives=half(0)).layout
     refilling = begin_replacement(forced, place, drive_ref(1, 8))
-    old = ONE.sets[0].positions[0].ref
-    assert refilling.sets[0].positions[0].previous == old
-    assert old not in refill_sources(refilling.sets[0], 0)[0]
+    old = ONE.partitions[0].positions[0].ref
+    assert refilling.partitions[0].positions[0].previous == old
+    assert old not in refill_sources(refilling.partitions[0], 0)[0]
 
 
 def test_a_drive_that_votes_is_not_replaced_under_reduced_quorums():
     forced = force(ONE, drives=half(0)).layout
     with pytest.raises(LayoutRefusedError, match="reduced quorums"):
         begin_replacement(forced, PositionRef(0, 5), drive_ref(3, 7))
-
-
-def test_a_change_that_lost_positions_prevent_names_the_way_out():
-    with pytest.raises(LayoutRefusedError, match="storectl drive replace"):
-        refuse_in_flight(force(ONE, drives=half(0)).layout)
 
 
 def best_evidence(layout, survivors):
@@ -167,7 +154,7 @@ def test_a_rebuild_that_cannot_end_is_reported_and_a_recovery_ends_it(others, no
     assert set(planned.risks.values()) == {Risk.NONE}
     assert not warnings_of(planned.layout, survivors)
     ended = activate(planned.layout, place, best_evidence(planned.layout, survivors))
-    assert all(position.voting for position in ended.sets[0].positions)
+    assert all(position.voting for position in ended.partitions[0].positions)
 
 
 def test_a_rebuild_that_can_end_is_no_reason_for_a_recovery():
@@ -220,7 +207,7 @@ def test_every_read_finds_every_value_that_has_survived(data, code):
                 continue
         else:
             layout = begin_replacement(layout, place, new)
-            sources, needed = refill_sources(layout.sets[0], position)
+            sources, needed = refill_sources(layout.partitions[0], position)
             chosen = data.draw(st.permutations(sources))[:needed]
             copied[new.drive] = {ref.drive for ref in chosen}
             values = [v | {new.drive} if v & copied[new.drive] else v for v in values]

@@ -6,10 +6,11 @@ from msgspec.structs import replace
 from cluster.base.ids import NodeId
 from cluster.layout.document import MAX_HISTORY, NodeEntry, decode_layout, encode_layout
 from cluster.topology.changes.history import add_to_history, describe_change
-from cluster.topology.changes.members import add_node, add_pool, change_node, remove_node
-from cluster.topology.changes.positions import PositionRef, begin_move, cancel_move, switch_move
+from cluster.topology.changes.members import add_node, change_node, remove_node
+from cluster.topology.changes.positions import PositionRef, switch_move
 from cluster.topology.changes.system_set import begin_system_change, cancel_system_change
 from tests.topology.layouts import drive_ref, make_layout
+from tests.version_1 import add_pool, begin_move, cancel_move
 
 LAYOUT = make_layout(6, 1, 4, 2)
 JOINED = add_node(LAYOUT, NodeEntry(NodeId(9), "n9:1"))

@@ -11,9 +11,9 @@ from cluster.layout.document import (
     MAX_LAYOUT_BYTES,
     SYSTEM,
     DriveRef,
-    ErasureSet,
     LayoutError,
     NodeEntry,
+    Partition,
     Pool,
     check_layout,
     decode_layout,
@@ -30,19 +30,19 @@ CHANGING = replace(
     pools=(Pool("first", (0,)), Pool("second", (1,))),
     system_next=(drive_ref(1, 0),),
     system_since=6,
-    sets=(
-        ErasureSet(
+    partitions=(
+        Partition(
             0,
             (
-                replace(LAYOUT.sets[0].positions[0], learner=drive_ref(9, 0)),
+                replace(LAYOUT.partitions[0].positions[0], learner=drive_ref(9, 0)),
                 replace(
-                    LAYOUT.sets[0].positions[1],
+                    LAYOUT.partitions[0].positions[1],
                     voting=False, data_complete=False, since=5, vote_since=5, previous=drive_ref(9, 1),
                 ),
-                LAYOUT.sets[0].positions[2],
+                LAYOUT.partitions[0].positions[2],
             ),
         ),
-        LAYOUT.sets[1],
+        LAYOUT.partitions[1],
     ),
 )  # fmt: skip
 
@@ -102,7 +102,8 @@ def test_a_field_that_a_later_version_appends_is_skipped():
 
 
 TWICE = replace(
-    LAYOUT.sets[1], positions=(LAYOUT.sets[0].positions[0], *LAYOUT.sets[1].positions[1:])
+    LAYOUT.partitions[1],
+    positions=(LAYOUT.partitions[0].positions[0], *LAYOUT.partitions[1].positions[1:]),
 )
 
 
@@ -116,9 +117,9 @@ TWICE = replace(
         ({"block": 4096}, "blocks of 4096"),
         ({"chunk": 0}, "chunks of 0"),
         ({"sets": ()}, "sets"),
-        ({"sets": LAYOUT.sets[1:]}, "out of order"),
+        ({"sets": LAYOUT.partitions[1:]}, "out of order"),
         ({"k": 3}, "positions"),
-        ({"sets": (LAYOUT.sets[0], TWICE)}, "appear twice"),
+        ({"sets": (LAYOUT.partitions[0], TWICE)}, "appear twice"),
         ({"nodes": LAYOUT.nodes[:2]}, "unknown node"),
         ({"nodes": (*LAYOUT.nodes, LAYOUT.nodes[0])}, "twice"),
         ({"pools": (Pool("a", (0,)),)}, "pool"),
@@ -160,6 +161,6 @@ def test_every_drive_is_named_once():
         drive_ref(9, 1),
     }
     assert CHANGING.system_drives == LAYOUT.system
-    assert not CHANGING.sets[0].positions[1].data_complete
+    assert not CHANGING.partitions[0].positions[1].data_complete
     assert LAYOUT.system_set == SYSTEM
     assert DriveRef(DriveId(drive(1000)), NodeId(1)) in LAYOUT.system_drives

@@ -6,11 +6,9 @@ from msgspec.structs import replace
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.document import NodeEntry
-from cluster.topology.changes.members import set_node_state
-from cluster.topology.changes.positions import PositionRef, begin_move, replace_drive
+from cluster.topology.changes.positions import PositionRef, replace_drive
 from cluster.topology.changes.system_set import choose_system_drives
 from cluster.topology.formation import TooManyPositionsError, form_pool
-from cluster.topology.spares import choose_successors, retiring_positions
 from cluster.topology.tolerance import tolerates
 from tests.topology.layouts import drive_ref, make_layout
 
@@ -58,17 +56,3 @@ def test_a_set_is_spread_over_the_nodes_of_each_machine():
 def with_new_rack(layout):
     entries = tuple(NodeEntry(NodeId(node), "", machine="new") for node in (13, 14, 15))
     return replace(layout, nodes=layout.nodes + entries)
-
-
-def test_spares_are_spread_over_the_nodes_of_a_new_machine():
-    layout = with_new_rack(racks(4))
-    leaving = [drive for drives in drives_of(1, 2, 3).values() for drive in drives]
-    chosen = choose_successors(layout, leaving, drives_of(13, 14, 15)).chosen
-    assert len({(target.set_id, ref.node) for target, ref in chosen.items()}) == 9
-
-
-def test_retiring_nodes_need_spares_for_all_their_positions_together():
-    layout, second = set_node_state(with_new_rack(racks(4)), NodeId(1), "draining"), [NodeId(2)]
-    assert len(retiring_positions(layout, second)) == 6
-    moving = begin_move(layout, PositionRef(0, 0), drive_ref(13, 0))
-    assert len(retiring_positions(moving, second)) == 5

@@ -8,16 +8,14 @@ from cluster.topology.changes.members import set_node_state
 from cluster.topology.changes.moves import continue_move
 from cluster.topology.changes.positions import (
     PositionRef,
-    begin_move,
     begin_replacement,
-    complete_data,
     placed_drives,
     position_at,
 )
 from cluster.topology.changes.refusals import ChangeInFlightError, DataLossError, WrongStepError
 from cluster.topology.changes.system_set import begin_system_change, choose_system_drives
-from cluster.topology.spares import choose_successors
-from tests.topology.layouts import drive_ref, make_layout
+from tests.topology.layouts import complete_data, drive_ref, make_layout
+from tests.version_1 import begin_move
 
 PLACE, NEW = PositionRef(0, 0), drive_ref(1, 7)
 
@@ -79,9 +77,9 @@ def test_the_system_set_goes_to_no_drive_that_is_leaving():
 
 def test_data_is_not_given_up_by_naming_a_successor():
     layout = make_layout(3, 1, 2, 1, system=3)
-    partial = replace(layout.sets[0].positions[1], data_complete=False)
-    positions = (layout.sets[0].positions[0], partial, layout.sets[0].positions[2])
-    layout = replace(layout, sets=(replace(layout.sets[0], positions=positions),))
+    partial = replace(layout.partitions[0].positions[1], data_complete=False)
+    positions = (layout.partitions[0].positions[0], partial, layout.partitions[0].positions[2])
+    layout = replace(layout, partitions=(replace(layout.partitions[0], positions=positions),))
     with pytest.raises(DataLossError):
         begin_replacement(layout, PLACE, NEW)
     assert begin_replacement(layout, PLACE, NEW, accept_data_loss=True)
@@ -96,7 +94,10 @@ def test_drives_are_needed_until_their_successors_have_all():
     assert placed_drives(moved) == placed_drives(layout) | {NEW.drive}
     voting = replace(position_at(moved, PLACE), voting=True)
     voting = replace(
-        moved, sets=(replace(moved.sets[0], positions=(voting, *moved.sets[0].positions[1:])),)
+        moved,
+        partitions=(
+            replace(moved.partitions[0], positions=(voting, *moved.partitions[0].positions[1:])),
+        ),
     )
     assert old not in placed_drives(complete_data(voting, PLACE))
 
@@ -109,23 +110,3 @@ def free(*refs):
     for ref in refs:
         found.setdefault(ref.node, []).append(ref.drive)
     return found
-
-
-def test_the_nearest_free_drive_is_taken_that_keeps_the_set_apart():
-    layout = make_layout(4, 2, 4, 2)  # nodes 1 and 2 have two drives of the set, 3 and 4 one
-    leaving = [position_at(layout, PLACE).drive]
-    here, full, roomy = drive_ref(1, 7), drive_ref(2, 7), drive_ref(4, 7)
-    for choices, expected in (((full, roomy, here), here), ((full, roomy), roomy), ((full,), None)):
-        found = choose_successors(layout, leaving, free(*choices))
-        assert found.chosen.get(PLACE) == expected
-        assert list(found.lacking) == ([] if expected else [PLACE])
-
-
-def test_two_positions_do_not_take_one_drive_nor_crowd_a_machine_together():
-    layout = make_layout(4, 2, 4, 2)
-    leaving = [p.drive for p in layout.sets[0].positions if p.node == 1]
-    others = [drive_ref(4, 7), drive_ref(4, 8)]
-    found = choose_successors(layout, leaving, free(*others))
-    assert (len(found.chosen), len(found.lacking)) == (1, 1)  # node 4 has one of the set already
-    found = choose_successors(layout, leaving, free(drive_ref(3, 7), *others))
-    assert {ref.node for ref in found.chosen.values()} == {3, 4}

@@ -7,7 +7,7 @@ from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import SYSTEM, ErasureSet, Layout, Position
+from cluster.layout.document import SYSTEM, Layout, Partition, Position
 from cluster.layout.quorum import adaptive_data_shards
 from cluster.topology.tolerance import Tolerance, set_tolerates, tolerates
 from tests.topology.layouts import CLUSTER, drive, drive_ref, make_layout
@@ -15,7 +15,7 @@ from tests.topology.layouts import CLUSTER, drive, drive_ref, make_layout
 
 def can_read(layout, lost):
     n = layout.n
-    for s in layout.sets:
+    for s in layout.partitions:
         left = [p for p in s.positions if p.drive not in lost]
         if sum(p.voting for p in left) < n - (n // 2 + 1) + 1:
             return False
@@ -26,7 +26,7 @@ def can_read(layout, lost):
 
 
 def can_write(layout, lost):
-    for s in layout.sets:
+    for s in layout.partitions:
         left = [p for p in s.positions if p.drive not in lost]
         if sum(p.voting for p in left) * 2 <= layout.n:
             return False
@@ -60,10 +60,17 @@ def layouts(draw):
             complete = draw(st.sampled_from([True, True, True, False]))
             node = NodeId(draw(st.integers(1, nodes)))
             positions.append(Position(drive(next(numbers)), node, voting, complete))
-        sets.append(ErasureSet(set_id, tuple(positions)))
+        sets.append(Partition(set_id, tuple(positions)))
     refs = [p.ref for s in sets for p in s.positions]
     layout = Layout(
-        epoch=1, cluster=CLUSTER, nodes=(), sets=tuple(sets), system_set=0, k=k, m=m, codec="c"
+        epoch=1,
+        cluster=CLUSTER,
+        nodes=(),
+        partitions=tuple(sets),
+        system_set=0,
+        k=k,
+        m=m,
+        codec="c",
     )
     if draw(st.booleans()):
         size = draw(st.sampled_from([s for s in (1, 3, 5) if s <= len(refs)]))
@@ -81,11 +88,11 @@ def layouts(draw):
 @settings(max_examples=200)
 @given(layouts(), st.data())
 def test_the_computed_tolerance_is_the_brute_force_one(layout, data):
-    everybody = [p.drive for s in layout.sets for p in s.positions]
+    everybody = [p.drive for s in layout.partitions for p in s.positions]
     down = data.draw(st.sets(st.sampled_from(everybody), max_size=2))
     drives = [d for d in everybody if d not in down]
     on = {}
-    for s in layout.sets:
+    for s in layout.partitions:
         for p in s.positions:
             if p.drive not in down:
                 on.setdefault(p.node, set()).add(p.drive)
@@ -104,7 +111,7 @@ def test_the_computed_tolerance_is_the_brute_force_one(layout, data):
         read_nodes=nodes(can_read),
         write_nodes=nodes(can_write),
     )
-    if len(layout.sets) == 1 and layout.system_set == 0 and not layout.system_next:
+    if len(layout.partitions) == 1 and layout.system_set == 0 and not layout.system_next:
         assert set_tolerates(layout, 0, down) == tolerates(layout, down)
 
 
@@ -130,9 +137,9 @@ def test_the_system_set_counts(layout, drives, nodes):
 
 def test_a_rebuilding_position_is_a_drive_less():
     layout = make_layout(6, 1, 4, 2)
-    positions = layout.sets[0].positions
+    positions = layout.partitions[0].positions
     rebuilding = replace(positions[0], voting=False, data_complete=False)
-    weak = replace(layout, sets=(ErasureSet(0, (rebuilding, *positions[1:])),))
+    weak = replace(layout, partitions=(Partition(0, (rebuilding, *positions[1:])),))
     assert tolerates(layout).read_drives == 2
     assert tolerates(weak).read_drives == tolerates(weak).write_drives == 1
     assert drive_ref(1, 0).drive == positions[0].drive

@@ -24,7 +24,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.layout.names import name_of
 from cluster.node.running import Node, find_state_directory
-from cluster.node.space_warnings import describe_unequal
+from cluster.node.space_warnings import describe_unequal, list_narrow_sets
 from cluster.state.config import Config, expand_drives
 
 _DISK_SECONDS = 2.0
@@ -127,7 +127,7 @@ async def _examine_cluster(node: Node) -> list[CheckResult]:
     status, by_id = await describe_cluster(node), {one.drive: one for one in drives}
     sets = [
         [by_id[one.drive] for one in some.positions if one.drive in by_id]
-        for some in node.layout.sets
+        for some in list_narrow_sets(node.layout)
     ]
     findings = [
         CheckResult("drives", "warning", text) for text in map(describe_unequal, sets) if text

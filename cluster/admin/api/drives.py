@@ -28,12 +28,12 @@ class DriveInfo(AdminResponse, frozen=True):
     machine: str
     path: str  # if its node does not answer, a placeholder without a "/"
     set: int | None  # null if the drive has no position in an erasure set
-    position: int | None
+    position: int | None  # also null if it differs from object to object
     state: str  # a value of DriveState
     reason: str  # why the drive is not active, and what to do about it
     votes: bool  # it has copied the object metadata of its set, and counts for quorums
     is_complete: bool  # it has received all shards of its position
-    is_retiring: bool  # it still has its position, but another drive is about to take that over
+    is_retiring: bool  # its data is moving to the other drives
     total_bytes: int | None
     used_bytes: int | None
     free_bytes: int | None
@@ -186,7 +186,7 @@ class PlanDriveAddition(AdminRequest[NewDrive], frozen=True):
 
 
 class AddDrive(AdminRequest[NewDrive], frozen=True):
-    """Formats an empty directory as a spare drive of `node`, by default the node that receives the request.
+    """Formats an empty directory as a drive of `node`, by default the node that receives the request.
 
     The path must be absolute. `force` accepts a directory that is not a mount point.
     """
@@ -199,12 +199,10 @@ class AddDrive(AdminRequest[NewDrive], frozen=True):
 
 
 class DriveRetirement(AdminResponse, frozen=True):
-    """The retirement of a drive. The successor's fields are null for a spare drive, which is removed at once."""
+    """The retirement of a drive."""
 
     old: DriveInfo
-    drive: str | None
-    node: int | None
-    node_name: str | None
+    moves: int  # the pieces of its data that have yet to move to other drives
     has_begun: bool  # through an earlier request
 
 
@@ -213,18 +211,20 @@ class PlanDriveRetirement(AdminRequest[DriveRetirement], frozen=True):
 
     route = "GET /drive/retire"
     drive: Name
+    force: bool = False
 
 
 class RetireDrive(AdminRequest[DriveRetirement], frozen=True):
-    """Moves the position of a working drive to a spare drive. The old drive serves its data until that is done."""
+    """Moves the data of a drive to the other drives. It serves its data until that is done."""
 
     route = "POST /drive/retire"
     is_forwardable = True
     drive: Name
+    force: bool = False  # accept that the store survives fewer failures afterwards
 
 
 class CancelDriveRetirement(AdminRequest[DriveInfo], frozen=True):
-    """Cancels the retirement of a drive that has not handed over its position yet."""
+    """Cancels the retirement of a drive, which gets back what it has handed over."""
 
     route = "POST /drive/keep"
     drive: Name

@@ -100,18 +100,20 @@ class PlanNodeRetirement(AdminRequest[NodeRetirement], frozen=True):
 
     route = "GET /node/retire"
     node: Name
-    whole_machine: bool = False  # the spare drives must suffice for all nodes of its machine
+    whole_machine: bool = False  # the store must be able to do without all nodes of its machine
+    force: bool = False
 
 
 class RetireNode(AdminRequest[NodeRetirement], frozen=True):
-    """Begins to move the positions of a node's drives to spare drives of other nodes. The node may be down."""
+    """Begins to move the data of a node to the other nodes. The node may be down."""
 
     route = "POST /node/retire"
     node: Name
+    force: bool = False  # accept that the store survives fewer failures afterwards
 
 
 class CancelNodeRetirement(AdminRequest[NodeRetirement], frozen=True):
-    """Stops the retirement of a node. It keeps the positions that it has not handed over yet."""
+    """Stops the retirement of a node. It gets back what it has handed over."""
 
     route = "POST /node/keep"
     node: Name

@@ -39,7 +39,7 @@ class SetHealth(AdminResponse, frozen=True):
     is_full: bool
     largest_object_bytes: int  # the largest object that fits into its free space
     # The space for objects, after parity. Drives that share a file system count with equal parts of it.
-    total_bytes: int | None  # as its smallest drive allows; null if no drive reports a size
+    total_bytes: int | None  # until its first drive is full; null if no drive reports a size
     free_bytes: int  # what can be written now, allowing for the reserve and for drives that are out of service
     refusal: str  # why a PUT would be refused
     tolerates: FaultTolerance

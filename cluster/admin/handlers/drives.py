@@ -9,7 +9,7 @@ from cluster.admin.api import drives as api
 from cluster.admin.api.base import AdminError
 from cluster.admin.known_drives import KnownDrive, describe_drive, find_known_drive, known_drives
 from cluster.admin.replacement import Replacement, plan_replacement, start_replacement
-from cluster.admin.retirement import cancel_drive_retirement, find_successor, retire_drive
+from cluster.admin.retirement import cancel_drive_retirement, check_retirement, retire_drive
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
@@ -153,18 +153,14 @@ async def _retire(
 ) -> api.DriveRetirement:
     node, drives = context.node, await known_drives(context.node)
     old = find_known_drive(drives, request.drive, node.core.me)
-    if request.is_change() and old.role == "free" and old.ref.node != node.core.me:
-        return await context.forward(old.ref.node, api.RetireDrive(old.ref.drive.hex()))
-    new, has_begun = await find_successor(node, drives, old)
-    described = describe_drive(node.layout, old)
-    if request.is_change() and not has_begun:
-        await retire_drive(node, old, new)
+    listed, described = node.layout.entries.get(old.ref.drive), describe_drive(node.layout, old)
+    has_begun = listed is not None and listed.state == "retiring"
+    if not has_begun:
+        await check_retirement(node, [old.ref.drive], old.name, force=request.force)
+        if request.is_change():
+            await retire_drive(node, old.ref.drive)
     return api.DriveRetirement(
-        old=described,
-        drive=new.drive.hex() if new is not None else None,
-        node=new.node if new is not None else None,
-        node_name=name_of(node.layout, new.node) if new is not None else None,
-        has_begun=has_begun,
+        old=described, moves=len(node.layout.positions_of(old.ref.drive)), has_begun=has_begun
     )
 
 
@@ -172,7 +168,7 @@ async def _cancel_retirement(
     context: AdminContext, request: api.CancelDriveRetirement
 ) -> api.DriveInfo:
     drive = await _find(context.node, request.drive)
-    await cancel_drive_retirement(context.node, drive)
+    await cancel_drive_retirement(context.node, drive.ref.drive)
     return describe_drive(context.node.layout, drive)
 
 

@@ -63,11 +63,9 @@ async def find_unreadable(core: Core, seconds: float) -> tuple[list[api.Unreadab
     is_complete = False
     with trio.move_on_after(seconds), suppress(ClusterError):
         layout = core.layout
-        for erasure_set in layout.sets:
-            copier = Copier(core.table, erasure_set.set_id, HealingSettings())
-            drives = core.layout_drives.drives_of(erasure_set.set_id)
-            k = layout.code_of(erasure_set.set_id).k
-            await find_lost_data(copier, drives, k, _MAX_UNREADABLE, lost)
+        for set_id in layout.by_set:
+            copier, k = Copier(core.table, set_id, HealingSettings()), layout.code_of(set_id).k
+            await find_lost_data(copier, core.layout_drives.drives_of, k, _MAX_UNREADABLE, lost)
         is_complete = len(lost) < _MAX_UNREADABLE
     if lost:
         with trio.move_on_after(seconds), suppress(ClusterError):

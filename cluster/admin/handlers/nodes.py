@@ -10,17 +10,20 @@ from cluster.admin.retirement import (
     cancel_node_retirement,
     check_node_retirement,
     describe_node_retirement,
+    retire_node,
 )
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.layout.document import NodeEntry
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import find_node, name_of, node_names, with_node_names
+from cluster.node.join.own_entry import record_maintenance
 from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import MAX_USES
 from cluster.node.running import Node
 from cluster.node.stop_gate import Obstacle
-from cluster.topology.changes.members import remove_node, set_node_state
+from cluster.topology.changes.members import remove_node
 from cluster.transport.base import Traffic
 
 _MAX_TOKEN_SECONDS = 30 * 86400
@@ -109,16 +112,18 @@ async def _retire(
 ) -> api.NodeRetirement:
     node, target = context.node, context.find_node(request.node)
     progress = describe_node_retirement(node, target)
-    if progress.is_draining or progress.is_empty:
+    # From level 2 on, even an empty node is marked, so that no data moves to it.
+    is_done = progress.is_empty and node.layout.feature_level < SECOND_LEVEL
+    if progress.is_draining or is_done:
         return progress
     targets = [target]
     if isinstance(request, api.PlanNodeRetirement) and request.whole_machine:
         machines = node.layout.machines
         targets = [other for other, machine in machines.items() if machine == machines[target]]
-    await check_node_retirement(node, targets)
+    if not progress.is_empty or len(targets) > 1:
+        await check_node_retirement(node, targets, force=request.force)
     if request.is_change():
-        change = partial(set_node_state, node=target, state="draining")
-        await node.core.agreement.propose(node.table, change)
+        await retire_node(node, target)
     return describe_node_retirement(node, target)
 
 
@@ -148,6 +153,7 @@ async def _set_maintenance(
         obstacle = await maintenance.enter(force=request.force)
     else:
         await maintenance.leave()
+    await record_maintenance(node.core)
     verdict = _describe_stop(node, target, obstacle)
     return api.MaintenanceState(**asdict(verdict), maintenance="on" if maintenance.is_on else "off")
 

@@ -9,12 +9,12 @@ from cluster.admin.api import recovery as api
 from cluster.admin.forced_recovery import finish_recovery, force_recovery, prepare_recovery
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
-from cluster.base.ids import DriveId, RowKey
+from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import DriveStatus
 from cluster.healing.gc.lost_referrers import restore_referrers
 from cluster.healing.repair.undecodable import Survey, Undecodable
 from cluster.healing.settings import span_of
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import SYSTEM, Layout, set_of
 from cluster.layout.names import node_names
 from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
@@ -64,11 +64,11 @@ def _describe_plan(
     )
 
 
-def _describe_set(layout: Layout, planned: ForcedRecovery, set_id: int) -> api.AffectedSet:
+def _describe_set(layout: Layout, planned: ForcedRecovery, set_id: PartitionId) -> api.AffectedSet:
     voters, survivors = voters_of(layout, set_id), planned.survivors
     read = voters.electorate.read
     return api.AffectedSet(
-        set="system" if set_id == SYSTEM else set_id,
+        set="system" if set_id == SYSTEM else set_of(set_id),
         drives=len(voters.refs),
         surviving=voters.bitmap(survivors.drives).bit_count(),
         intact_voters=(voters.bitmap(survivors.intact) & read.members).bit_count(),
@@ -99,7 +99,7 @@ async def _list_undecodable(
 ) -> api.UndecodablePage:
     node = context.node
     planned = await _plan_again(node, request.survivors)
-    if node.layout.find_set(request.set) is None:
+    if request.set not in node.layout.by_set:
         raise NotFoundError("set", str(request.set))
     survey = Survey(node.table, node.layout, node.core.layout_drives, planned.survivors.drives)
     start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(request.set)[0]

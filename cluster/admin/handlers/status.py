@@ -1,6 +1,7 @@
 """Handles the operations that report the health of the cluster, and of a single object."""
 
-from collections.abc import Collection, Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import asdict, astuple, replace
 
@@ -15,11 +16,11 @@ from cluster.admin.known_drives import describe_drives
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
-from cluster.base.ids import DriveId
+from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
 from cluster.drives.shared_space import divide_shared_space
-from cluster.layout.document import Code, ErasureSet
+from cluster.layout.document import Code, Layout, Partition
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import data_shards
 from cluster.metadata.table import RegisterRef
@@ -43,10 +44,14 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     statuses, catching_up = node.recent_writes.discount(await node.core.drive_statuses())
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)
-    missing = [None if status.holds_hints else status.missing_shards for status in statuses]
-    placed = {position.drive for one in layout.sets for position in one.positions}
+    receiving = _find_receiving(layout)
+    missing = [
+        None if status.holds_hints else 0 if status.drive in receiving else status.missing_shards
+        for status in statuses
+    ]
+    placed = {position.drive for one in layout.partitions for position in one.positions}
     shares = divide_shared_space([status for status in statuses if status.drive in placed])
-    sets = [_describe_set(node, erasure_set, statuses, shares) for erasure_set in layout.sets]
+    sets = [_describe_set(node, layout, set_id, statuses, shares) for set_id in layout.by_set]
     remaining = remaining_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
@@ -75,6 +80,15 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         queues=queues,
         tiers=tiers,
     )
+
+
+def _find_receiving(layout: Layout) -> set[DriveId]:
+    """Returns the drives whose repair queues list shards that are moving to them, and that other drives still have."""
+    positions = [position for one in layout.partitions for position in one.positions]
+    copying = {one.learner.drive for one in positions if one.learner and one.handover == "copying"}
+    incomplete = [one for one in positions if not one.data_complete]
+    rebuilding = {one.drive for one in incomplete if not one.was_handed_over}
+    return (copying | {one.drive for one in incomplete}) - rebuilding
 
 
 async def _read_registers(
@@ -112,17 +126,25 @@ def _describe_tolerance(counts: RemainingTolerance) -> api.FaultTolerance:
 
 def _describe_set(
     node: Node,
-    erasure_set: ErasureSet,
+    layout: Layout,
+    set_id: int,
     drives: Sequence[DriveStatus],
     shares: Sequence[DriveStatus],
 ) -> api.SetHealth:
-    set_id, code = erasure_set.set_id, node.layout.code_of(erasure_set.set_id)
-    members = {position.drive for position in erasure_set.positions}
-    refusal, is_full = _find_refusal(node, set_id)
+    """Describes a set by its weakest partition. It is full when the first of them is."""
+    code, partitions, loads = layout.code_of(set_id), layout.by_set[set_id], _find_loads(layout)
+    members = {position.drive for one in partitions for position in one.positions}
+    refusals = (_find_refusal(node, one.id) for one in partitions)
+    refusal, is_full = next((found for found in refusals if found[0]), ("", False))
     counts = remaining_tolerance(
-        node.layout, drives, set_id=set_id, can_read=node.waits is None, can_write=not refusal
+        layout, drives, set_id=set_id, can_read=node.waits is None, can_write=not refusal
     )
-    sizes = [one.usage.total for one in shares if one.drive in members and one.usage is not None]
+    sizes = [
+        round(one.usage.total / loads[one.drive])
+        for one in shares
+        if one.drive in members and one.usage is not None
+    ]
+    whole, divided = ({one.drive: one for one in some} for some in (drives, shares))
     return api.SetHealth(
         set=set_id,
         code=str(code),
@@ -130,20 +152,30 @@ def _describe_set(
         voting=sum(drive.drive in members and drive.state in VOTING for drive in drives),
         can_write=not refusal,
         is_full=is_full,
-        largest_object_bytes=_largest_object(code, members, drives, erasure_set.lost),
+        largest_object_bytes=min(_find_room(code, one, whole, {}) for one in partitions),
         total_bytes=code.k * min(filter(None, sizes), default=0) or None,
-        free_bytes=_largest_object(code, members, shares, erasure_set.lost),
+        free_bytes=min(_find_room(code, one, divided, loads) for one in partitions),
         refusal=refusal,
         tolerates=_describe_tolerance(counts),
     )
 
 
-def _find_refusal(node: Node, set_id: int) -> tuple[str, bool]:
+def _find_loads(layout: Layout) -> dict[DriveId, float]:
+    """Returns for each drive the fraction of a set's objects of which it has a shard, summed over the sets."""
+    loads: dict[DriveId, float] = {}
+    for partitions in layout.by_set.values():
+        counts = Counter(position.drive for one in partitions for position in one.positions)
+        for drive, count in counts.items():
+            loads[drive] = loads.get(drive, 0) + count / len(partitions)
+    return loads
+
+
+def _find_refusal(node: Node, partition: PartitionId) -> tuple[str, bool]:
     """Returns why a PUT to this set would be refused, or an empty string, and whether the set is out of space."""
     if node.waits is not None:
         return node.waits.reason, False
     try:
-        node.store.check_put(set_id)
+        node.store.check_put(partition)
     except StorageFullError as error:
         return str(error), True
     except UnavailableError as error:
@@ -151,16 +183,23 @@ def _find_refusal(node: Node, set_id: int) -> tuple[str, bool]:
     return "", False
 
 
-def _largest_object(
-    code: Code, members: Collection[DriveId], drives: Sequence[DriveStatus], lost: int
+def _find_room(
+    code: Code,
+    partition: Partition,
+    statuses: Mapping[DriveId, DriveStatus],
+    loads: Mapping[DriveId, float],
 ) -> int:
-    """Returns the size in bytes of the largest object that the set can store now."""
+    """Returns how many bytes of objects fit until a partition is full, if each drive fills at the rate of its load.
+
+    Without `loads`, that is the size of the largest object that the partition can store now.
+    """
+    drives = [statuses[one.drive] for one in partition.positions if one.drive in statuses]
     spaces = sorted(
-        drive.usage.available
+        round(drive.usage.available / loads.get(drive.drive, 1))
         for drive in drives
-        if drive.drive in members and drive.state in STAGING and drive.usage is not None
+        if drive.state in STAGING and drive.usage is not None
     )
-    full = sum(drive.drive in members and drive.state in FULL for drive in drives)
+    full, lost = sum(drive.state in FULL for drive in drives), partition.lost
     sizes = (  # each drive that is too small for its shard counts as full
         space
         * (data_shards(code.k, code.m, live=len(spaces) - small, full=full + small, lost=lost) or 0)
@@ -205,11 +244,11 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
             else copy_name(node.layout.origin, live.tiered.copy_id),
             copy_state=await find_copy_state(node.core, live),
         ),
-        parts=[await _describe_part(node, part) for part in parts],
+        parts=[await _describe_part(node, row, part) for part in parts],
     )
 
 
-async def _describe_part(node: Node, part: Part) -> api.PartPlacement:
+async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlacement:
     shards = [
         api.ShardInfo(
             position=position,
@@ -217,7 +256,11 @@ async def _describe_part(node: Node, part: Part) -> api.PartPlacement:
             staged_at_commit=bool(part.staged >> position & 1),
             state=await _find_shard_state(drive, part, position),
         )
-        for position, drive in enumerate(node.core.layout_drives.drives_of(part.set_id))
+        for position, drive in enumerate(
+            node.store.context.drives_for(
+                part.set_id, row if part.shared is None else part.shared.row
+            )
+        )
     ]
     return api.PartPlacement(
         number=part.number, size=part.size, data_id=part.data_id.hex(), code=f"{part.k}+{part.m}",

@@ -14,6 +14,7 @@ from cluster.drives.index.queries import SqlIndex
 from cluster.drives.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
 from cluster.drives.index.schema import SqlConnection
 from cluster.drives.index.sqlite import Index
+from cluster.register.holdings import Holdings, Role
 from cluster.register.keys import owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state, named_parts
@@ -30,7 +31,8 @@ class CheckedHeads:
     next: RowKey | None = None  # start of the next page, or None after the last
     bad_rows: list[RowKey] = attrs.field(factory=list)
     bad_bodies: list[tuple[RowKey, int]] = attrs.field(factory=list)  # (row, body rowid)
-    lacking: dict[DataId, RowKey] = attrs.field(factory=dict)  # missing shards, with owner rows
+    # The missing shards, each with its owner's row and its position.
+    lacking: dict[DataId, tuple[RowKey, int]] = attrs.field(factory=dict)
 
 
 class SqlChecks(SqlIndex[_Db]):
@@ -47,14 +49,16 @@ class SqlChecks(SqlIndex[_Db]):
     def _snapshot(self) -> AbstractContextManager[None]:
         """Runs the block in one read transaction."""
 
-    def check_heads(self, start: RowKey, limit: int, set_id: int, old_ms: int) -> CheckedHeads:
+    def check_heads(
+        self, start: RowKey, limit: int, holdings: Holdings, old_ms: int
+    ) -> CheckedHeads:
         """Verifies up to `limit` registers and their body rows, and finds referenced shards that the drive lacks.
 
-        Only shards in the erasure set `set_id` are expected here, and only for ballots up to the hybrid time `old_ms`,
-        because newer shards may still arrive.
+        Only the shards of partitions in which the drive votes are expected, and only for ballots up to the hybrid time
+        `old_ms`, because newer shards may still arrive.
         """
         page = CheckedHeads()
-        owners: dict[DataId, RowKey] = {}
+        owners: dict[DataId, tuple[RowKey, int]] = {}
         with self._snapshot():
             heads = self.checked_heads(start, None, limit)
             for row, head in heads:
@@ -63,8 +67,11 @@ class SqlChecks(SqlIndex[_Db]):
                     continue
                 bodies = self._check_bodies(head, page)
                 page.size += _ROW_BYTES + len(head.state) + sum(map(len, bodies.values()))
-                if head.flags & CHOSEN and head.ballot.hlc <= old_ms:
-                    owners |= dict.fromkeys(_named_data(head, bodies, set_id), owner_row(row))
+                place = holdings.find(holdings.set_of(head.flags), row)
+                is_old = head.flags & CHOSEN and head.ballot.hlc <= old_ms
+                if is_old and place is not None and place.role is Role.VOTER:
+                    named = _named_data(head, bodies, place.set_id)
+                    owners |= dict.fromkeys(named, (owner_row(row), place.position))
             page.lacking = {data_id: owners[data_id] for data_id in self.lacking(list(owners))}
         if len(heads) == limit:
             page.next = RowKey(heads[-1][0] + b"\0")

@@ -36,6 +36,7 @@ class FoundHeads(msgspec.Struct, frozen=True):
 
     rows: Mapping[RowKey, HeadRow | None] = msgspec.field(default_factory=dict)
     bodies: Mapping[int, bytes] = msgspec.field(default_factory=dict)
+    flags: Mapping[RowKey, int] = {}  # of the corrupt rows
 
 
 class GroupRead:
@@ -164,4 +165,6 @@ def _read_heads(asked: Mapping[RowKey, bool], index: IndexReads) -> FoundHeads:
         for row, head in found.items()
         if head is not None and asked[row] and head.bodies
     ]
-    return FoundHeads(found, index.small_bodies(bodies) if bodies else {})
+    corrupt = [row for row, head in found.items() if head is None]
+    flags = index.flags_of(corrupt) if corrupt else {}
+    return FoundHeads(found, index.small_bodies(bodies) if bodies else {}, flags)

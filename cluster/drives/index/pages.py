@@ -5,15 +5,17 @@ The results may be stale, so healing reads the chosen state from a quorum before
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 
 import msgspec
 
 from cluster.base.ids import RowKey, UploadId
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import HeadRow, IndexReads
+from cluster.drives.index.sets import find_voted_rows
+from cluster.layout.document import SYSTEM
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
+from cluster.register.holdings import Holdings
 from cluster.register.keys import bucket_of, owner_row, part_upload, parts_span, successor
 from cluster.register.messages import CHOSEN, Failed, ReplyTo
 from cluster.register.order import DELETIONS_KEPT_MS
@@ -28,13 +30,20 @@ class IndexPages:
     def __init__(self, control: Control, reads: GroupRead) -> None:
         self._control, self._reads = control, reads
 
-    def show(self, request: ListRows, reply: ReplyTo) -> None:
-        """Reads one page from the index and replies with it."""
+    def show(self, request: ListRows, holdings: Holdings, reply: ReplyTo) -> None:
+        """Reads one page from the index, and replies with the rows of the requested set on which the drive votes."""
+
+        def work(index: IndexReads) -> RowPage:
+            page = _FINDERS[request.kind](request, index)
+            if request.set_id == SYSTEM:
+                return page
+            voted = find_voted_rows(index, holdings, request.set_id, [at.row for at in page.rows])
+            return RowPage([at for at in page.rows if at.row in voted], page.next)
 
         def on_read(page: RowPage | None, error: str) -> None:
             reply(Failed(error) if page is None else self._without_deleted(page))
 
-        self._reads.submit(partial(_FINDERS[request.kind], request), on_read)
+        self._reads.submit(work, on_read)
 
     def _without_deleted(self, page: RowPage) -> RowPage:
         dead = self._control.dead

@@ -21,6 +21,7 @@ from cluster.drives.index.schema import SqlConnection
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.counts import Counts
+from cluster.register.holdings import TAG_SHIFT
 from cluster.register.messages import CHOSEN, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 
@@ -46,7 +47,7 @@ class SqlIndex(ABC, Generic[_Db]):
         """Frees the memory that the connection keeps."""
 
     @abstractmethod
-    def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
+    def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:
         """See IndexReads."""
 
     @abstractmethod
@@ -82,6 +83,10 @@ class SqlIndex(ABC, Generic[_Db]):
         for placeholders, some in _in_lists(rows):
             found |= self._read_heads(f"row IN {placeholders}", some)
         return found
+
+    def flags_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
+        """See IndexReads."""
+        return dict(self._among("SELECT row, flags FROM head WHERE row IN", rows))
 
     def _among(self, sql: str, keys: Sequence[Any]) -> list[Any]:
         """Runs a query that ends with IN for the given keys, and returns all rows."""
@@ -209,24 +214,44 @@ class SqlIndex(ABC, Generic[_Db]):
         sql = "SELECT row FROM upload WHERE row >= ? AND row < ? ORDER BY row LIMIT ?"
         return [RowKey(row) for (row,) in self._db.execute(sql, (start, stop, limit))]
 
+    def bytes_by_tag(self) -> dict[int, int]:
+        """See IndexReads."""
+        sql = "SELECT substr(bucket, 17), sum(quota_bytes - tiered_bytes) FROM usage GROUP BY 1"
+        return {int(tag or 0) << TAG_SHIFT: int(size) for tag, size in self._db.execute(sql)}
+
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
         """See IndexReads."""
         return next((row for row in self.shards_of(data_id) if row.position == position), None)
 
     def shards_of(self, data_id: DataId) -> list[ShardRow]:
         """See IndexReads."""
-        sql = "SELECT position, owner, bytes, digests, body FROM shard WHERE data_id=?"
+        return self._read_shards("data_id=?", (data_id,))
+
+    def shards_after(self, after: DataId, limit: int) -> list[ShardRow]:
+        """See IndexReads."""
+        bodies = "SELECT DISTINCT data_id FROM shard WHERE data_id > ? ORDER BY data_id LIMIT ?"
+        return self._read_shards(
+            f"data_id IN ({bodies}) ORDER BY data_id, position", (after, limit)
+        )
+
+    def _read_shards(self, condition: str, arguments: Sequence[Any]) -> list[ShardRow]:
+        sql = f"SELECT data_id, position, owner, bytes, digests, body FROM shard WHERE {condition}"
         return [
             ShardRow(
-                data_id=data_id,
+                data_id=data,
                 position=p,
                 owner=owner,
                 payload_bytes=size,
                 digests=digests,
                 body=body,
             )
-            for p, owner, size, digests, body in self._db.execute(sql, (data_id,))
+            for data, p, owner, size, digests, body in self._db.execute(sql, arguments)
         ]
+
+    def own_checks(self, data: Sequence[DataId]) -> dict[DataId, bytes]:
+        """See IndexReads."""
+        sql = f"SELECT data_id, packed FROM note WHERE kind={CheckKind.OWN:d} AND data_id IN"
+        return dict(self._among(sql, data))
 
     def unchecked_bodies(self, after: DataId, last: DataId) -> dict[DataId, RowKey]:
         """See IndexReads."""
@@ -279,15 +304,9 @@ class SqlIndex(ABC, Generic[_Db]):
         sql = "SELECT packed FROM note WHERE kind=? AND data_id > ? ORDER BY data_id LIMIT ?"
         return [packed for (packed,) in self._db.execute(sql, (kind, after, limit))]
 
-    def missing_shards_after(
-        self, after: DataId, limit: int
-    ) -> list[tuple[DataId, RowKey, bytes | None]]:
+    def missing_shards_after(self, after: DataId, limit: int) -> list[tuple[DataId, int, RowKey]]:
         """See IndexReads."""
-        sql = (
-            "SELECT heal.data_id, heal.owner, note.packed FROM heal LEFT JOIN note "
-            f"ON kind={CheckKind.OWN:d} AND note.data_id = heal.data_id "
-            "WHERE heal.data_id > ? ORDER BY heal.data_id LIMIT ?"
-        )
+        sql = "SELECT data_id, position, owner FROM heal WHERE data_id > ? ORDER BY data_id, position LIMIT ?"
         found: list[Any] = self._db.execute(sql, (after, limit)).fetchall()
         return found
 

@@ -11,6 +11,7 @@ import msgspec
 
 from cluster.base.ids import RowKey, UploadId
 from cluster.drives.index.rows import HeadRow, unpack_bodies
+from cluster.register.holdings import TAG_SHIFT
 from cluster.register.messages import CHOSEN
 from cluster.register.records import BodyId, Register, Version, decode_state
 
@@ -27,6 +28,7 @@ class Row(msgspec.Struct, eq=False, gc=False):
     body_rowids: dict[BodyId, int]
     seq: int  # the batch that makes the state durable
     cost: int  # bytes of memory
+    tag: int = 0  # see cluster.register.holdings
     flag_seq: int = 0  # the batch that makes the chosen flag durable, too
     lacks_flag: bool = False  # the flag is not in any batch yet; see ChosenFlags
     body_data: dict[BodyId, bytes] = {}  # the bodies that are in memory
@@ -127,20 +129,21 @@ class RowCache:
         self._bytes = sum(row.cost for row in self._rows.values())
 
 
-def decode_row(head: HeadRow | None, data: Mapping[int, bytes]) -> Row:
+def decode_row(head: HeadRow | None, data: Mapping[int, bytes], flags: int = 0) -> Row:
     """Decodes a stored row. The result is marked corrupt if `head` is None or cannot be decoded.
 
-    `data` holds any bodies that were read along with the row, by rowid.
+    `data` holds any bodies that were read along with the row, by rowid. `flags` are those of a corrupt row.
     """
+    tag = (flags if head is None else head.flags) >> TAG_SHIFT << TAG_SHIFT
     if head is None:
-        return Row(None, {}, 0, 0)
+        return Row(None, {}, 0, 0, tag)
     try:
         state = decode_state(head.state)
     except msgspec.DecodeError:
-        return Row(None, {}, 0, 0)
+        return Row(None, {}, 0, 0, tag)
     register = Register(ballot=head.ballot, state=state, chosen=bool(head.flags & CHOSEN))
     bodies = unpack_bodies(head.bodies)
-    row = Row(register, bodies, 0, len(head.state))
+    row = Row(register, bodies, 0, len(head.state), tag)
     if data:
         row.body_data = {body: data[rowid] for body, rowid in bodies.items() if rowid in data}
         row.cost += sum(map(len, row.body_data.values()))

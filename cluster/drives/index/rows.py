@@ -146,6 +146,10 @@ class IndexReads(Protocol):
         """Returns those of the given rows that exist. A row that fails its checksum maps to None."""
         ...
 
+    def flags_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
+        """Returns the flags, with their tags, of those of the given rows that exist, even if they are corrupt."""
+        ...
+
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
         """Returns the keys of the rows immediately before and after `row`."""
         ...
@@ -202,8 +206,12 @@ class IndexReads(Protocol):
         """Returns the keys of up to `limit` object rows that have open multipart uploads."""
         ...
 
-    def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
-        """Returns the sum of the counts of each bucket's rows, in the same order. It does not read the rows."""
+    def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:
+        """Returns the sum of the counts of each bucket's rows with these tags, in order. It does not read the rows."""
+        ...
+
+    def bytes_by_tag(self) -> dict[int, int]:
+        """Returns the bytes that count towards quotas and are not on a tier, for each tag. It reads all totals."""
         ...
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
@@ -212,6 +220,14 @@ class IndexReads(Protocol):
 
     def shards_of(self, data_id: DataId) -> list[ShardRow]:
         """Returns all shards of a body that this drive holds. There is normally one."""
+        ...
+
+    def shards_after(self, after: DataId, limit: int) -> list[ShardRow]:
+        """Returns the shards of the next `limit` bodies, in order of data id."""
+        ...
+
+    def own_checks(self, data: Sequence[DataId]) -> dict[DataId, bytes]:
+        """Returns the encoded OWN reference checks of those of the given bodies that have one."""
         ...
 
     def unchecked_bodies(self, after: DataId, last: DataId) -> dict[DataId, RowKey]:
@@ -244,10 +260,8 @@ class IndexReads(Protocol):
         """Returns up to `limit` encoded reference checks of one kind, in order of data id."""
         ...
 
-    def missing_shards_after(
-        self, after: DataId, limit: int
-    ) -> list[tuple[DataId, RowKey, bytes | None]]:
-        """Returns a page of the repair queue in order of data id, as (data id, owner, encoded OWN check or None)."""
+    def missing_shards_after(self, after: DataId, limit: int) -> list[tuple[DataId, int, RowKey]]:
+        """Returns a page of the repair queue in order of data id, as (data id, position, owner)."""
         ...
 
     def lacking(self, data: Sequence[DataId]) -> list[DataId]:
@@ -282,6 +296,7 @@ def unpack_control(
     control = Control(
         epoch=int(values.get("epoch", b"1")),
         layout=values.get("layout", b""),
+        holdings=values.get("holdings", b""),
         ceiling_ms=int(values.get("ceiling_ms", b"0")),
         clock_ms=int(values.get("clock_ms", b"0")),
         gc_floor=Ballot.unpack(values["gc_floor"]) if "gc_floor" in values else BALLOT_ZERO,

@@ -206,9 +206,9 @@ class Index(SqlIndex[apsw.Connection]):
         joined = read_joined(self._db, source, arguments)
         return super()._read_checked(source, arguments) if joined is None else joined
 
-    def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
+    def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:
         """See IndexReads."""
-        return read_totals(self._db, buckets)
+        return read_totals(self._db, buckets, tags)
 
     def _count_queued_repairs(self) -> int:
         """Counts a short queue, so that an empty one is never reported on the strength of a total alone."""

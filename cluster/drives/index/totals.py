@@ -1,6 +1,7 @@
 """The totals of an index: the usage of each bucket (see cluster.register.counts), and the length of the repair queue.
 
-Triggers on the tables `head` and `heal` maintain them, so no write can change a row without changing the total.
+Triggers on the tables `head` and `heal` maintain them, so no write can change a row without changing the total. A
+bucket has a total for each tag of its rows. Its key is the bucket's id, followed by the tag in decimal unless that is 0.
 """
 
 from collections.abc import Sequence
@@ -12,9 +13,12 @@ import msgspec
 
 from cluster.base.ids import BucketId
 from cluster.register.counts import Counts
+from cluster.register.holdings import TAG_SHIFT
 
 _TOTALS = Counts.__struct_fields__
-_BUCKET = "substr({0}.row, 1, 16)"
+# `concat` stands for the way in which a dialect appends a number's digits to bytes.
+_KEY = f"CASE WHEN {{0}}.flags >> {TAG_SHIFT} = 0 THEN substr({{0}}.row, 1, 16) ELSE {{concat}} END"
+_CONCAT = "CAST({bucket} || ({tag}) AS BLOB)"
 # The totals in terms of the columns of a head row. See pack_counts.
 _OF_A_ROW = (
     "({0}.numbers & 1)",
@@ -25,21 +29,38 @@ _OF_A_ROW = (
     "({0}.bytes + {0}.surplus)",
     "{0}.tiered",
 )
-# The bodies of the two triggers, which PostgreSQL runs, too.
-ADD_TO_TOTALS = f"""
-INSERT INTO usage VALUES ({", ".join((_BUCKET, *_OF_A_ROW)).format("new")})
-ON CONFLICT(bucket) DO UPDATE SET {", ".join(f"{one} = usage.{one} + excluded.{one}" for one in _TOTALS)};
-"""
+_INCREMENTS = ", ".join(f"{one} = usage.{one} + excluded.{one}" for one in _TOTALS)
 _DECREMENTS = ", ".join(map("{0} = {0} - {1}".format, _TOTALS, _OF_A_ROW))
-SUBTRACT_FROM_TOTALS = f"""
-UPDATE usage SET {_DECREMENTS} WHERE bucket = {_BUCKET};
-DELETE FROM usage WHERE bucket = {_BUCKET} AND versions + delete_markers + uploads = 0;
-""".format("old")
-_ADD = f"CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers BEGIN {ADD_TO_TOTALS} END"
-_SUBTRACT = (
-    "CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers "
-    f"BEGIN {SUBTRACT_FROM_TOTALS} END"
+
+
+def total_statements(concat: str) -> tuple[str, str]:
+    """Returns the SQL that adds the row `new` to its total, and the SQL that subtracts the row `old`.
+
+    `concat` is an expression that appends the decimal digits of `{tag}` to the bytes `{bucket}`.
+    """
+
+    def key(row: str) -> str:
+        joined = concat.format(
+            bucket=f"substr({row}.row, 1, 16)", tag=f"{row}.flags >> {TAG_SHIFT}"
+        )
+        return _KEY.format(row, concat=joined)
+
+    add = f"""
+INSERT INTO usage VALUES ({key("new")}, {", ".join(_OF_A_ROW).format("new")})
+ON CONFLICT(bucket) DO UPDATE SET {_INCREMENTS};
+"""
+    subtract = f"""
+UPDATE usage SET {_DECREMENTS.format("old")} WHERE bucket = {key("old")};
+DELETE FROM usage WHERE bucket = {key("old")} AND versions + delete_markers + uploads = 0;
+"""
+    return add, subtract
+
+
+_TO_ADD, _TO_SUBTRACT = total_statements(_CONCAT)
+_ADD = (
+    f"CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers BEGIN {_TO_ADD} END"
 )
+_SUBTRACT = f"CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers BEGIN {_TO_SUBTRACT} END"
 QUEUED_REPAIRS = "queued_repairs"  # control value: the number of rows in `heal`
 _COUNT_REPAIRS = f"""
 CREATE TEMP TRIGGER count_repairs_{{event}} AFTER {{event}} ON main.heal BEGIN
@@ -48,8 +69,10 @@ ON CONFLICT(name) DO UPDATE SET value = CAST(max(CAST(value AS INTEGER) + {{step
 END"""
 # One step returns all totals, because a thread has to compete for the GIL after each step.
 _READ = f"""
-SELECT json_group_array(json_array({", ".join(f"ifnull({one}, 0)" for one in _TOTALS)}) ORDER BY key)
-FROM json_each(?) LEFT JOIN usage ON bucket = unhex(value)"""
+SELECT json_group_array(json(counts) ORDER BY number) FROM (
+    SELECT buckets.key AS number, json_array({", ".join(f"ifnull(sum({one}), 0)" for one in _TOTALS)}) AS counts
+    FROM json_each(?) AS buckets CROSS JOIN json_each(?) AS tags
+    LEFT JOIN usage ON bucket = unhex(buckets.value || tags.value) GROUP BY buckets.key)"""
 _decoder = msgspec.json.Decoder(list[Counts])
 
 
@@ -71,9 +94,16 @@ def pack_counts(counts: Counts) -> tuple[int, int, int, int]:
     return numbers, counts.bytes, counts.quota_bytes - counts.bytes, counts.tiered_bytes
 
 
-def read_totals(db: apsw.Connection, buckets: Sequence[BucketId]) -> list[Counts]:
-    """Returns the totals of these buckets, in the same order."""
-    ids = msgspec.json.encode([bucket.hex() for bucket in buckets]).decode()
-    with closing(db.execute(_READ, (ids,))) as cursor:
+def total_suffix(tag: int) -> bytes:
+    """Returns what follows the id of a bucket in the key of its total for a tag, which is given as among the flags."""
+    return b"%d" % (tag >> TAG_SHIFT) if tag else b""
+
+
+def read_totals(
+    db: apsw.Connection, buckets: Sequence[BucketId], tags: Sequence[int]
+) -> list[Counts]:
+    """Returns the sum of each bucket's totals for these tags, of which there is at least one, in the same order."""
+    lists = ([bucket.hex() for bucket in buckets], [total_suffix(tag).hex() for tag in tags])
+    with closing(db.execute(_READ, [msgspec.json.encode(one).decode() for one in lists])) as cursor:
         found: Any = next(cursor)
     return _decoder.decode(found[0])

@@ -101,11 +101,12 @@ class LocalDrive(IndexedDrive):
     def submit(self, request: Request, reply: ReplyTo) -> None:
         """See Drive."""
         if isinstance(request, FindLacking):
-            self._reconciler.advance(request.data, self._acceptor.position)
+            for position in self._acceptor.holdings.positions:
+                self._reconciler.advance(request.data, position)
         IndexedDrive.submit(self, request, reply)
 
     async def _reconcile(self) -> None:
-        if self._has_position:  # shard rows refer to the drive's position
+        if self._acceptor.holdings.positions:  # shard rows refer to the drive's position
             await self._reconciler.run()
 
     # -- shards

@@ -63,6 +63,7 @@ from cluster.register.messages import (
 )
 from cluster.register.records import BodyId, KeyState, Register
 from cluster.register.remote_bodies import ReferenceCheck
+from cluster.topology.planner.model import MAX_PARTITIONS
 
 # The most frequent messages.
 _OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)
@@ -106,6 +107,7 @@ _REQUESTS: dict[int, type] = {
     27: anti_entropy.ListChecks,
     40: counts.ReadCounts,
     41: DropChanges,
+    42: anti_entropy.ReadHoldings,
 }
 _REPLIES: dict[int, type] = {
     1: messages.Promise,
@@ -130,15 +132,20 @@ _REPLIES: dict[int, type] = {
     21: anti_entropy.Lacking,
     22: anti_entropy.CheckPage,
     40: counts.DriveCounts,
+    42: anti_entropy.HoldingsReport,
 }
 
 
+# The fields that level 2 has appended, which version 1.0 does not send.
+_APPENDED = {"set_id": -1, "partitions": (), "drive": b"", "hinted": (), "tagged_mask": 0}
+
+
 def _make_twin(kind: type, fields: Mapping[Any, Any], **options: Any) -> Any:
-    return msgspec.defstruct(
-        kind.__name__,
-        [(name, fields.get(hint, hint)) for name, hint in kind.__annotations__.items()],
-        bases=(Wire,), frozen=True, **options,
-    )  # fmt: skip
+    twins: list[Any] = [
+        (name, fields.get(hint, hint), *([_APPENDED[name]] if name in _APPENDED else []))
+        for name, hint in kind.__annotations__.items()
+    ]
+    return msgspec.defstruct(kind.__name__, twins, bases=(Wire,), frozen=True, **options)
 
 
 _FIELDS: dict[Any, Any] = {
@@ -159,7 +166,7 @@ _FIELDS[Sequence[RowAt]] = Annotated[tuple[RowAt, ...], msgspec.Meta(max_length=
 _FIELDS[Sequence[DataId]] = Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_PAGE_ROWS)]
 _FIELDS[Sequence[BucketId]] = Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_PAGE_ROWS)]
 _FIELDS[Sequence[counts.Counts]] = tuple[counts.Counts, ...]
-_FIELDS[Sequence[int]] = Annotated[tuple[int, ...], msgspec.Meta(max_length=MAX_NAMED_ROWS)]
+_FIELDS[Sequence[int]] = Annotated[tuple[int, ...], msgspec.Meta(max_length=MAX_PARTITIONS + 1)]
 _FIELDS[Sequence[Ballot | None]] = tuple[Ballot | None, ...]
 
 _Twins = dict[type, Any]
@@ -179,7 +186,11 @@ class _Fields:
         self.kind, self.twin = kind, twin
         self.names = list(fields)
         # These are tuples on the wire.
-        self.lists = [name for name, hint in fields.items() if get_origin(hint) is Sequence]
+        self.lists = [
+            name
+            for name, hint in fields.items()
+            if get_origin(hint) is Sequence and name not in _APPENDED
+        ]
         self.ballots = [name for name in self.names if name in _BALLOTS]
         self.bounds = [name for name in self.names if name in _BOUNDS]
 

@@ -3,12 +3,13 @@
 The messages are defined in register.anti_entropy.
 """
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable
 from functools import partial
 from typing import TypeAlias
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
@@ -16,10 +17,11 @@ from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.pages import IndexPages
 from cluster.drives.index.row_cache import Row
-from cluster.drives.index.rows import HeadRow, IndexReads, unpack_bodies
+from cluster.drives.index.rows import ROWS_PASSED, HeadRow, IndexReads, unpack_bodies
 from cluster.drives.rows.deleted_buckets import DeletedBuckets
 from cluster.drives.rows.register_rows import RegisterRows
-from cluster.register.acceptor import CORRUPT, Acceptor, MarkChosen, WriteRow
+from cluster.layout.document import set_of
+from cluster.register.acceptor import CORRUPT, REBUILDING, Acceptor, MarkChosen, WriteRow
 from cluster.register.anti_entropy import (
     FIRST_ROW,
     BucketFence,
@@ -28,6 +30,7 @@ from cluster.register.anti_entropy import (
     DropUnneeded,
     GetBallots,
     HeldBallots,
+    HoldingsReport,
     Install,
     ListHints,
     ListMissing,
@@ -36,11 +39,13 @@ from cluster.register.anti_entropy import (
     MissingRows,
     Purge,
     RaiseFloor,
+    ReadHoldings,
     RowAt,
     Sync,
     SyncPage,
     SyncRow,
 )
+from cluster.register.holdings import TAG_SHIFT, Holdings, Role
 from cluster.register.keys import bucket_of, is_part
 from cluster.register.messages import Done, Failed, Learn, Reply, ReplyTo
 from cluster.register.records import BOTTOM, BodyId
@@ -53,7 +58,7 @@ _SEARCHED_ROWS = 4096  # for undecided rows at a time; about 1 MiB of the index
 
 AntiEntropyRequest: TypeAlias = (
     GetBallots | Purge | Install | Sync | ListMissing | RaiseFloor | ListHints | DropHints
-    | ListRows | DropUnneeded | DropFences
+    | ListRows | DropUnneeded | DropFences | ReadHoldings
 )  # fmt: skip
 PageRequest: TypeAlias = Sync | ListHints | ListRows
 NamesRows: TypeAlias = GetBallots | Purge | DropHints | DropUnneeded
@@ -103,6 +108,8 @@ class RowComparison:
                 self._rows.with_row(request.row, partial(self._install, request, reply), reply)
             case ListMissing():
                 reply(MissingRows(self._list_missing(request), self._commits.durable))
+            case ReadHoldings():
+                self._report_holdings(request, reply)
             case Sync() | ListHints() | ListRows():
                 # The page must include everything that was accepted before the drive switched to this epoch.
                 self._rows.with_stored_flags(partial(self._show_page, request, reply), reply)
@@ -111,18 +118,43 @@ class RowComparison:
                 self._confirm(reply)
 
     def _show_page(self, request: PageRequest, reply: ReplyTo) -> None:
-        if isinstance(request, Sync):
+        holdings = self._acceptor.holdings
+        if refusal := self._refuse(request):  # the layout has changed meanwhile
+            reply(refusal)
+        elif isinstance(request, Sync):
             self._sync(request, reply)
         elif isinstance(request, ListHints):
-            self._rows.hints.show(request, reply, self._note_undecided)
+            self._rows.hints.show(request, holdings, reply, self._note_undecided)
         else:
-            self._pages.show(request, reply)
+            self._pages.show(request, holdings, reply)
 
     def _refuse(self, request: AntiEntropyRequest) -> Reply | None:
-        is_source = isinstance(request, Sync) and not request.is_survey
-        is_vote = is_source or isinstance(request, GetBallots | Purge)
-        check = self._acceptor.check_vote if is_vote else self._acceptor.check_epoch
-        return check(request.epoch)
+        refusal, holdings = self._acceptor.check_epoch(request.epoch), self._acceptor.holdings
+        if refusal is None and isinstance(request, GetBallots | Purge):
+            votes = all(holdings.votes_on(request.set_id, named.row) for named in request.rows)
+            return None if votes and holdings.votes else REBUILDING
+        if refusal is None and isinstance(request, Sync) and not request.is_survey:
+            served = _served_partitions(holdings, request)
+            return None if served and served.issuperset(request.partitions) else REBUILDING
+        return refusal
+
+    def _report_holdings(self, request: ReadHoldings, reply: ReplyTo) -> None:
+        holdings = self._acceptor.holdings
+        report = HoldingsReport(
+            self._acceptor.fenced.hlc, sorted(holdings.stale), holdings.has_old_tags
+        )
+
+        def on_read(by_tag: dict[int, int] | None, error: str) -> None:
+            sizes = Counter[int]()
+            for tag, size in (by_tag or {}).items():
+                sizes[holdings.set_of(tag)] += size
+            sized = replace(report, sets=list(sizes), set_bytes=list(sizes.values()))
+            reply(Failed(error) if error else sized)
+
+        if request.sizes:
+            self._reads.submit(lambda index: index.bytes_by_tag(), on_read)
+        else:
+            reply(report)
 
     def _change_drive(self, request: RaiseFloor | DropFences) -> None:
         if isinstance(request, DropFences):
@@ -162,20 +194,21 @@ class RowComparison:
             if self._searched_for == left_out:
                 return
             await self._commits.committed(self._commits.newest)  # the index must show these rows
-        rows, following = await self._reads.run(
-            lambda index: index.find_unchosen(start, _SEARCHED_ROWS)
-        )
+        rows, flags, following = await self._reads.run(partial(_find_unchosen, start))
         if start == FIRST_ROW:
             self._searched_for = left_out
         for row in rows:
-            self._note_undecided(row)
+            self._note_undecided(row, flags.get(row.row, 0))
         self._next_row = following or FIRST_ROW
 
-    def _note_undecided(self, stored: RowAt) -> None:
+    def _note_undecided(self, stored: RowAt, flags: int) -> None:
         """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""
         row, ballot, undecided = stored.row, stored.ballot, self._rows.undecided
-        if row not in undecided and self._is_current(row, ballot):
-            undecided.add(row, ballot, trio.current_time())
+        holdings = self._acceptor.holdings
+        place = holdings.find(holdings.set_of(flags), row)
+        is_needed = place is not None and place.role is not Role.FORMER
+        if place and is_needed and row not in undecided and self._is_current(row, ballot):
+            undecided.add(row, place.set_id, ballot, trio.current_time())
 
     def _is_current(self, key: RowKey, ballot: Ballot) -> bool:
         """Returns whether a stored row is still undecided at `ballot`, taking cached changes into account."""
@@ -208,7 +241,9 @@ class RowComparison:
 
         def on_row(offset: int, row: Row) -> None:
             nonlocal left
-            refusal = self._refuse(request)  # the layout may have changed meanwhile
+            refusal = self._acceptor.check_epoch(
+                request.epoch
+            )  # the layout may have changed meanwhile
             if refusal is not None:
                 fail(refusal)
                 return
@@ -225,7 +260,7 @@ class RowComparison:
     def _get_ballots(self, request: GetBallots, reply: ReplyTo) -> None:
         """Replies with the ballots of the requested rows, and records a row as missing if its ballot is too old."""
         ballots: list[Ballot | None] = [None] * len(request.rows)
-        seq = 0
+        seq, holdings = 0, self._acceptor.holdings
 
         def handle_row(offset: int, named: RowAt, row: Row) -> None:
             nonlocal seq
@@ -233,7 +268,8 @@ class RowComparison:
             if row.register is not None:
                 ballots[offset] = row.register.ballot
                 if row.register.ballot < named.ballot:
-                    self._rows.missing.add(named.row, named.ballot)
+                    set_id = set_of(holdings.locate(request.set_id, named.row))
+                    self._rows.missing.add(named.row, set_id, named.ballot)
 
         def conclude() -> None:
             answer = HeldBallots(ballots, self._commits.durable)
@@ -321,6 +357,8 @@ class RowComparison:
             self._rows.reply_when_durable(row.seq, reply, decision)
 
     def _sync(self, request: Sync, reply: ReplyTo) -> None:
+        holdings = self._acceptor.holdings
+
         def on_read(result: tuple[list[SyncRow], RowKey | None] | None, error: str) -> None:
             if result is None:
                 reply(Failed(error))
@@ -328,7 +366,7 @@ class RowComparison:
             rows, following = result
             for row in rows:
                 if row.ballot is None:
-                    self._rows.missing.add(row.row, None)
+                    self._rows.missing.add(row.row, holdings.set_of(row.flags), None)
             control = self._acceptor.control
             fences = control.fences.items() if request.fences else []
             dead, is_swept = control.dead, self._deleted_buckets.is_swept
@@ -342,31 +380,60 @@ class RowComparison:
                 )
             )
 
-        self._reads.submit(partial(_read_page, request), on_read)
+        self._reads.submit(partial(_read_page, request, holdings), on_read)
 
 
-def _read_page(request: Sync, index: IndexReads) -> tuple[list[SyncRow], RowKey | None]:
-    """Reads rows with their bodies until the page is full. The first row is included whatever its size."""
+def _find_unchosen(
+    start: RowKey, index: IndexReads
+) -> tuple[list[RowAt], dict[RowKey, int], RowKey | None]:
+    rows, following = index.find_unchosen(start, _SEARCHED_ROWS)
+    return rows, index.flags_of([one.row for one in rows]), following
+
+
+def _served_partitions(holdings: Holdings, request: Sync) -> set[int]:
+    """Returns the partitions of the requested set whose rows the drive can supply."""
+    places = holdings.of_set(request.set_id, request.start)
+    return {place.partition for place in places if request.is_survey or not place.is_copying}
+
+
+def _read_page(
+    request: Sync, holdings: Holdings, index: IndexReads
+) -> tuple[list[SyncRow], RowKey | None]:
+    """Reads rows with their bodies until the page is full. The first row is included whatever its size.
+
+    Of the rows of other partitions, it reads only the keys and flags.
+    """
+    wanted = set(request.partitions) or _served_partitions(holdings, request)
     rows: list[SyncRow] = []
     cursor, size = request.start, 0
-    while len(rows) < request.limit:
-        asked = min(_ROWS_AT_A_TIME, request.limit - len(rows))
-        heads = index.checked_heads(cursor, request.stop, asked)
-        for key, head in heads:
-            if rows and size >= request.max_bytes:
-                return rows, key
-            row = _sync_row(key, head, index, request.max_bytes - size)
-            size += len(key) + len(row.encoded) + sum(map(len, row.bodies.values())) + 64
-            rows.append(row)
-        if len(heads) < asked:
+    for _ in range(ROWS_PASSED // request.limit + 1):
+        listed = index.scan_flags(cursor, request.stop, request.limit)
+        found = [
+            (key, flags)
+            for key, _, flags in listed
+            if holdings.locate(holdings.set_of(flags), key) in wanted
+        ]
+        for at in range(0, len(found), _ROWS_AT_A_TIME):
+            some = dict(found[at : at + _ROWS_AT_A_TIME])
+            for key, head in sorted(index.heads(list(some)).items()):
+                if len(rows) == request.limit or (rows and size >= request.max_bytes):
+                    return rows, key
+                row = _sync_row(key, some[key], head, index, request.max_bytes - size)
+                size += len(key) + len(row.encoded) + sum(map(len, row.bodies.values())) + 64
+                rows.append(row)
+        if len(listed) < request.limit:
             return rows, None
-        cursor = RowKey(rows[-1].row + b"\0")
+        cursor = RowKey(listed[-1][0] + b"\0")
+        if len(rows) == request.limit:
+            break
     return rows, cursor
 
 
-def _sync_row(key: RowKey, head: HeadRow | None, index: IndexReads, budget_bytes: int) -> SyncRow:
+def _sync_row(
+    key: RowKey, flags: int, head: HeadRow | None, index: IndexReads, budget_bytes: int
+) -> SyncRow:
     if head is None:
-        return SyncRow(key, None, 0, b"", {})
+        return SyncRow(key, None, flags >> TAG_SHIFT << TAG_SHIFT, b"", {})
     bodies: dict[BodyId, bytes] = {}
     for body, rowid in unpack_bodies(head.bodies).items():
         data = index.body(rowid) if budget_bytes > 0 else None

@@ -64,13 +64,9 @@ class DeletedBuckets:
             self._commits.schedule()
 
     def _drop(self, head: HeadRow, parts: Sequence[Part], removed: set[DataId]) -> None:
-        self._rows.reference_checks.on_dead(head.row, parts)
-        batch = self._commits.batch
-        batch.delete_head(head.row)
-        batch.drop_bodies.update(unpack_bodies(head.bodies).values())
-        self._rows.on_deleted(head.row)
+        self._rows.reference_checks.on_dead(head.row, head.flags, parts)
+        self._rows.delete_stored(head)
         self._rows.superseded.discard(removed | {part.data_id for part in parts})
-        self._commits.schedule()
 
 
 def _read_some(

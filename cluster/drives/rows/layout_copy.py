@@ -1,25 +1,36 @@
-"""A drive's durable copy of the layout, and the position and vote that the drive derives from it."""
+"""A drive's durable copy of the layout, and the partitions and votes that the drive derives from it."""
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Collection
+
+import msgspec
 
 from cluster.base.clock import floor_at
-from cluster.base.ids import DriveId
+from cluster.base.ids import DriveId, PartitionId
 from cluster.drives.drive import VOTING, DriveError, DriveState
 from cluster.drives.index.group_commit import GroupCommit
-from cluster.layout.document import LayoutError, decode_layout
-from cluster.register.acceptor import Acceptor, Control
+from cluster.layout.document import Layout, LayoutError, decode_layout
+from cluster.register.acceptor import Acceptor
+from cluster.register.holdings import Holdings, HoldingsRecord
+
+_decoder = msgspec.msgpack.Decoder(HoldingsRecord)
 
 
 class LayoutCopy:
     """The layout stored on one drive. It is committed together with the epoch that the acceptor enforces."""
 
     def __init__(
-        self, control: Control, commits: GroupCommit, on_kept: Callable[[bytes], None]
+        self, drive: DriveId, acceptor: Acceptor, commits: GroupCommit, on_kept: Callable[[], None]
     ) -> None:
-        """`on_kept` is called with each layout at the moment when its epoch takes effect."""
-        self._control, self._commits, self._on_kept = control, commits, on_kept
-        self._newest = control.epoch  # the highest epoch passed to `keep`
+        """Gives the acceptor the holdings of the stored layout. `on_kept` is called when a later one takes effect."""
+        self._drive, self._acceptor, self._control = drive, acceptor, acceptor.control
+        self._commits, self._on_kept = commits, on_kept
+        self._newest = self._control.epoch, self._control.layout  # the last passed to `keep`
+        self._written = acceptor.holdings  # the newest in a batch
+        self._writes = self._applied = 0
+        if self.data:
+            record = _decoder.decode(self._control.holdings) if self._control.holdings else None
+            self._written = Holdings.stored(drive, _read_layout(self.data), record)
+            self._apply(self._written)
 
     @property
     def epoch(self) -> int:
@@ -33,52 +44,60 @@ class LayoutCopy:
 
     async def keep(self, epoch: int, data: bytes) -> None:
         """Stores a layout durably and then puts it into effect. Older layouts are ignored. Raises DriveError."""
-        control, commits = self._control, self._commits
+        control, batch = self._control, self._commits.batch
         if epoch < control.epoch or (epoch == control.epoch and data == control.layout):
             return
-        if epoch < self._newest:
+        if epoch < self._newest[0]:
             return  # a newer layout is being written and must not be overwritten
-        self._newest = epoch
-        commits.batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
+        self._newest = epoch, data
+        batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
+        layout = _read_layout(data)
+        if layout is None:  # the drive holds nothing until its node sends the layout again
+            await self._store(Holdings.stored(self._drive, None, self._written.record))
+            return
         # A forced recovery may have undone the state by which a reference check declared a body to be garbage.
-        with suppress(LayoutError):
-            recovery = decode_layout(data).recovery
-            commits.batch.recheck_garbage |= recovery is not None and recovery.epoch > control.epoch
-        seq = commits.seq
+        batch.recheck_garbage |= (
+            layout.recovery is not None and layout.recovery.epoch > control.epoch
+        )
+        # The drive takes over the promises of those that have handed their positions to it.
+        positions = (one.positions[number] for one, number in layout.positions_of(self._drive))
+        floor_ms = max((one.floor_ms for one in positions if one.drive == self._drive), default=0)
+        if floor_ms and self._acceptor.raise_floor(floor_at(floor_ms)):
+            batch.ctl["gc_floor"] = control.gc_floor.pack()
+        await self._store(self._written.under(self._drive, layout))
+
+    async def finish_cleanup(self, begun: Holdings, deleted: Collection[PartitionId]) -> None:
+        """Records the end of a pass over all rows, after its changes. See Holdings.after_cleanup. Raises DriveError."""
+        await self._store(self._written.after_cleanup(begun, deleted))
+
+    async def _store(self, holdings: Holdings) -> None:
+        commits, (epoch, data) = self._commits, self._newest
+        self._written, self._writes = holdings, self._writes + 1
+        if holdings.record is not None:
+            commits.batch.ctl["holdings"] = msgspec.msgpack.encode(holdings.record)
+        seq, number = commits.seq, self._writes
         commits.schedule()
         if not await commits.committed(seq):
             raise DriveError(f"the layout could not be stored: {commits.failed}")
-        if epoch >= control.epoch:
-            control.epoch, control.layout = epoch, data
-            self._on_kept(data)
+        if number > self._applied:  # the tasks that wait for one batch wake in any order
+            self._applied, self._control.epoch, self._control.layout = number, epoch, data
+            self._apply(holdings)
+            self._on_kept()
+
+    def _apply(self, holdings: Holdings) -> None:
+        acceptor, layout = self._acceptor, holdings.layout
+        acceptor.holdings = holdings
+        if layout is not None:
+            acceptor.is_gc_paused = layout.is_gc_paused
+            if layout.recovery is not None:  # the promises of the lost drives are unknown
+                acceptor.boot_floor = max(acceptor.boot_floor, floor_at(layout.recovery.floor_ms))
 
 
-def adopt_position(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
-    """Sets the acceptor's set, position and vote from an encoded layout. Returns False if the drive has no position.
-
-    A drive without a layout keeps the position for which it was formatted, and votes.
-    """
-    acceptor.voting = not data
-    if not data:
-        return True
+def _read_layout(data: bytes) -> Layout | None:
     try:
-        layout = decode_layout(data)
+        return decode_layout(data)
     except LayoutError:
-        return False  # until its node sends the layout again
-    acceptor.is_gc_paused = layout.is_gc_paused
-    if layout.recovery is not None:  # the promises of the lost drives are unknown
-        acceptor.boot_floor = max(acceptor.boot_floor, floor_at(layout.recovery.floor_ms))
-    for erasure_set in layout.sets:
-        for number, position in enumerate(erasure_set.positions):
-            refs = (position.ref, position.learner, position.previous)
-            if any(ref is not None and ref.drive == drive for ref in refs):
-                acceptor.set_id, acceptor.position = erasure_set.set_id, number
-                # The previous drive of a position must still serve its rows to the drive that replaces it.
-                is_former = position.previous is not None and position.previous.drive == drive
-                counts = position.voting or position.recovery == "refilling"
-                acceptor.voting = is_former or (position.drive == drive and counts)
-                return True
-    return False
+        return None
 
 
 def restart_commits_at(data: bytes, drive: DriveId) -> int:
@@ -87,9 +106,8 @@ def restart_commits_at(data: bytes, drive: DriveId) -> int:
     The number is the time of the forced recovery in microseconds. No drive commits that often, so it exceeds every
     watermark that a peer may still have.
     """
-    try:
-        layout = decode_layout(data)
-    except LayoutError:
+    layout = _read_layout(data)
+    if layout is None:
         return 0
     recovery = layout.recovery
     # A drive that was only rebuilding refills, too. A jump would hide a later rollback of that drive.

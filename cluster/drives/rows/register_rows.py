@@ -10,11 +10,12 @@ from functools import partial
 import trio
 from msgspec.structs import replace
 
+from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import FoundHeads, GroupRead
 from cluster.drives.index.row_cache import Row, RowCache, decode_row
-from cluster.drives.index.rows import HeadRow, pack_bodies
+from cluster.drives.index.rows import HeadRow, pack_bodies, unpack_bodies
 from cluster.drives.rows.bodies import RowBodies
 from cluster.drives.rows.chosen_flags import ChosenFlags
 from cluster.drives.rows.drive_clock import DriveClock
@@ -29,6 +30,7 @@ from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
 from cluster.register.anti_entropy import RowAt
 from cluster.register.changes import DropChanges
 from cluster.register.counts import count_register
+from cluster.register.holdings import Role
 from cluster.register.keys import is_object, owner_row
 from cluster.register.messages import (
     CHANGES,
@@ -72,7 +74,7 @@ class RegisterRows:
         self.ceiling_seq = 0  # the batch that makes the acceptor's ceiling durable
         self.missing = KnownMissingRows()
         self.undecided = UndecidedRows()
-        self.outbox = Outbox(commits, reads, is_empty=not has_changes)
+        self.outbox = Outbox(acceptor, commits, reads, is_empty=not has_changes)
         self.hints = HintedHandoff(commits, reads)
         self.chosen_flags = ChosenFlags(commits)
         self.bodies = RowBodies(commits, reads, self.cache, last=last_body)
@@ -137,11 +139,15 @@ class RegisterRows:
             row = self.cache.get(key)
             if row is None:
                 is_stored = key in rows
-                row = decode_row(rows[key], found.bodies) if is_stored else Row(BOTTOM, {}, 0, 0)
+                row = (
+                    decode_row(rows[key], found.bodies, found.flags.get(key, 0))
+                    if is_stored
+                    else Row(BOTTOM, {}, 0, 0)
+                )
                 self.cache.put(key, row)
                 if row.register is None:
                     self._acceptor.corrupt_bound(key)
-                    self.missing.add(key, None)
+                    self.missing.add(key, self.set_of(row), None)
             for then, _ in waiting:  # an earlier waiter may have evicted or replaced the row
                 then(self.cache.get_or_put_back(key, row))
             if not is_kept:  # not earlier, because all waiters must modify the same cached row
@@ -149,6 +155,10 @@ class RegisterRows:
         if not error and len(rows) < len(wanted):
             self._gaps.find_gap(next(key for key in wanted if key not in rows))
         self._trim()
+
+    def set_of(self, row: Row) -> int:
+        """Returns the set of a row that is stored."""
+        return self._acceptor.holdings.set_of(row.tag)
 
     def read_again(self, key: RowKey) -> None:
         """Rereads a row that appears to be corrupt in the index, and records it as missing if it is."""
@@ -172,7 +182,7 @@ class RegisterRows:
             encoded = encode_state(row.register.state)
             batch.heads[key] = _head_row(key, row.register, encoded, row)
             row.seq = self._commits.seq
-            self.missing.add(key, None)
+            self.missing.add(key, self.set_of(row), None)
             self._commits.schedule()
 
         self.with_row(key, drop, lambda _: None)
@@ -212,13 +222,14 @@ class RegisterRows:
         old = row.register.state if row.register is not None else BOTTOM.state
         register = write.register
         state = register.state
+        row.tag = self._acceptor.holdings.tag_of(write.holding.partition)
         self.bodies.write(row, old, write)
         # If the drive missed intermediate states, only the op ring records the data that they removed.
         row.has_gap = row.has_gap or write.missed
         if write.names_data or state.uploads or old.uploads:
             self._write_dependents(key, row, old, write)
         if is_shared(key):
-            self.reference_checks.on_shared_write(key, old, state)
+            self.reference_checks.on_shared_write(key, write.holding.set_id, old, state)
         row.register, row.seq = register, commits.seq
         if row.has_old_lists and register.chosen:
             self.bodies.drop_old_lists(row, state)
@@ -232,14 +243,13 @@ class RegisterRows:
         if state.changes:
             self.outbox.note_write()
         if register.chosen:
-            if self.outbox.on_chosen is not None:
-                self.outbox.on_chosen(key, register)
+            self.outbox.note_chosen(key, row.tag, register)
             if write.missed:
                 row.closed_uploads += tuple(done.upload_id for done in state.done)
             self.superseded.discard_replaced(key, row, register)
             self.undecided.drop(key)
         else:
-            self.undecided.add(key, register.ballot, trio.current_time())
+            self.undecided.add(key, write.holding.set_id, register.ballot, trio.current_time())
         self.missing.drop_up_to(key, register.ballot)
         self.cache.put_again(key, row, len(encoded) + sum(map(len, row.body_data.values())))
         commits.schedule()
@@ -252,7 +262,7 @@ class RegisterRows:
         if is_object(key):
             self._update_uploads(key, row, old, register.state)
         for part in write.repair:
-            batch.repair[part.data_id, self._acceptor.position] = owner_row(key)
+            batch.repair[part.data_id, write.holding.position] = owner_row(key)
 
     def put_ceiling(self, ceiling_ms: int) -> None:
         """Adds the acceptor's new ceiling to the open batch."""
@@ -286,8 +296,7 @@ class RegisterRows:
         self.missing.drop_up_to(key, register.ballot)
         self.undecided.drop(key)
         self.superseded.discard_replaced(key, row, register)
-        if self.outbox.on_chosen is not None:
-            self.outbox.on_chosen(key, register)
+        self.outbox.note_chosen(key, row.tag, register)
 
     def drop_changes(self, message: DropChanges) -> None:
         """Removes queued changes from rows, which keep their ballots. Nothing waits for this write."""
@@ -309,7 +318,9 @@ class RegisterRows:
             batch.heads[key] = _head_row(key, register, encoded, row)
         else:
             bodies = pack_bodies(row.body_rowids.items())
-            batch.states[key] = HeadRow(key, held.ballot, _flags_of(register), encoded, bodies)
+            batch.states[key] = HeadRow(
+                key, held.ballot, _flags_of(register) | row.tag, encoded, bodies
+            )
         self.chosen_flags.drop(key)
         if not batch.has_deferred:
             self._commits.defer()
@@ -320,6 +331,36 @@ class RegisterRows:
         self.bodies.drop_all(row)
         self.on_deleted(key)
         self._commits.schedule()
+
+    def delete_stored(self, head: HeadRow) -> None:
+        """Like `delete`, for a row that was read from the index, and that no request can change any more."""
+        self._commits.batch.delete_head(head.row)
+        self._commits.batch.drop_bodies.update(unpack_bodies(head.bodies).values())
+        self.on_deleted(head.row)
+        self._commits.schedule()
+
+    def update_tag(self, key: RowKey, row: Row) -> None:
+        """Writes a row again if its set has been split since it was tagged. A corrupt row is tagged by its repair."""
+        holdings, register = self._acceptor.holdings, row.register
+        tag = holdings.tag_of(holdings.locate(self.set_of(row), key))
+        if register is None or register.ballot == BALLOT_ZERO or tag == row.tag:
+            return
+        row.tag, row.flag_seq, batch = tag, self._commits.seq, self._commits.batch
+        batch.heads[key] = _head_row(key, register, encode_state(register.state), row)
+        batch.chosen.discard(key)
+        self.chosen_flags.drop(key)
+        self._commits.schedule()
+
+    def forget_departed(self) -> None:
+        """Empties the queues in memory of rows whose partitions have left the drive."""
+        holdings = self._acceptor.holdings
+
+        def is_needed(set_id: int, key: RowKey) -> bool:
+            place = holdings.find(set_id, key)
+            return place is not None and place.role is not Role.FORMER
+
+        self.missing.keep_only(is_needed)
+        self.undecided.keep_only(is_needed)
 
     def on_deleted(self, key: RowKey) -> None:
         """Updates the cache and the in-memory queues for a row that the open batch deletes."""
@@ -333,7 +374,7 @@ class RegisterRows:
 def _head_row(key: RowKey, register: Register, encoded: bytes, row: Row) -> HeadRow:
     bodies = pack_bodies(row.body_rowids.items()) if row.body_rowids else b""
     counts = count_register(key, register.state)
-    return HeadRow(key, register.ballot, _flags_of(register), encoded, bodies, counts)
+    return HeadRow(key, register.ballot, _flags_of(register) | row.tag, encoded, bodies, counts)
 
 
 def _flags_of(register: Register) -> int:

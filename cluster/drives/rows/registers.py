@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from cluster.base.ids import RowKey
+from cluster.base.ids import DriveId, RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row
@@ -21,7 +21,14 @@ from cluster.drives.rows.listing_pages import ListingPages
 from cluster.drives.rows.queues.repair_queue import RepairQueue
 from cluster.drives.rows.register_rows import LOST, RegisterRows
 from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
-from cluster.register.acceptor import CORRUPT, Acceptor, GivePromise, MarkChosen, WriteRow
+from cluster.register.acceptor import (
+    CORRUPT,
+    REBUILDING,
+    Acceptor,
+    GivePromise,
+    MarkChosen,
+    WriteRow,
+)
 from cluster.register.anti_entropy import (
     DropMissingShards,
     FindLacking,
@@ -30,6 +37,7 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.changes import DropChanges
 from cluster.register.counts import ReadCounts
+from cluster.register.holdings import Holdings, Role
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -59,6 +67,7 @@ class Registers:
 
     def __init__(
         self,
+        drive: DriveId,
         acceptor: Acceptor,
         commits: GroupCommit,
         reads: GroupRead,
@@ -68,7 +77,7 @@ class Registers:
         has_changes: bool,
         steady_ms: Callable[[], int],
         grace_ms: int,
-        on_layout: Callable[[bytes], None],
+        on_layout: Callable[[], None],
         on_write: Callable[[RowKey], None],
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
@@ -94,12 +103,22 @@ class Registers:
             ReadBody: self._read_body,
         }
         self.reference_checks = self.rows.reference_checks
-        self.layout = LayoutCopy(acceptor.control, commits, on_layout)
+        self._on_layout = on_layout
+        self.layout = LayoutCopy(drive, acceptor, commits, self._follow_layout)
         self.sync_checkpoints = SyncCheckpoints(commits, reads)
         self._listings = ListingPages(acceptor, reads, self.rows)
         self._deleted_buckets = DeletedBuckets(acceptor, commits, reads, self.rows)
-        self._repair_queue = RepairQueue(acceptor, commits, reads, self.rows.reply_when_durable)
+        self.repair_queue = RepairQueue(acceptor, commits, reads, self.rows.reply_when_durable)
         self._comparison = RowComparison(self.rows, self._deleted_buckets, acceptor, commits, reads)
+
+    def _follow_layout(self) -> None:
+        self.rows.forget_departed()
+        self._on_layout()
+
+    @property
+    def holdings(self) -> Holdings:
+        """The drive's partitions under the layout that is in effect."""
+        return self._acceptor.holdings
 
     @property
     def is_in_sync(self) -> bool:
@@ -135,7 +154,7 @@ class Registers:
         elif isinstance(request, Fence):
             self._fence(request, reply)
         elif isinstance(request, ListMissingShards | FindLacking | DropMissingShards | ListChecks):
-            self._repair_queue.handle(request, reply)
+            self.repair_queue.handle(request, reply)
         else:
             self._comparison.handle(request, reply)
 
@@ -163,7 +182,7 @@ class Registers:
         self.rows.bodies.read(request.row, row, request.body, on_read)
 
     def _query(self, request: Query, reply: ReplyTo, row: Row) -> None:
-        refusal = self._acceptor.check_request(request.row, request.epoch, request.bucket_epoch)
+        refusal = self._acceptor.check_request(request)
         if refusal is not None:
             reply(refusal)
             return
@@ -212,17 +231,27 @@ class Registers:
             reply(decision)
             return
         seq = max(row.seq, self._commits.durable)
-        vote = Accepted(seq) if self._acceptor.voting else NotVoting("the drive is rebuilding")
-        self.rows.reply_when_durable(seq, reply, vote)
+        holdings = self._acceptor.holdings
+        place = (
+            decision.holding
+            if isinstance(decision, WriteRow)
+            else holdings.find(request.set_id, request.row)
+        )
+        counts = place is not None and place.role is not Role.REBUILDING
+        self.rows.reply_when_durable(seq, reply, Accepted(seq) if counts else REBUILDING)
         self._commits.launch_early()
 
     def _learn(self, request: Learn, reply: ReplyTo, row: Row) -> None:
+        place = self._acceptor.holdings.find(request.set_id, request.row)
+        if place is None:
+            reply(Done())
+            return
         held = CORRUPT if row.register is None else row.register
         decision = self._acceptor.learn(request, held)
         if isinstance(decision, MarkChosen):
             self.rows.mark_chosen(request.row, row, decision)
         elif row.register is not None and self._acceptor.misses(request, held):
-            self.rows.missing.add(request.row, request.ballot)
+            self.rows.missing.add(request.row, place.set_id, request.ballot)
         if request.acceptors != -1:
             self._keep_hints(request, row.register)
         reply(Done())

@@ -4,7 +4,8 @@ A small shard is stored once its row is durable. A file is durable by itself, an
 """
 
 import sys
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
 from typing import TypeAlias, TypeVar
 
 import trio
@@ -16,6 +17,7 @@ from cluster.drives.drive import SHARD_MISSING, Backlog, DriveError
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import NOT_STAGED, IndexReads, ShardRow
+from cluster.drives.rows.partition_cleanup import PartitionCleanup
 from cluster.drives.rows.queues.repair_queue import measure_backlog
 from cluster.drives.rows.registers import Registers
 from cluster.erasure.shard_format import ShardHeader
@@ -50,6 +52,7 @@ class ShardRows:
         self._no_garbage = KnownEmpty(commits)
         self._removing: set[ShardKey] = set()
         self.on_damage: Callable[[str], None] = lambda _: None  # gets why a shard was unreadable
+        self.cleanup = PartitionCleanup(registers, commits, reads)
         self._deferred_seq = 0  # the last batch with a deferred row
 
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:
@@ -135,17 +138,16 @@ class ShardRows:
         if self._commits.failed or shard in self._removing:
             return
         if reason == SHARD_MISSING:
-            self.add_lacking({header.data_id: header.owner}, header.position)
+            self.add_lacking(header.data_id, header.owner, header.position)
         else:
             _DAMAGED.add()
             self.on_damage(reason)
             self._commits.batch.heal[shard] = (header.owner, reason)
             self._commits.schedule()
 
-    def add_lacking(self, owners: Mapping[DataId, RowKey], position: int) -> None:
-        """Queues the shards of these bodies for repair, except those that are present when the batch is committed."""
-        for data_id, owner in owners.items():
-            self._commits.batch.repair[data_id, position] = owner
+    def add_lacking(self, data_id: DataId, owner: RowKey, position: int) -> None:
+        """Queues a shard for repair, unless it is present when the batch is committed."""
+        self._commits.batch.repair[data_id, position] = owner
         self._commits.schedule()
 
     async def count_missing_shards(self, without: Collection[DataId]) -> tuple[int, Backlog]:
@@ -166,7 +168,9 @@ class ShardRows:
         *,
         early_ms: int = 0,
     ) -> float | None:
-        """Removes some rows of deleted buckets, and up to `limit` garbage bodies that are due within `early_ms`.
+        """Removes up to `limit` garbage bodies that are due within `early_ms`, and some other data that is not needed.
+
+        That is the rows of deleted buckets, and the rows and shards of partitions that have left the drive.
 
         `unlink` is called to remove the shard files before their rows are deleted. Errors from it propagate.
 
@@ -177,12 +181,14 @@ class ShardRows:
             DriveError: The index could not be read or written.
         """
         is_more = await self._registers.sweep()
+        is_more |= await self.cleanup.step(partial(self._remove, unlink=unlink))
         if self._registers.is_gc_paused:
-            return None
+            return 0.0 if is_more else None
         now = self._registers.clock.now_ms() + early_ms
         found = [] if self._no_garbage.is_known else await self._find_garbage(now, limit)
         if found:
-            await self._remove([(d, shards) for d, _, shards in found], unlink)
+            shards = [shard for _, _, some in found for shard in some]
+            await self._remove(shards, unlink, bodies=[data_id for data_id, _, _ in found])
         if len(found) == limit:
             return (now - found[-1][1]) / 1000
         return 0.0 if is_more else None
@@ -199,25 +205,26 @@ class ShardRows:
 
     async def _remove(
         self,
-        due: Sequence[tuple[DataId, Sequence[ShardRow]]],
+        shards: Sequence[ShardRow],
         unlink: Callable[[Sequence[ShardKey]], Awaitable[None]],
+        bodies: Sequence[DataId] = (),
     ) -> None:
-        removing = {(d, s.position) for d, shards in due for s in shards}
+        """Removes shards, and the garbage entries, repairs and reference checks of `bodies`."""
+        removing = {(shard.data_id, shard.position) for shard in shards}
         self._removing |= removing
         try:
-            await unlink([(d, s.position) for d, shards in due for s in shards if s.body is None])
+            await unlink([(one.data_id, one.position) for one in shards if one.body is None])
         except BaseException:
             self._removing -= removing
             raise
         batch = self._commits.batch
-        for data_id, shards in due:
-            batch.drop_garbage.append(data_id)
-            for shard in shards:
-                _COLLECTED.add(shard.payload_bytes)
-                batch.drop_shards.append((data_id, shard.position))
-                batch.heal[data_id, shard.position] = None
-                if shard.body is not None:
-                    batch.drop_bodies.add(shard.body)
+        batch.drop_garbage += bodies
+        for shard in shards:
+            _COLLECTED.add(shard.payload_bytes)
+            batch.drop_shards.append((shard.data_id, shard.position))
+            batch.heal[shard.data_id, shard.position] = None
+            if shard.body is not None:
+                batch.drop_bodies.add(shard.body)
         seq = self._commits.seq
         self._commits.schedule()
         self._commits.when_durable(seq, lambda _: self._removing.difference_update(removing))

@@ -1,4 +1,6 @@
-"""Copies all rows of a set to a new drive, so that the drive can vote.
+"""Copies all rows of some partitions to a new drive, so that the drive can vote in them.
+
+The partitions of a set that the drive got in one epoch are copied together, in one pass over each source.
 
 A rebuilding drive starts empty, and its predecessor may have helped to choose a value. For every row, the new drive
 therefore takes the state with the highest ballot, chosen or not, from a read quorum of the other drives. Every accept
@@ -15,7 +17,7 @@ a value that the new drive helps to choose at a lower ballot. Any Qw drives incl
 ballot, so a floor at the ceilings of Qw drives makes the new drive refuse the lower ballot.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice
 
 import attrs
@@ -34,15 +36,31 @@ _RECENT_KEPT = 8192  # rows; more than one page from each source
 
 @attrs.define
 class SyncProgress:
-    """The progress of a full sync. The first three fields survive a restart in a SyncCheckpoint."""
+    """The progress of a full sync. The first four fields survive a restart in a SyncCheckpoint."""
 
     since: int  # the epoch in which the drive got its position
     cursors: dict[DriveId, RowKey] = attrs.field(factory=dict)  # by source: start of the next page
     synced: set[DriveId] = attrs.field(factory=set)  # sources that have been copied completely
+    voted: dict[DriveId, int] = attrs.field(factory=dict)  # see `request_from`
+    partitions: dict[DriveId, tuple[int, ...]] = attrs.field(
+        factory=dict
+    )  # by source; by default all that it has
+    masks: Mapping[int, int] | None = None  # those of the layout in which `partitions` were named
     floor: Ballot = BALLOT_ZERO  # the highest floor given to the drive
     pages: int = 0  # copied by this process
     # The most recently copied rows, each with its ballot and its CHOSEN flag.
     recent: dict[RowKey, tuple[bytes, int]] = attrs.field(factory=dict)
+
+    def request_from(self, source: DriveId, partitions: Sequence[int], vote_since: int) -> None:
+        """Sets the partitions that are copied from a source, in the last of which it began to vote at `vote_since`.
+
+        If it has begun to vote in another one, the pages that were copied lack that one's rows, so it starts again.
+        """
+        if vote_since > self.voted.setdefault(source, vote_since):
+            self.voted[source] = vote_since
+            self.cursors.pop(source, None)
+            self.synced.discard(source)
+        self.partitions[source] = tuple(partitions)
 
     def was_copied(self, row: SyncRow) -> bool:
         """Returns whether this state, or a newer one, was recently copied from another source."""
@@ -67,9 +85,8 @@ async def sync(
 ) -> None:
     """Copies at most `pages` pages to the drive, and adds the sources that are finished to `progress.synced`.
 
-    The sources are the other voting drives of the set and the position's previous drive. They advance together, so that
-    a row that is the same on all of them is copied only once. The drive may vote once it has the rows of Qr sources,
-    and the ceilings of Qw sources or of all that are not permanently gone.
+    The sources are the other voting drives of the partitions and the position's previous drive. They advance together,
+    so that a row that is the same on all of them is copied only once. In a handover, the old drive is the only source.
     """
     start, _ = span_of(copier.set_id)
     left = [source for source in sources if source.drive_id not in progress.synced]
@@ -127,12 +144,15 @@ async def _read_page(
     if epoch < progress.since:
         # A source in an older epoch could still accept states that this page would not show.
         return None
+    if progress.masks not in (None, copier.table.layout().masks):
+        return None  # after a split, the same ids stand for fewer rows
     missing = await copier.missing_rows(drive, 0)
     if missing is None:
         return None
     request = Sync(
         start=start, stop=stop, limit=limit or settings.rows, max_bytes=settings.page_bytes,
-        epoch=epoch, fences=fences,
+        epoch=epoch, fences=fences, set_id=copier.set_id,
+        partitions=progress.partitions.get(source.drive_id, ()),
     )  # fmt: skip
     page = await copier.ask(source, request)
     return (page, missing.version, epoch) if isinstance(page, SyncPage) else None
@@ -175,7 +195,7 @@ async def _copy_row(
         if row.ballot is None:
             await copier.repair(source, row.row)
         else:
-            message = make_install(row, version, epoch)
+            message = make_install(row, copier.set_id, version, epoch)
             if message is None:
                 return False  # the source's state cannot be decoded
             if await copier.install(drive, message):

@@ -8,10 +8,12 @@ from collections.abc import Sequence
 
 import msgspec
 
+from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import span_of
+from cluster.layout.document import SYSTEM
 from cluster.register.anti_entropy import (
     DropHints,
     GetBallots,
@@ -65,35 +67,82 @@ async def deliver_hints(
     `cursors` holds this drive's position in each peer's hints, and wraps around after the last page. Together, the
     hints of n - Qw + 1 peers cover every missed row that was learned as chosen.
     """
-    members = copier.table.members_of(copier.set_id)
-    position = next(
-        (i for i, one in enumerate(members.drives) if one.drive_id == drive.drive_id), None
-    )
-    if position is None:
-        return DeliveredHints()
-    epoch, places = members.epoch, len(members.drives)
-    lacked = dropped = 0
-    limit, (start, stop) = copier.settings.rows, span_of(copier.set_id)
-    afters = [cursors.get(peer.drive_id, start) for peer in peers]
-    # Most cursors are at the start. Peers with the same cursor share one message, which is sent only once per node.
-    questions = {
-        after: ListHints(position=position, after=after, stop=stop, limit=limit, epoch=epoch)
-        for after in afters
-    }
-    pages = await copier.ask_each([(p, questions[a]) for p, a in zip(peers, afters, strict=True)])
-    for peer, page in zip(peers, pages, strict=True):
-        if not isinstance(page, RowPage):
+    epoch, lacked, dropped = copier.epoch, 0, 0
+    start, _ = span_of(copier.set_id)
+    afters = [(peer, cursors.get(peer.drive_id, start)) for peer in peers]
+    for peer, page in zip(peers, await list_hints(copier, drive.drive_id, afters), strict=True):
+        if page is None:
             continue
         has = await held_by(copier, drive, page.rows, epoch)
         if has is None:
             break  # the drive does not answer
         lacked += len(page.rows) - len(has)
-        if has:
-            drop = DropHints(position=position, places=places, rows=has, epoch=epoch)
+        for drop in _plan_drops(copier, drive.drive_id, has, epoch):
             if isinstance(await copier.ask(peer, drop), Done):
-                dropped += len(has)
+                dropped += len(drop.rows)
         cursors[peer.drive_id] = page.next or start
     return DeliveredHints(lacked, dropped)
+
+
+async def list_hints(
+    copier: Copier, drive: DriveId, afters: Sequence[tuple[Drive, RowKey]]
+) -> list[RowPage | None]:
+    """Returns from each peer the next page of the rows that a drive has missed, or None if it does not respond."""
+    partitions, (_, stop) = copier.partitions_of(drive), span_of(copier.set_id)
+    members = copier.table.members_of(partitions[0]).drives if partitions else ()
+    position = next((at for at, one in enumerate(members) if one.drive_id == drive), None)
+    if position is None:
+        return [RowPage([], None)] * len(afters)
+    # Most cursors are at the start. Peers with the same cursor share one message, which is sent only once per node.
+    questions = {
+        after: ListHints(
+            position=position, after=after, stop=stop, limit=copier.settings.rows, epoch=copier.epoch,
+            set_id=copier.set_id, drive=b"" if copier.set_id == SYSTEM else drive,
+        )
+        for _, after in afters
+    }  # fmt: skip
+    pages = await copier.ask_each([(peer, questions[after]) for peer, after in afters])
+    return [page if isinstance(page, RowPage) else None for page in pages]
+
+
+async def find_missed_rows(
+    copier: Copier, drive: Drive, peers: Sequence[Drive], ignored: range = range(0)
+) -> Sequence[RowKey]:
+    """Returns some rows that a drive lacks according to the hints of its peers, or none if it has them all.
+
+    Writes whose hybrid time in milliseconds is in `ignored` do not count. Raises UnavailableError if a drive does not
+    respond.
+    """
+    cursors = [(peer, span_of(copier.set_id)[0]) for peer in peers]
+    while cursors:
+        epoch, asked, cursors = copier.epoch, cursors, []
+        pages = await list_hints(copier, drive.drive_id, asked)
+        for (peer, _), page in zip(asked, pages, strict=True):
+            if page is None:
+                raise UnavailableError(f"drive {peer.drive_id.hex()[:8]} does not answer")
+            missed = [row for row in page.rows if row.ballot.hlc not in ignored]
+            if lacking := set(missed).difference(await held_by(copier, drive, missed, epoch) or ()):
+                return [one.row for one in lacking]
+            if page.next is not None:
+                cursors.append((peer, page.next))
+    return ()
+
+
+def _plan_drops(
+    copier: Copier, drive: DriveId, rows: Sequence[RowAt], epoch: int
+) -> list[DropHints]:
+    """Returns the requests that drop a drive's hints. Those of a position that it is handing over are its learner's."""
+    by_position: dict[tuple[int, int], list[RowAt]] = {}
+    for row in rows:
+        members = copier.table.members_of(copier.locate(row.row))
+        places = len(members.drives) - (members.handover is not None)
+        for position, one in enumerate(members.drives[:places]):
+            if one.drive_id == drive and position != members.handover:
+                by_position.setdefault((position, places), []).append(row)
+    return [
+        DropHints(position=position, places=places, rows=some, epoch=epoch)
+        for (position, places), some in by_position.items()
+    ]
 
 
 async def held_by(
@@ -102,7 +151,7 @@ async def held_by(
     """Returns the rows that the drive holds at the same or a higher ballot, or None if it does not respond."""
     if not rows:
         return []
-    held = await copier.ask(drive, GetBallots(rows=rows, epoch=epoch))
+    held = await copier.ask(drive, GetBallots(rows=rows, epoch=epoch, set_id=copier.set_id))
     if not isinstance(held, HeldBallots) or len(held.ballots) != len(rows):
         return None
     answers = zip(rows, held.ballots, strict=True)

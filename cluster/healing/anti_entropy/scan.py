@@ -1,6 +1,6 @@
-"""The anti-entropy scan, which compares the rows of a drive, page by page, with the other drives of its set.
+"""The anti-entropy scan, which compares the rows of a drive, page by page, with the other drives that hold them.
 
-It handles three kinds of rows:
+One pass serves all partitions of a set. It handles three kinds of rows:
 
 - Chosen rows. A drive that lacks one adds it to its list of missing rows (see missing_rows.py).
 - Old tombstones, which are purged from all drives once all of them hold them (I9).
@@ -10,20 +10,23 @@ The scan speeds up when it finds work (see schedule.py). A row can be missed wit
 was unreachable, so the scan also speeds up after each outage and while a drive of the set is out of service.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
 
 import msgspec
 import trio
 
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError
-from cluster.base.ids import DriveId, RowKey
+from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import ANSWERING, VOTING, Drive
 from cluster.healing.anti_entropy.schedule import ScanSchedule
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref, is_settled, span_of
 from cluster.layout.document import SYSTEM, Layout
+from cluster.metadata.fan_out import group_by_drives
 from cluster.metadata.table import RegisterRef
 from cluster.register.anti_entropy import (
     DropUnneeded,
@@ -51,6 +54,14 @@ class ScannedPage(msgspec.Struct, frozen=True):
     next: RowKey | None = None  # start of the next page, or None to start a new pass
 
 
+class HeldRow(NamedTuple):
+    """The ballot at which a drive holds a row. It is None if the row is corrupt, or the drive has not responded."""
+
+    drive: Drive
+    row: RowAt
+    held: Ballot | None
+
+
 class AntiEntropyScan:
     """The scan of one set's rows on one drive."""
 
@@ -64,9 +75,18 @@ class AntiEntropyScan:
         self._cursors: dict[RowKind, RowKey | None] = {}
 
     async def step(
-        self, copier: Copier, drive: Drive, layout: Layout, purge_after_ms: int
+        self,
+        copier: Copier,
+        drive: Drive,
+        layout: Layout,
+        purge_after_ms: int,
+        leads: Collection[PartitionId],
     ) -> float:
-        """Scans one page of each kind of row that is due. Returns the seconds until the next page is due."""
+        """Scans one page of each kind of row that is due. Returns the seconds until the next page is due.
+
+        The drive purges the tombstones of the partitions in `leads`. In the others it waits twice as long, and so only
+        finishes purges that did not reach every drive.
+        """
 
         async def work(kind: RowKind, start: RowKey | None) -> ScannedPage:
             if kind is RowKind.CHOSEN:
@@ -74,11 +94,13 @@ class AntiEntropyScan:
             if layout.is_gc_paused:
                 return ScannedPage()
             if kind is RowKind.TOMBSTONE:
-                return await purge(copier, layout, drive, start, after_ms=purge_after_ms)
+                return await purge(
+                    copier, layout, drive, start, after_ms=purge_after_ms, leads=leads
+                )
             return await drop_closed_parts(copier, drive, start)
 
         before, self._outages = self._outages, self._count_outages()
-        members = copier.table.members_of(copier.set_id).drives
+        members = copier.peers_of(drive.drive_id)
         if self._outages != before or any(one.state not in VOTING for one in members):
             for schedule in self._schedules.values():
                 schedule.hurry()
@@ -110,47 +132,56 @@ async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) 
     page = await _list_rows(copier, own, RowKind.CHOSEN, start)
     if page is None:
         return ScannedPage(next=start)
-    members = copier.table.members_of(copier.set_id)
-    others = [d for d in members.drives if d.drive_id != own.drive_id and d.state in VOTING]
-    answers = await _ask_ballots(copier, others, page.rows, members.epoch)
-    lacking = find_missing(page.rows, [held for held in answers if held is not None])
-    return ScannedPage(len(lacking), page.next)
+    answers = await _ask_ballots(
+        copier, page.rows, lambda drive: drive.drive_id != own.drive_id and drive.state in VOTING
+    )
+    return ScannedPage(len(find_missing(answers)), page.next)
 
 
 async def purge(
-    copier: Copier, layout: Layout, own: Drive, start: RowKey | None = None, *, after_ms: int
+    copier: Copier,
+    layout: Layout,
+    own: Drive,
+    start: RowKey | None = None,
+    *,
+    after_ms: int,
+    leads: Collection[PartitionId] | None = None,
 ) -> ScannedPage:
-    """Purges one drive's next page of old tombstones from all n drives of the set, which must all respond (I9).
+    """Purges one drive's next page of old tombstones from all n drives of their partitions, which must respond (I9).
 
     If a drive lacks a tombstone, the tombstone is copied to it and purged in a later round. Such a drive may still hold
-    the deleted state, or an earlier purge may have reached only some drives.
+    the deleted state, or an earlier purge may have reached only some drives. See AntiEntropyScan.step for `leads`.
     """
-    members = copier.table.members_of(copier.set_id)
-    if layout.epoch != members.epoch or not is_settled(layout, copier.set_id):
+    now_ms, members_of = copier.table.clock.tick().hlc, copier.table.members_of
+    # A drive may be away for months.
+    before_ms = {
+        one: now_ms - after_ms * (1 if leads is None or one in leads else 2)
+        for one in copier.partitions_of(own.drive_id)
+        if layout.epoch == copier.epoch and is_settled(layout, one)
+        if all(drive.state in ANSWERING for drive in members_of(one).drives)
+    }
+    page = before_ms and await _list_rows(
+        copier, own, RowKind.TOMBSTONE, start, before_ms=max(before_ms.values())
+    )
+    if not page or layout.epoch != copier.epoch:
         return ScannedPage(next=start)
-    if any(drive.state not in ANSWERING for drive in members.drives):
-        return ScannedPage(next=start)  # a drive may be away for months
-    before_ms = copier.table.clock.tick().hlc - after_ms
-    page = await _list_rows(copier, own, RowKind.TOMBSTONE, start, before_ms=before_ms)
-    if page is None:
-        return ScannedPage(next=start)
-    answers = await _ask_ballots(copier, members.drives, page.rows, members.epoch)
-    held = [one for one in answers if one is not None]
-    if len(held) < len(answers):
-        return ScannedPage(next=page.next)
-    missing = find_missing(page.rows, held)
+    rows = [one for one in page.rows if one.ballot.hlc < before_ms.get(copier.locate(one.row), 0)]
+    answers = await _ask_ballots(copier, rows)
+    missing = find_missing(answers)
 
-    async def copy(target: tuple[int, RowKey]) -> bool:
-        drive, row = target
-        return await copier.copy_from(own, members.drives[drive], row)
+    async def copy(target: tuple[Drive, RowKey]) -> bool:
+        return await copier.copy_from(own, *target)
 
     await for_each(missing, copier.settings.at_once, copy)
-    ready = held_by_all(page.rows, held)
-    if ready:
-        request = Purge(rows=ready, epoch=members.epoch)
-        replies = await copier.ask_each([(drive, request) for drive in members.drives])
-        if not all(isinstance(reply, Done) for reply in replies):
-            ready = []
+    ready = held_by_all(rows, answers) if layout.epoch == copier.epoch else []
+    requests = [
+        (drive, request)
+        for drives, some in group_by_drives(copier.table, copier.set_id, ready)
+        for request in [Purge(rows=some, epoch=layout.epoch, set_id=copier.set_id)]
+        for drive in drives
+    ]
+    if not all(isinstance(reply, Done) for reply in await copier.ask_each(requests)):
+        ready = []
     return ScannedPage(len(ready) + len(missing), page.next)
 
 
@@ -200,59 +231,57 @@ async def _drop_on_others(
 ) -> None:
     """Drops part rows from each other drive that holds a chosen state of their key at `closed_at` or later."""
 
-    async def drop(drive: Drive) -> bool:
-        queries = [
-            (drive, Query(row=owner, epoch=copier.epoch, bucket_epoch=ANY_EPOCH))
-            for owner in closed_at
-        ]
+    async def drop(held: tuple[Drive, Sequence[RowAt]]) -> bool:
+        drive, its_parts = held
+        owners = list(dict.fromkeys(owner_row(part.row) for part in its_parts))
+        values = await copier.ask_each([(drive, _query(copier, owner)) for owner in owners])
         known = {
             owner
-            for owner, value in zip(closed_at, await copier.ask_each(queries), strict=True)
+            for owner, value in zip(owners, values, strict=True)
             if isinstance(value, Value)
             and (value.register.chosen or value.register == BOTTOM)
             and value.register.ballot >= closed_at[owner]
         }
-        if rows := [part for part in parts if owner_row(part.row) in known]:
+        if rows := [part for part in its_parts if owner_row(part.row) in known]:
             await copier.ask(drive, DropUnneeded(rows=rows, epoch=copier.epoch))
         return True
 
-    members = copier.table.members_of(copier.set_id).drives
-    others = [one for one in members if one.drive_id != own.drive_id and one.state in VOTING]
+    others = [
+        (drive, some)
+        for drives, some in group_by_drives(copier.table, copier.set_id, parts, only_voters=True)
+        for drive in drives
+        if drive.drive_id != own.drive_id and drive.state in VOTING
+    ]
     await for_each(others, copier.settings.at_once, drop)
+
+
+def _query(copier: Copier, row: RowKey) -> Query:
+    return Query(row=row, epoch=copier.epoch, bucket_epoch=ANY_EPOCH, set_id=copier.set_id)
 
 
 async def _knows_chosen(copier: Copier, drive: Drive, ref: RegisterRef, chosen: Ballot) -> bool:
     """Returns whether the drive knows that its state is chosen. If not, sends it LEARN for the next round."""
-    query = Query(row=ref.row, epoch=copier.epoch, bucket_epoch=ref.bucket_epoch)
-    value = await copier.ask(drive, query)
+    value = await copier.ask(drive, _query(copier, ref.row))
     if not isinstance(value, Value):
         return False
     if value.register.chosen or value.register == BOTTOM:
         return True
-    await copier.ask(drive, Learn(row=ref.row, ballot=chosen))
+    await copier.ask(drive, Learn(row=ref.row, ballot=chosen, set_id=ref.set_id))
     return False
 
 
-def held_by_all(named: Sequence[RowAt], answers: Sequence[HeldBallots]) -> list[RowAt]:
-    """Returns the rows that every drive holds at the same or a higher ballot. A corrupt copy does not count."""
-    return [
-        row
-        for index, row in enumerate(named)
-        if all(
-            (ballot := held.ballots[index]) is not None and ballot >= row.ballot for held in answers
-        )
-    ]
+def held_by_all(named: Sequence[RowAt], answers: Sequence[HeldRow]) -> list[RowAt]:
+    """Returns the rows that every asked drive holds at the same or a higher ballot. A corrupt copy does not count."""
+    lacking = {one.row for one in answers if one.held is None or one.held < one.row.ballot}
+    return [row for row in named if row not in lacking]
 
 
-def find_missing(
-    named: Sequence[RowAt], answers: Sequence[HeldBallots]
-) -> list[tuple[int, RowKey]]:
-    """Returns (drive index, row) for each row that a drive lacks or holds at a lower ballot."""
+def find_missing(answers: Sequence[HeldRow]) -> list[tuple[Drive, RowKey]]:
+    """Returns each row, with its drive, that a drive lacks or holds at a lower ballot."""
     return [
-        (drive, row.row)
-        for drive, held in enumerate(answers)
-        for row, ballot in zip(named, held.ballots, strict=True)
-        if ballot is not None and ballot < row.ballot
+        (one.drive, one.row.row)
+        for one in answers
+        if one.held is not None and one.held < one.row.ballot
     ]
 
 
@@ -263,23 +292,27 @@ async def _list_rows(
     first, stop = span_of(copier.set_id)
     request = ListRows(
         kind=kind, start=first if start is None else start, stop=stop, before_ms=before_ms,
-        limit=copier.settings.rows, epoch=copier.epoch,
+        limit=copier.settings.rows, epoch=copier.epoch, set_id=copier.set_id,
     )  # fmt: skip
     page = await copier.ask(own, request)
     return page if isinstance(page, RowPage) else None
 
 
 async def _ask_ballots(
-    copier: Copier, drives: Sequence[Drive], rows: Sequence[RowAt], epoch: int
-) -> list[HeldBallots | None]:
-    """Returns each drive's ballots of these rows, or None for a drive that does not respond.
-
-    As a side effect, each drive records the rows that it lacks.
-    """
-    if not rows:
-        return [HeldBallots([], 0)] * len(drives)
-    request = GetBallots(rows=rows, epoch=epoch)
-    return [
-        held if isinstance(held, HeldBallots) and len(held.ballots) == len(rows) else None
-        for held in await copier.ask_each([(drive, request) for drive in drives])
+    copier: Copier, rows: Sequence[RowAt], is_asked: Callable[[Drive], bool] = lambda _: True
+) -> list[HeldRow]:
+    """Asks each voting drive once for its ballots of these rows. As a side effect, it records those that it lacks."""
+    questions = [
+        (drive, request)
+        for drives, some in group_by_drives(copier.table, copier.set_id, rows, only_voters=True)
+        for request in [GetBallots(rows=some, epoch=copier.epoch, set_id=copier.set_id)]
+        for drive in drives
+        if is_asked(drive)
     ]
+    answers: list[HeldRow] = []
+    for (drive, request), reply in zip(questions, await copier.ask_each(questions), strict=True):
+        ballots: Sequence[Ballot | None] = [None] * len(request.rows)
+        if isinstance(reply, HeldBallots) and len(reply.ballots) == len(ballots):
+            ballots = reply.ballots
+        answers += map(partial(HeldRow, drive), request.rows, ballots)
+    return answers

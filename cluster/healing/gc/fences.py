@@ -4,8 +4,8 @@ The coordinator that deletes a bucket notifies the drives only once. If it dies 
 bucket is gone. The bucket then has a fence but no record. `mark_deleted_buckets` detects this, so that the drives can
 drop the bucket's rows and shards.
 
-`drop_fences` removes a bucket's fences once no drive of the set has any of its data. Otherwise fences would accumulate
-with every deletion. Before that, every drive must refuse coordinators that looked the bucket up earlier (see
+`drop_fences` removes a bucket's fences once no drive has any of its data. Otherwise fences would accumulate with every
+deletion. Before that, every drive must refuse coordinators that looked the bucket up earlier (see
 cluster.register.eras), and every ballot that may have been promised for one of the bucket's rows. Drives promise
 nothing for a dead bucket, so no such ballot exceeds the ceilings that they had when all of them knew it was dead.
 """
@@ -18,11 +18,13 @@ from cluster.base.clock import floor_at
 from cluster.base.ids import BucketId
 from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier
-from cluster.healing.settings import is_settled, span_of
-from cluster.layout.document import Layout
+from cluster.healing.settings import is_settled
+from cluster.layout.document import DriveRef, Layout
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.buckets.records import begin_era
 from cluster.register.anti_entropy import BucketFence, DropFences, RaiseFloor, Sync, SyncPage
 from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
+from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import Done, Fence, Request
 
 _BUCKETS_AT_A_TIME = 10_000  # the limit for one message
@@ -56,31 +58,50 @@ async def mark_deleted_buckets(
 
 
 class VanishedBuckets(msgspec.Struct, frozen=True):
-    """Deleted buckets without data on any drive of a set, and the highest ceiling of these drives at that time."""
+    """Deleted buckets without data on any drive of a group, and the highest ceiling of these drives at that time."""
 
     buckets: frozenset[BucketId] = frozenset()
     ceiling_ms: int = 0
 
 
-async def find_vanished_buckets(copier: Copier, layout: Layout) -> VanishedBuckets:
-    """Finds deleted buckets without data. All drives must respond, because an absent one could bring rows back."""
-    members = copier.table.members_of(copier.set_id)
-    if layout.epoch != members.epoch or not is_settled(layout, copier.set_id):
+def group_drives(layout: Layout) -> list[list[DriveRef]]:
+    """Returns the groups of drives that must drop a fence together, because they copy fences from each other.
+
+    A fence belongs to a drive, whatever its partitions, so a group consists of all partitions that share drives.
+    """
+    groups: list[dict[DriveRef, None]] = []
+    for partition in layout.partitions:
+        refs = dict.fromkeys(position.ref for position in partition.positions)
+        joined = [group for group in groups if not group.keys().isdisjoint(refs)]
+        for other in (*joined[1:], refs) if joined else ():
+            joined[0] |= other
+        groups = [group for group in groups if all(group is not one for one in joined[1:])]
+        if not joined:
+            groups.append(refs)
+    return [list(group) for group in groups]
+
+
+async def find_vanished_buckets(
+    copier: Copier, layout: Layout, drives: Sequence[Drive]
+) -> VanishedBuckets:
+    """Finds deleted buckets without data in a group. All drives must respond: an absent one could bring rows back."""
+    partitions = {one.id for drive in drives for one, _ in layout.positions_of(drive.drive_id)}
+    if layout.epoch != copier.epoch or not all(is_settled(layout, one) for one in partitions):
         return VanishedBuckets()
-    pages = [page for page in await _pages_of(copier, members.drives) if page is not None]
-    if len(pages) < len(members.drives):
+    pages = [page for page in await _pages_of(copier, drives) if page is not None]
+    if len(pages) < len(drives):
         return VanishedBuckets()
     swept = [frozenset(f.bucket for f in page.fences if f.is_swept) for page in pages]
     return VanishedBuckets(frozenset.intersection(*swept), max(page.ceiling_ms for page in pages))
 
 
-async def drop_fences(copier: Copier, vanished: VanishedBuckets) -> bool:
-    """Drops the fences of these buckets from all drives of the set. Raises ClusterError.
+async def drop_fences(copier: Copier, drives: Sequence[Drive], vanished: VanishedBuckets) -> bool:
+    """Drops the fences of these buckets from all drives of a group. Raises ClusterError.
 
     Returns False if some drives still have them, which is harmless.
     """
     era = await begin_era(copier.table)
-    epoch, drives = copier.epoch, copier.table.members_of(copier.set_id).drives
+    epoch = copier.epoch
     steps: tuple[Request, ...] = (
         Fence(bucket=EVERY_BUCKET, bucket_epoch=pack_bucket_epoch(era, 0)),
         RaiseFloor(floor=floor_at(vanished.ceiling_ms), epoch=epoch),
@@ -102,8 +123,10 @@ async def read_fences(
 
 
 async def _pages_of(copier: Copier, drives: Sequence[Drive]) -> list[SyncPage | None]:
-    start, stop = span_of(copier.set_id)
-    request = Sync(start=start, stop=stop, limit=1, max_bytes=1, epoch=copier.epoch, fences=True)
+    request = Sync(
+        start=AFTER_SYSTEM, stop=AFTER_SYSTEM, limit=1, max_bytes=1, epoch=copier.epoch, fences=True,
+        is_survey=copier.table.layout().feature_level >= SECOND_LEVEL,  # the drives may have different sets
+    )  # fmt: skip
     pages = await copier.ask_each([(drive, request) for drive in drives])
     return [page if isinstance(page, SyncPage) else None for page in pages]
 

@@ -85,9 +85,9 @@ async def _collect_fences(
 ) -> tuple[dict[BucketId, int], set[BucketId]]:
     """Returns each bucket's highest fence on any readable drive, and the buckets that any of them marks as dead."""
     epochs, dead = dict[BucketId, int](), set[BucketId]()
-    for set_id in (one.set_id for one in layout.sets):
-        members = table.members_of(set_id)
-        drives = [members.drives[index] for index in members.readers]
+    for set_id in layout.by_set:
+        cover = table.directory.of_set(set_id)
+        drives = [cover.drives[index] for index in cover.voted]
         for fences in await read_fences(Copier(table, set_id, HealingSettings()), drives):
             if fences is None:
                 raise UnavailableError(f"a drive of set {set_id} does not answer")

@@ -22,7 +22,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError, UnavailableError
-from cluster.base.ids import DataId, DriveId, RowKey
+from cluster.base.ids import DataId, DriveId, PartitionId, RowKey
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import Drive, DriveError
@@ -36,6 +36,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
 from cluster.metadata.table import Table
 from cluster.objects.sharing.referrers import delete_if_unused, remove_referrer
+from cluster.register.partitions import partition_of
 from cluster.register.records import SharedBody
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
 
@@ -69,7 +70,7 @@ class ReferenceCheckWorker:
         self,
         *,
         table: Table,
-        drives_of: Callable[[int], Sequence[Drive]],
+        drives_of: Callable[[PartitionId], Sequence[Drive]],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         layout: Callable[[], Layout],
         runtime: Runtime,
@@ -126,25 +127,32 @@ class ReferenceCheckWorker:
         A check is kept here until all of those drives have stored it durably.
         """
         bodies, more = await self._due(CheckKind.OUTGOING)
-        by_drive: dict[tuple[int, int], list[_Body]] = {}
+        by_drive: dict[tuple[PartitionId, int], list[_Body]] = {}
         for body in bodies:
+            partition = partition_of(
+                self._layout().masks, body.check.set_id, RowKey(body.check.owner)
+            )
             for position in range(body.check.positions.bit_length()):
                 if body.check.positions >> position & 1:
-                    by_drive.setdefault((body.check.set_id, position), []).append(body)
+                    by_drive.setdefault((partition, position), []).append(body)
         delivered: dict[int, int] = {}  # by id(body): bitmap of the positions that have the check
         async with trio.open_nursery() as nursery:
-            for (set_id, position), due_bodies in by_drive.items():
-                nursery.start_soon(self._deliver_to, set_id, position, due_bodies, delivered)
+            for (partition, position), due_bodies in by_drive.items():
+                nursery.start_soon(self._deliver_to, partition, position, due_bodies, delivered)
         for body in bodies:
             for keeper, due in body.found:
                 keeper.mark_sent(due, delivered.get(id(body), 0), self._settings.reference_again_ms)
         return more
 
     async def _deliver_to(
-        self, set_id: int, position: int, bodies: Sequence[_Body], delivered: dict[int, int]
+        self,
+        partition: PartitionId,
+        position: int,
+        bodies: Sequence[_Body],
+        delivered: dict[int, int],
     ) -> None:
         try:
-            drive = self._drives_of(set_id)[position]
+            drive = self._drives_of(partition)[position]
         except (UnavailableError, IndexError):
             return  # a set of a newer layout than this node has
         for start in range(0, len(bodies), CHECKS_AT_A_TIME):
@@ -190,7 +198,7 @@ class ReferenceCheckWorker:
         # Only its referrers keep a shared body, and `_release` looks for those.
         if all(check.dead or check.owner == check.shared for check in checks):
             return [BodyVerdict.COLLECT] * len(checks)
-        if all(erasure_set.set_id != checks[0].home for erasure_set in self._layout().sets):
+        if checks[0].home not in self._layout().by_set:
             return [BodyVerdict.LATER] * len(checks)  # a set of a newer layout than this node has
         return await decide_bodies(self._table, checks, self._settings.limits)
 

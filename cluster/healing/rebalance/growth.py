@@ -1,4 +1,4 @@
-"""Forms erasure sets from free drives when an operator asks, and spreads the system set over machines automatically.
+"""Spreads the system set over machines automatically, and finds the free drives that can take a position.
 
 The first reachable node spreads the system set. It is safe for two nodes to do so concurrently, because each change is
 a compare-and-set on the layout register.
@@ -14,7 +14,6 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import VOTING
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.erasure.profile import Profile
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM, DriveRef
@@ -23,20 +22,14 @@ from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.system_set import begin_system_change
-from cluster.topology.growth import (
-    FreeDrives,
-    Growth,
-    find_system_size,
-    grow,
-    plan_growth,
-)
+from cluster.topology.growth import FreeDrives, find_system_size
 
 _CHECK_SECONDS = 2.0  # between two checks of the layout
 _ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # retries while a new layout propagates
 
 
 class ClusterGrowth:
-    """Plans and applies the growth of the cluster. The system set is spread while `run` is running."""
+    """Spreads the system set while `run` is running."""
 
     def __init__(
         self,
@@ -60,23 +53,11 @@ class ClusterGrowth:
             now = layout, self._layout_drives.free_drives()
             if now != seen:
                 seen, since = now, trio.current_time()
-            elif len(layout.nodes) == 1 and layout.recovery is None:
+            elif len(layout.nodes) == 1 and layout.recovery is None and layout.system_set != SYSTEM:
                 continue  # a single node has no other machine to spread to
             elif trio.current_time() - since >= self._settings.grow_after_seconds:
                 with suppress(ClusterError):  # no quorum: the next check tries again
                     await self._spread_system_set()
-
-    async def plan(self, profile: Profile | None = None) -> Growth:
-        """Plans which sets the free drives can form now, by default with the code of the first pool."""
-        free = await self.choose_fresh(self._layout_drives.free_drives())
-        return plan_growth(self._agreement.current, free, profile)
-
-    async def apply(self, profile: Profile | None = None) -> Growth:
-        """Forms all sets that are possible now. Raises ClusterError."""
-        growth = await self.plan(profile)
-        if growth.sets:
-            await self._agreement.propose(self._table, partial(grow, growth=growth))
-        return growth
 
     async def choose_fresh(self, free: FreeDrives) -> FreeDrives:
         """Returns the free drives that respond and hold no rows. Old rows could resurrect deleted data."""
@@ -110,11 +91,11 @@ class ClusterGrowth:
         if not self.is_first():
             return
         layout = self._agreement.current
-        # An unused set gets no system registers, so that it can still be removed.
-        unused = {p.drive for one in layout.sets if not one.is_used for p in one.positions}
+        # An unused set gets no system registers, so that version 1.0 can still remove it.
+        unused = {p.drive for one in layout.partitions if not one.is_used for p in one.positions}
         down = [
             ref.drive
-            for ref in layout.all_drives()
+            for ref in (*layout.all_drives(), *(entry.ref for entry in layout.drives))
             if ref.drive in unused or self._layout_drives.drive(ref).state not in VOTING
         ]
         size = find_system_size(layout, down)

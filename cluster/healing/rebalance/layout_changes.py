@@ -1,12 +1,14 @@
-"""Completes layout changes automatically: moves positions, rebuilds drives and replaces the system set.
+"""Copies rows to the drives that get positions or the system registers, and gives these drives their votes.
 
-A position is moved and rebuilt by the node of its new drive. The system set is changed by the first reachable node that
-hosts one of its new drives. It is safe for two nodes to do the same work, because every step is a compare-and-set on
-the layout register that rechecks its evidence.
+A position is filled by the node of its new drive. The system set is changed by the first reachable node that hosts one
+of its new drives. It is safe for two nodes to do the same work, because every step is a compare-and-set on the layout
+register that rechecks its evidence.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
+from operator import attrgetter
 
 import msgspec
 import trio
@@ -20,57 +22,91 @@ from cluster.drives.rows.sync_checkpoints import SyncCheckpoint, SyncCheckpoints
 from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM, DriveRef, Layout, Position
+from cluster.layout.document import SYSTEM, DriveRef, Layout, Partition, Position
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
-from cluster.register.anti_entropy import ListMissing, MissingRows
+from cluster.register.anti_entropy import HoldingsReport, ListMissing, MissingRows, ReadHoldings
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes.handover import switched
 from cluster.topology.changes.moves import continue_move
-from cluster.topology.changes.positions import Evidence, PositionRef, activate, position_at
+from cluster.topology.changes.positions import (
+    Evidence,
+    PositionRef,
+    activated,
+    change_positions,
+    list_positions,
+    position_at,
+)
 from cluster.topology.changes.refilling import refill_sources
+from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.changes.system_set import finish_system_change, switch_system_set
 
 PAGES = 8  # copied per drive and step; bounds how long other drives and newer layouts wait
 
 
 class Rebuild(msgspec.Struct, frozen=True):
-    """A position whose drive is still copying its rows. It needs the rows of `needed` of its `sources`."""
+    """A position whose new drive is still copying its rows. It needs the rows of `needed` of its `sources`."""
 
     target: PositionRef
-    position: Position
-    sources: tuple[DriveRef, ...]
+    drive: DriveRef
+    since: int  # the epoch in which it began
+    sources: Mapping[DriveRef, int]  # each with the epoch in which it began to vote
     needed: int
 
 
 def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
-    """Lists the positions that are being rebuilt on a node's drives."""
+    """Lists the positions that are being rebuilt on a node's drives, or handed over to them."""
     found = []
-    for erasure_set in layout.sets:
-        for number, position in enumerate(erasure_set.positions):
-            if position.voting or position.node != node or position.recovery == "lost":
-                continue
-            target = PositionRef(erasure_set.set_id, number)
-            if position.recovery:
-                sources, needed = refill_sources(erasure_set, number)
-                found.append(Rebuild(target, position, tuple(sources), needed))
-                continue
-            sources = [other.ref for other in erasure_set.positions if other.voting]
-            if position.previous is not None:
-                sources.append(position.previous)
-            needed = Quorum(len(erasure_set.positions)).read
-            found.append(Rebuild(target, position, tuple(sources), needed))
+    for target, position in list_positions(layout):
+        learner = position.learner
+        if position.handover == "copying" and learner is not None and learner.node == node:
+            found.append(Rebuild(target, learner, position.handover_since, {position.ref: 0}, 1))
+        elif not position.voting and position.node == node and position.recovery != "lost":
+            sources, needed = _find_sources(layout.partition(target.partition), target.position)
+            found.append(Rebuild(target, position.ref, position.since, sources, needed))
     return found
 
 
+def _find_sources(partition: Partition, number: int) -> tuple[dict[DriveRef, int], int]:
+    position = partition.positions[number]
+    # A refilling drive is a source from the epoch in which it got its position.
+    since = {one.ref: max(one.since, one.vote_since) for one in partition.positions}
+    if position.recovery:
+        refs, needed = refill_sources(partition, number)
+    else:
+        refs = [other.ref for other in partition.positions if other.voting]
+        refs += [] if position.previous is None else [position.previous]
+        needed = Quorum(len(partition.positions)).read
+    return {ref: since.get(ref, 0) for ref in refs}, needed
+
+
 def moves_to(layout: Layout, node: NodeId) -> list[PositionRef]:
-    """Lists the positions that are being moved to a node's drives."""
+    """Lists the positions that wait to move to a node's drives at feature level 1. Later, the rebalancer moves them."""
     return [
-        PositionRef(erasure_set.set_id, number)
-        for erasure_set in layout.sets
-        for number, position in enumerate(erasure_set.positions)
+        target
+        for target, position in (
+            list_positions(layout) if layout.feature_level < SECOND_LEVEL else ()
+        )
         if position.learner is not None and position.learner.node == node
     ]
+
+
+def _give_vote(
+    layout: Layout, target: PositionRef, *, rebuild: Rebuild, evidence: Evidence
+) -> Position:
+    position = position_at(layout, target)
+    if position.handover:
+        return switched(layout, target, rebuild.since, evidence.synced[rebuild.drive.drive])
+    if position.since != rebuild.since:
+        raise WrongStepError(f"{target} has been assigned to another drive")
+    return activated(layout, target, evidence)
+
+
+def _drives_of(layout: Layout, target: PositionRef) -> list[DriveRef]:
+    positions = layout.partition(target.partition).positions
+    return [ref for one in positions for ref in (one.ref, one.previous) if ref is not None]
 
 
 def system_change_leader(layout: Layout, is_routable: Callable[[NodeId], bool]) -> NodeId | None:
@@ -109,9 +145,8 @@ class LayoutChanger:
         for target in moves_to(layout, self._me):
             with suppress(ClusterError):  # it has to wait for another change, or for a quorum
                 await self._move(layout, target)
-        for rebuild in rebuilds_of(layout, self._me):
-            with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
-                await self._rebuild(layout, rebuild)
+        with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
+            await self._rebuild_all(layout)
         if system_change_leader(layout, self._is_routable) == self._me:
             with suppress(ClusterError):
                 await self._change_system_set(layout)
@@ -128,26 +163,62 @@ class LayoutChanger:
             down = self._layout_drives.find_down()
             await self._agreement.propose(self._table, lambda now: continue_move(now, target, down))
 
-    async def _rebuild(self, layout: Layout, rebuild: Rebuild) -> None:
-        target, position = rebuild.target, rebuild.position
-        drive = self._layout_drives.drive(position.ref)
-        sets = [target.set_id]
-        if layout.system_set == target.set_id:
-            sets.append(SYSTEM)
-        synced = {ref.drive for ref in rebuild.sources}
-        for set_id in sets:
-            synced &= await self._resume_sync(set_id, drive, rebuild.sources, position.since)
-        if len(synced) < rebuild.needed:
+    async def _rebuild_all(self, layout: Layout) -> None:
+        """Copies some rows to each drive, and lets all positions that have enough take their next step in one epoch."""
+        groups: dict[tuple[DriveRef, int, int], list[Rebuild]] = {}
+        for one in rebuilds_of(layout, self._me):
+            groups.setdefault((one.drive, one.target.set_id, one.since), []).append(one)
+        ready: list[tuple[Rebuild, set[DriveId]]] = []
+        for rebuilds in groups.values():
+            with suppress(ClusterError):
+                ready += await self._rebuild(layout, rebuilds)
+        if not ready:
             return
-        evidence = Evidence(
-            epochs=await self._ask_epochs(layout),
-            synced={position.drive: synced},
-            gone=self._layout_drives.find_dropped(),
+        sources = {ref for rebuild, _ in ready for ref in _drives_of(layout, rebuild.target)}
+        epochs, gone = await self._ask_epochs(layout, sources), self._layout_drives.find_dropped()
+        steps = {
+            one.target: partial(
+                _give_vote,
+                rebuild=one,
+                evidence=Evidence(epochs=epochs, synced={one.drive.drive: synced}, gone=gone),
+            )
+            for one, synced in ready
+        }
+        await self._agreement.propose(self._table, partial(change_positions, steps=steps))
+
+    async def _rebuild(
+        self, layout: Layout, rebuilds: Sequence[Rebuild]
+    ) -> list[tuple[Rebuild, set[DriveId]]]:
+        """Continues the sync of positions that one drive got together, and returns those that have enough sources."""
+        drive, set_id, since = (
+            self._layout_drives.drive(rebuilds[0].drive),
+            rebuilds[0].target.set_id,
+            rebuilds[0].since,
         )
-        await self._agreement.propose(self._table, lambda now: activate(now, target, evidence))
+        if layout.feature_level >= SECOND_LEVEL:
+            report = await Copier(self._table, set_id, self._settings).ask(
+                drive, ReadHoldings(epoch=layout.epoch)
+            )
+            if not isinstance(report, HoldingsReport):
+                return []
+            if any(one.target.partition in report.stale for one in rebuilds):
+                return []  # the rows of an earlier stay are not deleted yet (I31)
+            if SYSTEM in report.stale and any(
+                one.target.partition == layout.system_set for one in rebuilds
+            ):
+                return []
+        copied = await self._resume_sync(layout, set_id, drive, rebuilds, since)
+        ready = []
+        for one in rebuilds:
+            synced = copied & {ref.drive for ref in one.sources}
+            if one.target.partition == layout.system_set:
+                synced &= await self._resume_sync(layout, SYSTEM, drive, [one], since)
+            if len(synced) >= one.needed:
+                ready.append((one, synced))
+        return ready
 
     async def _resume_sync(
-        self, set_id: int, drive: Drive, sources: tuple[DriveRef, ...], since: int
+        self, layout: Layout, set_id: int, drive: Drive, rebuilds: Sequence[Rebuild], since: int
     ) -> set[DriveId]:
         """Like `_sync` for a drive of this node, which stores the progress, so that a restart does not undo it."""
         key, hosted = (drive.drive_id, set_id, since), self._own().get(drive.drive_id)
@@ -157,17 +228,26 @@ class LayoutChanger:
         if key not in self._progress:
             self._progress[key] = await self._load_progress(checkpoints, set_id, since)
         progress = self._progress[key]
+        sources = tuple(dict.fromkeys(ref for one in rebuilds for ref in one.sources))
+        for ref in sources if set_id != SYSTEM else ():
+            served = [one for one in rebuilds if ref in one.sources]
+            partitions = [one.target.partition for one in served]
+            progress.request_from(ref.drive, partitions, max(one.sources[ref] for one in served))
+        progress.masks = layout.masks
         pages, synced = progress.pages, await self._sync(set_id, drive, sources, since)
         if progress.pages > pages:
-            checkpoints.save(set_id, SyncCheckpoint(since, progress.cursors, tuple(sorted(synced))))
-        return synced
+            saved = SyncCheckpoint(
+                since, dict(progress.cursors), tuple(sorted(synced)), dict(progress.voted)
+            )
+            checkpoints.save(set_id, saved)
+        return set(synced)
 
     async def _load_progress(
         self, checkpoints: SyncCheckpoints, set_id: int, since: int
     ) -> SyncProgress:
         with suppress(DriveError), trio.move_on_after(self._settings.round_seconds):
             saved = await checkpoints.load(set_id, since)
-            return SyncProgress(since, dict(saved.cursors), set(saved.synced))
+            return SyncProgress(since, dict(saved.cursors), set(saved.synced), dict(saved.voted))
         raise UnavailableError("the drive's index cannot be read")
 
     async def _sync(
@@ -193,7 +273,7 @@ class LayoutChanger:
             drive = self._layout_drives.drive(ref)
             synced[ref.drive] = await self._sync(SYSTEM, drive, old, layout.system_since)
         evidence = Evidence(
-            epochs=await self._ask_epochs(layout),
+            epochs=await self._ask_epochs(layout, layout.all_drives()),
             synced=synced,
             gone=self._layout_drives.find_dropped(),
         )
@@ -201,8 +281,10 @@ class LayoutChanger:
 
     # -- evidence
 
-    async def _ask_epochs(self, layout: Layout) -> Mapping[DriveId, int]:
-        """Returns the layout epoch that each responding drive has stored durably."""
+    async def _ask_epochs(
+        self, layout: Layout, drives: Collection[DriveRef]
+    ) -> Mapping[DriveId, int]:
+        """Returns the layout epoch that each of these drives, if it responds, has stored durably."""
         copier = Copier(self._table, SYSTEM, self._settings)
         epochs: dict[DriveId, int] = {}
 
@@ -216,5 +298,5 @@ class LayoutChanger:
                 epochs[ref.drive] = layout.epoch
             return True
 
-        await for_each(layout.all_drives(), self._settings.at_once, ask)
+        await for_each(sorted(drives, key=attrgetter("drive")), self._settings.at_once, ask)
         return epochs

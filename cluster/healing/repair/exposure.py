@@ -7,14 +7,15 @@ in this order: first whether the remaining drives have missed any records, then 
 from collections.abc import Collection, Sequence
 
 from cluster.base.errors import CorruptError, StaleBucketError, UnavailableError
-from cluster.base.ids import NO_DATA_ID, DataId, DriveId, RowKey, data_id_hlc
+from cluster.base.ids import NO_DATA_ID, DataId, DriveId, data_id_hlc
 from cluster.drives.drive import ANSWERING, Drive
-from cluster.healing.anti_entropy.missing_rows import held_by
+from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.healing.anti_entropy.missing_rows import find_missed_rows
 from cluster.healing.references import find_queued_part
 from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
-from cluster.healing.settings import span_of
-from cluster.register.anti_entropy import FindLacking, Lacking, ListHints, RowPage
+from cluster.metadata.members import DrivesOf
+from cluster.register.anti_entropy import FindLacking, Lacking
 
 
 async def find_lagging_drive(
@@ -25,42 +26,22 @@ async def find_lagging_drive(
     `gone` holds the drives that are stopping or out of service. Writes whose hybrid time in milliseconds is in
     `ignored` do not count. Raises UnavailableError if a drive does not respond.
     """
-    drives = copier.table.members_of(copier.set_id).drives
-    holders = [drive for drive in drives if drive.state in ANSWERING]
-    start, stop = span_of(copier.set_id)
-    for position, drive in enumerate(drives):
-        if drive.drive_id in gone:
-            continue
-        cursors: list[tuple[Drive, RowKey]] = [(one, start) for one in holders if one is not drive]
-        while cursors:
-            limit, epoch = copier.settings.rows, copier.epoch
-            pages = await copier.ask_each(
-                [
-                    (
-                        holder,
-                        ListHints(
-                            position=position, after=after, stop=stop, limit=limit, epoch=epoch
-                        ),
-                    )
-                    for holder, after in cursors
-                ]
-            )
-            asked, cursors = cursors, []
-            for (holder, _), page in zip(asked, pages, strict=True):
-                if not isinstance(page, RowPage):
-                    raise UnavailableError(f"drive {holder.drive_id.hex()[:8]} does not answer")
-                missed = [row for row in page.rows if row.ballot.hlc not in ignored]
-                if await held_by(copier, drive, missed, epoch) != missed:
-                    return drive.drive_id
-                if page.next is not None:
-                    cursors.append((holder, page.next))
+    for drive in copier.table.directory.of_set(copier.set_id).drives:
+        peers = [peer for peer in copier.peers_of(drive.drive_id) if peer.state in ANSWERING]
+        if drive.drive_id not in gone and await find_missed_rows(copier, drive, peers, ignored):
+            return drive.drive_id
     return None
 
 
 async def has_exposed_body(
-    copier: Copier, remaining: Sequence[Drive], stopping: Sequence[Drive], k: int, ignored: range
+    copier: Copier,
+    drives_of: DrivesOf,
+    gone: Collection[DriveId],
+    stopping: Collection[DriveId],
+    k: int,
+    ignored: range,
 ) -> bool:
-    """Returns whether a version or an uploaded part is readable now, but not from the `remaining` drives alone.
+    """Returns whether a version or an uploaded part is readable now, but not without the drives in `gone`.
 
     The repair queues are read until such a body is found. `k` is the number of data shards in the set's code. Uploads
     whose hybrid time in milliseconds is in `ignored` do not count. Raises UnavailableError if the answer cannot be
@@ -71,13 +52,21 @@ async def has_exposed_body(
     async def check(body: LackingBody) -> bool:
         needed = 0 if exposed else await _count_needed_shards(copier, body)
         # A body that is already unreadable must not block the restart of every node.
-        if body.good < needed <= body.good + await _count_shards(copier, stopping, body):
+        holders = drives_of(body.partition)
+        formers = [one.former for one in holders if isinstance(one, SucceedingDrive)]
+        leaving = [one for one in (*holders, *formers) if one.drive_id in stopping]
+        if body.good < needed <= body.good + await _count_shards(copier, leaving, body):
             exposed.append(body)
         return True
 
     after: DataId | None = NO_DATA_ID
     while after is not None and not exposed:
-        bodies, after, is_complete = await read_repair_queues(copier, remaining, remaining, after)
+        remaining = [
+            d for d in copier.table.directory.of_set(copier.set_id).drives if d.drive_id not in gone
+        ]
+        bodies, after, is_complete = await read_repair_queues(
+            copier, drives_of, remaining, after, gone
+        )
         few = (body for body in bodies if body.good < k)
         counted = [body for body in few if data_id_hlc(body.repair.data_id) not in ignored]
         failures = await for_each(counted, copier.settings.at_once, check)

@@ -1,14 +1,12 @@
 """Finds data that can be neither read nor repaired at present, because too few of its shards are reachable."""
 
-from collections.abc import Sequence
-
 import msgspec
 
 from cluster.base.ids import NO_DATA_ID, DataId, RowKey
-from cluster.drives.drive import Drive
 from cluster.healing.references import owner_ref, read_parts
 from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
+from cluster.metadata.members import DrivesOf
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.sharing.referrers import list_referrers
 from cluster.register.records import SharedBody
@@ -24,7 +22,7 @@ class LostData(msgspec.Struct, frozen=True):
 
 
 async def find_lost_data(
-    copier: Copier, drives: Sequence[Drive], k: int, limit: int, lost: list[LostData]
+    copier: Copier, drives_of: DrivesOf, k: int, limit: int, lost: list[LostData]
 ) -> None:
     """Appends the unreadable bodies in a set's repair queues to `lost`, until it has `limit` entries.
 
@@ -45,7 +43,8 @@ async def find_lost_data(
         return True
 
     while after is not None and len(lost) < limit:
-        bodies, after, _ = await read_repair_queues(copier, drives, drives, after)
+        drives = copier.table.directory.of_set(copier.set_id).drives
+        bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
         few = [body for body in bodies if body.good < k]
         await for_each(few, copier.settings.at_once, check)
 

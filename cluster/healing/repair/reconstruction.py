@@ -2,7 +2,8 @@
 
 If this node has k shard files, one thread reads and verifies them and computes the lost blocks. It uses direct I/O, so
 that it does not evict clients' data from the page cache. Shards that are remote, stored in an index, missing, corrupt
-or slow are read by ChunkRead instead, at twice the cost.
+or slow are read by ChunkRead instead, at twice the cost. A shard that the previous drive of its position still has is
+simply copied from there.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -13,15 +14,16 @@ from typing import TypeAlias
 import attrs
 import trio
 
-from cluster.base.ids import RowKey
+from cluster.base.ids import PartitionId, RowKey
 from cluster.base.supervision import run_together
-from cluster.drives.drive import Blob, Drive, DriveError, DriveState, LocalShard, Stage
+from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.local.file_threads import THREADS, FileThreads
 from cluster.drives.local.shards.files import direct_io_buffer_size
+from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch, Throttle
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
-from cluster.erasure.shard_format import ShardHeader
+from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.layout.document import Layout
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
@@ -64,7 +66,7 @@ class Rebuilder:
         context = self._context
         lost = _open_stages(context, owner, home, part, positions)
         shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
-        throttle = self._find_throttle(part.set_id)
+        throttle = self._find_throttle(context.partition_for(part.set_id, owner))
         digests: bytes | None = None
         try:
             for run in shape.chunks_for(0, part.size) if lost and part.size else ():
@@ -82,9 +84,9 @@ class Rebuilder:
                 shard.stage.abort()
         return frozenset(shard.header.position for shard in lost if shard.error is None)
 
-    def _find_throttle(self, set_id: int) -> Throttle:
-        """Returns the throttle of this node's first drive in the set. A repair loads all drives of a set equally."""
-        positions = self._context.layout().erasure_set(set_id).positions
+    def _find_throttle(self, partition: PartitionId) -> Throttle:
+        """Returns the throttle of this node's first drive in a partition. A repair loads all of them equally."""
+        positions = self._context.layout().partition(partition).positions
         own = (position.drive for position in positions if position.node == self._context.node_id)
         return self._switch.throttle(next(own, None))
 
@@ -93,7 +95,8 @@ class Rebuilder:
     ) -> bytes:
         """Writes the blocks of one chunk. Returns the digests of all stripes of the part."""
         context, positions = self._context, [shard.header.position for shard in lost]
-        rebuilt = await self._compute_locally(owner, piece, positions, digests)
+        rebuilt = await _copy_from_former(context, piece, lost, digests)
+        rebuilt = rebuilt or await self._compute_locally(owner, piece, positions, digests)
         blocks, digests = rebuilt or await _compute(context, owner, piece, positions, digests)
         write = partial(_write, is_last=piece.run.stop == piece.shape.stripes)
         await run_together(*(partial(write, *item) for item in zip(lost, blocks, strict=True)))
@@ -122,12 +125,30 @@ class Rebuilder:
         return None
 
 
+async def _copy_from_former(
+    context: StoreContext, piece: Piece, lost: Sequence[_LostShard], digests: bytes | None
+) -> _Rebuilt | None:
+    """Reads the blocks from the previous drives of their positions, or returns None if one of these cannot supply them."""
+    formers = [one.drive.former for one in lost if isinstance(one.drive, SucceedingDrive)]
+    if len(formers) < len(lost) or any(former.state not in ANSWERING for former in formers):
+        return None
+    lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
+    with suppress(DriveError), trio.move_on_after(context.settings.stall_seconds):
+        digests = digests or await formers[0].read_digests(lost[0].header, piece.shape.stripes)
+        if digest_root(digests) == piece.part.digest_root:
+            return [
+                list(await former.read_blocks(shard.header, piece.run.start, lengths))
+                for former, shard in zip(formers, lost, strict=True)
+            ], digests
+    return None
+
+
 def _find_local_shards(
     context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int]
 ) -> dict[int, LocalShard]:
     """Finds up to k shards on this node, by position."""
     shards, now = dict[int, LocalShard](), trio.current_time()
-    for position, drive in enumerate(context.drives_of(piece.part.set_id)):
+    for position, drive in enumerate(context.drives_for(piece.part.set_id, owner)):
         is_wanted = len(shards) < piece.part.k and position not in lost
         if is_wanted and not context.read_times.is_slow(drive.drive_id, now):
             shard = drive.find_local(piece.shard(owner, position))
@@ -172,17 +193,18 @@ async def _compute(
     return code() if is_quick else await context.runtime.offload(code), digests
 
 
-def _is_needed(layout: Layout, part: Part, position: int) -> bool:
+def _is_needed(layout: Layout, partition: PartitionId, part: Part, position: int) -> bool:
     """Returns False if the body has full redundancy without this position, and the position is already complete."""
     has_parity = part.staged.bit_count() - part.k >= layout.code_of(part.set_id).m
-    is_complete = layout.erasure_set(part.set_id).positions[position].data_complete
+    is_complete = layout.partition(partition).positions[position].data_complete
     return bool(part.staged >> position & 1) or not has_parity or not is_complete
 
 
 def _open_stages(
     context: StoreContext, owner: RowKey, home: int, part: Part, positions: Collection[int]
 ) -> list[_LostShard]:
-    drives, lost = context.drives_of(part.set_id), []
+    partition = context.partition_for(part.set_id, owner)
+    drives, lost = context.drives_of(partition), []
     for position in positions:
         header = ShardHeader(
             data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
@@ -190,7 +212,7 @@ def _open_stages(
         )  # fmt: skip
         # The last half of a drive's reserve is kept for its index, and for shards that are needed.
         is_out_of_space = drives[position].state is DriveState.OUT_OF_SPACE
-        for_repair = not is_out_of_space or _is_needed(context.layout(), part, position)
+        for_repair = not is_out_of_space or _is_needed(context.layout(), partition, part, position)
         try:
             stage = drives[position].open_stage(
                 header, part.size // part.k + 1, for_repair=for_repair

@@ -1,7 +1,7 @@
 """Repairs shards that a drive missed while it was away, that a PUT skipped, or that a read or a scrub found corrupt.
 
 Each drive has a durable repair queue of the bodies whose shard it lacks or cannot read (I17). A node reads the queues
-of its own drives, and asks the other drives of the set which of these bodies they lack as well. The node with the
+of its own drives, and asks the other drives of their partitions which of these bodies they lack as well. The node with the
 lowest affected position rebuilds all missing shards of a body from one read of k shards. Bodies with the fewest intact
 shards are repaired first.
 
@@ -17,15 +17,17 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError, StaleBucketError
-from cluster.base.ids import NO_DATA_ID, DataId, NodeId, RowKey
+from cluster.base.ids import NO_DATA_ID, DataId, DriveId, NodeId, PartitionId, RowKey
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
+from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
 from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
-from cluster.layout.document import ErasureSet, Layout
+from cluster.layout.document import Layout
+from cluster.metadata.members import DrivesOf
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.store import ObjectStore
 from cluster.register.anti_entropy import (
@@ -60,6 +62,7 @@ class LackingBody(msgspec.Struct, frozen=True):
     """A body that lacks shards."""
 
     repair: MissingShard
+    partition: PartitionId
     lacking: Collection[int]  # positions whose drives lack their shard and can accept it
     good: int  # intact shards, as far as the drives know
 
@@ -75,28 +78,37 @@ class RepairCount:
 
 
 def rank_bodies(
+    partition: PartitionId,
     repairs: Mapping[DataId, MissingShard],
     answers: Mapping[int, Collection[DataId] | None],
     takers: Collection[int],
+    former: Mapping[int, Collection[DataId] | None],
 ) -> list[LackingBody]:
-    """Returns the bodies of a page, those with the fewest intact shards first.
+    """Returns the bodies of a page that are in one partition, those with the fewest intact shards first.
 
     Args:
+        partition: The partition of their shards.
         repairs: The repair queue entries.
         answers: For each position, the bodies that its drive lacks, or None if the drive did not respond.
         takers: The positions whose drives can accept shards.
+        former: Like `answers`, for the previous drives of positions.
     """
-    silent = sum(found is None for found in answers.values())
-    lacking: dict[DataId, list[int]] = {data_id: [] for data_id in repairs}
-    for position, found in sorted(answers.items()):
-        for data_id in found or ():
-            if data_id in lacking:
-                lacking[data_id].append(position)
+
+    def has(found: Collection[DataId] | None, data_id: DataId) -> bool:
+        return found is not None and data_id not in found
+
     bodies = [
         LackingBody(
             repair,
-            [position for position in lacking[data_id] if position in takers],
-            len(answers) - silent - len(lacking[data_id]),
+            partition,
+            [
+                at
+                for at, found in sorted(answers.items())
+                if at in takers and data_id in (found or ())
+            ],
+            sum(
+                has(found, data_id) or has(former.get(at), data_id) for at, found in answers.items()
+            ),
         )
         for data_id, repair in repairs.items()
     ]
@@ -104,33 +116,74 @@ def rank_bodies(
 
 
 async def read_repair_queues(
-    copier: Copier, queues_of: Sequence[Drive], drives: Sequence[Drive], after: DataId
+    copier: Copier,
+    drives_of: DrivesOf,
+    queues_of: Sequence[Drive],
+    after: DataId,
+    without: Collection[DriveId] = (),
 ) -> tuple[list[LackingBody], DataId | None, bool]:
-    """Reads a page of the repair queues of the drives `queues_of`, and asks `drives` which of these bodies they lack.
+    """Reads a page of some drives' repair queues in a set, and asks the drives of these bodies which shards they lack.
+
+    The drives in `without` are not asked, and count as if they had no shards.
 
     Returns:
-        The result of `rank_bodies`, the cursor for the next page (None after the last), and whether the queues of all
-            drives in service were read.
+        The bodies as from `rank_bodies`, the cursor for the next page (None after the last), and whether the queues of
+            all drives in service were read.
     """
-    request = ListMissingShards(after=after, limit=copier.settings.rows, epoch=copier.epoch)
+    request = ListMissingShards(
+        after=after, limit=copier.settings.rows, epoch=copier.epoch, set_id=copier.set_id
+    )
     asked = [(drive, request) for drive in queues_of if drive.state in ANSWERING]
     pages = [page for page in await copier.ask_each(asked) if isinstance(page, MissingShardPage)]
     end = min((page.next for page in pages if page.next is not None), default=None)
-    repairs = {
-        d.data_id: d for page in pages for d in page.repairs if end is None or d.data_id <= end
+    repairs: dict[PartitionId, dict[DataId, MissingShard]] = {}
+    for one in (one for page in pages for one in page.repairs if end is None or one.data_id <= end):
+        repairs.setdefault(copier.locate(one.owner), {})[one.data_id] = one
+    holders = {partition: drives_of(partition) for partition in repairs}
+    lacking = await _find_lacking(copier, repairs, holders, without)
+    bodies: list[LackingBody] = []
+    for partition, drives in holders.items():
+        answers = {at: lacking.get(drive.drive_id) for at, drive in enumerate(drives)}
+        former = {
+            at: lacking.get(one.former.drive_id)
+            for at, one in enumerate(drives)
+            if isinstance(one, SucceedingDrive)
+        }
+        takers = [
+            at
+            for at, drive in enumerate(drives)
+            if drive.state in STAGING or (drive.state in FULL and not drive.cost)
+        ]
+        bodies += rank_bodies(partition, repairs[partition], answers, takers, former)
+    return sorted(bodies, key=lambda body: body.good), end, len(pages) == len(asked)
+
+
+async def _find_lacking(
+    copier: Copier,
+    data: Mapping[PartitionId, Collection[DataId]],
+    holders: Mapping[PartitionId, Sequence[Drive]],
+    without: Collection[DriveId],
+) -> dict[DriveId, set[DataId]]:
+    """Asks each drive once about the bodies of all its partitions, and returns what those that respond lack."""
+    drives, held = dict[DriveId, Drive](), dict[DriveId, tuple[PartitionId, ...]]()
+    for partition, some in holders.items():
+        formers = [one.former for one in some if isinstance(one, SucceedingDrive)]
+        for drive in (*some, *(one for one in formers if one.state in ANSWERING)):
+            if drive.drive_id not in without:
+                drives[drive.drive_id] = drive
+                held[drive.drive_id] = (*held.get(drive.drive_id, ()), partition)
+    requests = {
+        partitions: FindLacking(
+            data=[one for key in partitions for one in data[key]], epoch=copier.epoch
+        )
+        for partitions in set(held.values())
     }
-    question = FindLacking(data=list(repairs), epoch=copier.epoch)
-    replies = await copier.ask_each([(drive, question) for drive in drives]) if repairs else []
-    answers = {
-        position: reply.data if isinstance(reply, Lacking) else None
-        for position, reply in enumerate(replies)
+    replies = await copier.ask_each([(drives[key], requests[held[key]]) for key in drives])
+    return {
+        key: set(one.data)
+        for key, one in zip(drives, replies, strict=True)
+        if isinstance(one, Lacking)
     }
-    takers = [
-        position
-        for position, drive in enumerate(drives)
-        if drive.state in STAGING or (drive.state in FULL and not drive.cost)
-    ]
-    return rank_bodies(repairs, answers, takers), end, len(pages) == len(asked)
 
 
 @attrs.define
@@ -199,51 +252,58 @@ class ShardRepair:
     async def repair_all(self) -> None:
         """Processes the repair queues of this node's drives once, set by set."""
         self._unseen = set(self.count.lost)
-        for erasure_set in self._layout().sets:
-            if any(position.node == self._me for position in erasure_set.positions):
-                try:
-                    await self._repair_set(erasure_set)
-                except ClusterError:  # no quorum now: the next round tries again
-                    self._unseen.clear()
+        for set_id in self._layout().by_set:
+            try:
+                await self._repair_set(set_id)
+            except ClusterError:  # no quorum now: the next round tries again
+                self._unseen.clear()
         for data_id in self._unseen:
             self.count.lost.pop(data_id, None)
 
-    async def _repair_set(self, erasure_set: ErasureSet) -> None:
+    async def _repair_set(self, set_id: int) -> None:
         """Scans a set's repair queues once for each number of intact shards that occurs, lowest first."""
         good: float = 0
         while good < math.inf:
-            good = await self._scan_queues(erasure_set, good)
+            good = await self._scan_queues(set_id, good)
 
-    async def _scan_queues(self, erasure_set: ErasureSet, most: float) -> float:
+    async def _scan_queues(self, set_id: int, most: float) -> float:
         """Repairs the bodies with at most `most` intact shards. Returns the next higher count, or infinity."""
-        copier = Copier(self._context.table, erasure_set.set_id, self._settings)
+        copier = Copier(self._context.table, set_id, self._settings)
         after: DataId | None = NO_DATA_ID
         left = math.inf
         while after is not None:
             await self._switch.wait_running()
             is_first = after == NO_DATA_ID
-            drives = self._context.drives_of(erasure_set.set_id)
-            hosts = zip(erasure_set.positions, drives, strict=True)
-            mine = [drive for position, drive in hosts if position.node == self._me]
-            bodies, after, _ = await read_repair_queues(copier, mine, drives, after)
+            drives_of, mine = self._context.drives_of, self._own_drives(set_id)
+            bodies, after, _ = await read_repair_queues(copier, drives_of, mine, after)
             if not bodies:
                 continue
             self._unseen.difference_update(body.repair.data_id for body in bodies)
             if is_first and after is None:
                 most = math.inf  # there is only one page, and it is already sorted
-            await self._repair_bodies(copier, erasure_set, [b for b in bodies if b.good <= most])
+            await self._repair_bodies(copier, [b for b in bodies if b.good <= most])
             left = min([left, *(body.good for body in bodies if body.good > most)])
         return left
 
+    def _own_drives(self, set_id: int) -> list[Drive]:
+        """Returns this node's drives that hold a position in a set."""
+        places = {
+            position.drive: (partition.id, number)
+            for partition in self._layout().by_set.get(set_id, ())
+            for number, position in enumerate(partition.positions)
+            if position.node == self._me
+        }
+        return [self._context.drives_of(partition)[number] for partition, number in places.values()]
+
     # -- repairing
 
-    async def _repair_bodies(
-        self, copier: Copier, erasure_set: ErasureSet, bodies: Sequence[LackingBody]
-    ) -> None:
-        nodes = [position.node for position in erasure_set.positions]
+    async def _repair_bodies(self, copier: Copier, bodies: Sequence[LackingBody]) -> None:
+        layout = self._layout()
 
         def is_mine(body: LackingBody) -> bool:
-            is_first = nodes[min(body.lacking)] == self._me
+            is_first = (
+                layout.partition(body.partition).positions[min(body.lacking)].node == self._me
+            )
             # The responsible node may not know that its drive lacks the shard, if the state that refers to it reached
             # only a few drives.
             return (
@@ -284,8 +344,13 @@ class ShardRepair:
             await for_each(some, at_once, repair)
         if gone:
             request = DropMissingShards(data=gone, epoch=copier.epoch)
-            drives = self._context.drives_of(copier.set_id)
-            await copier.ask_each([(drive, request) for drive in drives])
+            partitions = {body.partition for body in mine if body.repair.data_id in gone}
+            drives = {
+                one.drive_id: one
+                for key in sorted(partitions)
+                for one in self._context.drives_of(key)
+            }
+            await copier.ask_each([(drive, request) for drive in drives.values()])
             self.count.dropped += len(gone)
 
     async def _find_parts(

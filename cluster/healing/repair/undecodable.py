@@ -9,15 +9,16 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import product
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, UnavailableError
-from cluster.base.ids import BucketId, DataId, DriveId, RowKey
+from cluster.base.ids import BucketId, DataId, DriveId, PartitionId, RowKey
 from cluster.drives.drive import Drive
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.healing.references import find_queued_part
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
 from cluster.objects.buckets.records import bucket_name, decode_bucket
@@ -30,6 +31,7 @@ from cluster.register.anti_entropy import (
     SyncRow,
 )
 from cluster.register.keys import is_part, owner_row
+from cluster.register.partitions import partition_of
 from cluster.register.records import BodyRef, Part, Version, decode_parts, decode_state
 from cluster.register.shared import is_shared
 
@@ -76,10 +78,10 @@ class Survey:
             if not is_part(row.row) and not is_shared(row.row)
             for version in decode_state(row.encoded).versions
         ]
-        shards = await self._count_shards([part for *_, parts in versions for part in parts or ()])
+        shards = await self._count_shards([one for *_, parts in versions for one in parts or ()])
         found = []
         for owner, version, parts in versions:
-            counts = [(0, 1)] if parts is None else [(shards[p.data_id], p.k) for p in parts]
+            counts = [(0, 1)] if parts is None else [(shards[p.data_id], p.k) for _, p in parts]
             left, needed = min(counts, key=lambda count: count[0] - count[1], default=(0, 0))
             if left < needed:
                 found.append(Undecodable(owner, version.version_id, left, needed))
@@ -92,19 +94,24 @@ class Survey:
         """
         part = await find_queued_part(self._table, repair, set_id)
         return (
-            part is not None and (await self._count_shards([part], absent))[part.data_id] < part.k
+            part is not None
+            and (await self._count_shards([(repair.owner, part)], absent))[part.data_id] < part.k
         )
 
     async def _count_shards(
-        self, parts: Sequence[Part], assumed: Collection[int] = ()
+        self, parts: Sequence[tuple[RowKey, Part]], assumed: Collection[int] = ()
     ) -> Mapping[DataId, int]:
-        """Counts for each part the positions at which a survivor has its shard, and those in `assumed`."""
+        """Counts for each part, given with its owner, the positions at which a survivor has its shard or in `assumed`."""
         counts, size = Counter[DataId](), self._settings.rows
-        for erasure_set in self._layout.sets:
-            wanted = list({part.data_id for part in parts if part.set_id == erasure_set.set_id})
+        by_partition: dict[PartitionId, set[DataId]] = {}
+        for owner, part in parts:
+            key = partition_of(self._layout.masks, part.set_id, owner)
+            by_partition.setdefault(key, set()).add(part.data_id)
+        for key, data in by_partition.items():
+            partition, wanted = self._layout.partition(key), list(data)
             holders = [
                 (number, self._drives.drive(ref))
-                for number, position in enumerate(erasure_set.positions)
+                for number, position in enumerate(partition.positions)
                 for ref in (position.ref, position.previous)
                 if ref is not None and ref.drive in self._survivors
             ]
@@ -130,13 +137,20 @@ class Survey:
         self, set_id: int, start: RowKey, stop: RowKey | None = None
     ) -> tuple[list[SyncRow], RowKey | None]:
         """Returns the newest copy of each row in the next page, and the next cursor."""
-        refs = [r for r in voters_of(self._layout, set_id).refs if r.drive in self._survivors]
-        drives = [self._drives.drive(ref) for ref in refs]
+        held: dict[DriveRef, list[int]] = {}
+        for partition in (
+            [SYSTEM] if set_id == SYSTEM else [one.id for one in self._layout.by_set[set_id]]
+        ):
+            for ref in voters_of(self._layout, partition).refs:
+                if ref.drive in self._survivors:
+                    held.setdefault(ref, []).append(partition)
+        drives = [self._drives.drive(ref) for ref in held]
         request = Sync(
             start=start, stop=stop or span_of(set_id)[1], limit=self._settings.rows,
-            max_bytes=self._settings.page_bytes, epoch=self._layout.epoch, is_survey=True,
+            max_bytes=self._settings.page_bytes, epoch=self._layout.epoch, is_survey=True, set_id=set_id,
         )  # fmt: skip
-        replies = await self._copier(set_id).ask_each([(drive, request) for drive in drives])
+        requests = (replace(request, partitions=tuple(some)) for some in held.values())
+        replies = await self._copier(set_id).ask_each(list(zip(drives, requests, strict=True)))
         pages = []
         for drive, reply in zip(drives, replies, strict=True):
             if not isinstance(reply, SyncPage):
@@ -147,21 +161,23 @@ class Survey:
         copies.sort(key=lambda row: (row.row, row.ballot or b""))
         return list({row.row: row for row in copies if row.ballot is not None}.values()), end
 
-    async def _parts_of(self, set_id: int, row: SyncRow, version: Version) -> Sequence[Part] | None:
-        """Returns the parts with a version's shards, or None if its part list or a shared body's record is lost."""
+    async def _parts_of(
+        self, set_id: int, row: SyncRow, version: Version
+    ) -> Sequence[tuple[RowKey, Part]] | None:
+        """Returns the parts with a version's shards and their owners, or None if a part list or a shared body is lost."""
         parts = version.parts
         if version.body is not None and version.body.count:
             data = await self._read_body(set_id, row, version.body)
             if data is None:
                 return None
             parts = decode_parts(data)
-        found = [part for part in parts if part.shared is None]
+        found = [(row.row, part) for part in parts if part.shared is None]
         for body in {part.shared for part in parts if part.shared is not None}:
             rows, _ = await self._read_page(body.set_id, body.row, RowKey(body.row + b"\0"))
             stored = decode_state(rows[0].encoded).live if rows else None
             if stored is None:
                 return None
-            found += stored.parts
+            found += [(body.row, part) for part in stored.parts]
         return found
 
     async def _read_body(self, set_id: int, row: SyncRow, body: BodyRef) -> bytes | None:

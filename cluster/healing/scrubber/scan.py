@@ -110,19 +110,19 @@ class Scrubber:
 
     async def _check_rows(self, start: RowKey) -> None:
         """Verifies a page of registers."""
-        begun, set_id = trio.current_time(), self._acceptor.set_id
+        begun, holdings = trio.current_time(), self._acceptor.holdings
         old_ms = self._registers.clock.hybrid_ms() - _LATE_SHARD_MS
         page = await self._read(
-            lambda index: index.check_heads(start, _ROWS_AT_A_TIME, set_id, old_ms)
+            lambda index: index.check_heads(start, _ROWS_AT_A_TIME, holdings, old_ms)
         )
         for row in page.bad_rows:
             self._registers.read_again(row)
         for row, rowid in page.bad_bodies:
             self._registers.drop_bad_body(row, rowid)
-        dead, position = self._acceptor.control.dead, self._acceptor.position
-        lacking = {d: row for d, row in page.lacking.items() if bucket_of(row) not in dead}
-        if lacking:
-            self._rows.add_lacking(lacking, position)
+        dead = self._acceptor.control.dead
+        lacking = {d: found for d, found in page.lacking.items() if bucket_of(found[0]) not in dead}
+        for data_id, (owner, position) in lacking.items():
+            self._rows.add_lacking(data_id, owner, position)
         self._checkpoint.corruptions += len(page.bad_rows) + len(page.bad_bodies) + len(lacking)
         await self._pause(page.size, begun)
         is_last = page.next is None
@@ -142,6 +142,7 @@ class Scrubber:
             self._checkpoint.corruptions += 1
             self._rows.withdraw(row, "the shard's row fails its checksum")
         if found:
+            await self._rows.cleanup.look_for_strays([row for row, _ in found])
             await self._registers.reference_checks.add_unreferenced(
                 DataId(after), found[-1][0].data_id
             )

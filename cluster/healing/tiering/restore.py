@@ -25,7 +25,7 @@ from cluster.objects.read.tiered import verify_copy
 from cluster.objects.spill.registers import change_version, locate_version
 from cluster.objects.tier_format import pack_outlines
 from cluster.objects.tier_storage import TIER_OPERATIONS
-from cluster.objects.write.put import require_in_place
+from cluster.objects.write.moved_shards import require_in_place
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.keys import object_key
 from cluster.register.records import (
@@ -161,7 +161,7 @@ class Restorer:
     async def _download(self, task: TierTask, cold: Object, tiered: Tiered) -> None:
         context, begun = self._context, self._context.layout()
         ref, parts, offset = healing_ref(task.owner, task.home), [], 0
-        context.table.members_of(ref.set_id).require_free_space()
+        context.table.members_for(ref).require_free_space()
         for outline in await cold.parts():
             parts.append(await self._store_part(ref, cold, offset, outline))
             offset += outline.size
@@ -176,7 +176,7 @@ class Restorer:
             data_id_hlc(listed[0].data_id) + self._max_put_ms,
             LocalData(body, listed if body is None else ()),
         )
-        check = partial(require_in_place, context, begun, listed)
+        check = partial(require_in_place, context, ref.row, begun, listed)
         is_done = await self._commit(task, mutation, self._restored, bodies, check)
         TIER_OPERATIONS.add(is_done, (task.tier, "restore", "ok"))
 

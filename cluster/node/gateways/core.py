@@ -7,7 +7,7 @@ its own storage process (cluster.node.gateways.group).
 
 import math
 import os
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -16,7 +16,6 @@ import trio
 
 from cluster.base.clock import MAX_SKEW_MS
 from cluster.base.clock_trust import ClockReading, describe_problem
-from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
@@ -33,19 +32,13 @@ from cluster.node.clock_watch import explain_doubt
 from cluster.node.coordinator import Coordinator, CoreSettings
 from cluster.node.gateways.messages import (
     GatewayReport,
-    GatewayRequest,
-    MarkSetsUsed,
     NodeState,
-    StorageReply,
 )
 from cluster.objects.write_counts import WriteCounts
-from cluster.topology.set_usage import find_used_sets, has_unused_sets
 from cluster.transport.base import Transport
 
 # If the storage process exits, its sockets close at once. Silence therefore only means that the machine is busy.
 _OWN_PING_TIMEOUT_SECONDS = 10.0
-
-AskStorage = Callable[[GatewayRequest], Awaitable[StorageReply]]
 
 
 class GatewayCore(Coordinator):
@@ -55,7 +48,6 @@ class GatewayCore(Coordinator):
         self,
         first: NodeState,
         *,
-        ask_storage: AskStorage,
         transport: Transport,
         runtime: Runtime,
         nursery: trio.Nursery,
@@ -68,7 +60,7 @@ class GatewayCore(Coordinator):
             nursery=nursery, settings=settings, writes=writes,
         )  # fmt: skip
         self.drive_paths: Mapping[DriveId, bytes] = {}  # drives that may be read directly
-        self._state, self._ask_storage = first, ask_storage
+        self._state = first
         self._files, self._file_calls = FileOps(), RunningCalls()
         self._cached: dict[tuple[DriveId, bytes], tuple[Path, CachedFileOps]] = {}
 
@@ -119,16 +111,6 @@ class GatewayCore(Coordinator):
         if abs(clock.jumped_ms) <= MAX_SKEW_MS:
             return self._state.clock_doubt
         return explain_doubt(self.layout, self.me, describe_problem(clock, [clock]))
-
-    async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
-        """Delegates to the storage process, because a layout must be durable on the node's drives before it is used."""
-        if has_unused_sets(self.layout, set_ids):
-            reply = await self._ask_storage(MarkSetsUsed(tuple(set_ids)))
-            if not reply.ok or has_unused_sets(self.layout, set_ids):
-                raise UnavailableError(
-                    reply.reason or "the new layout has not reached this gateway yet"
-                )
-        return await find_used_sets(lambda: self.layout, set_ids)
 
     def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:
         if node == self.me:

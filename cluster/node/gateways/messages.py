@@ -67,12 +67,6 @@ class GatewayReport(msgspec.Struct, frozen=True, kw_only=True):
     all_settle_seconds: float  # likewise, over all uploads
 
 
-class MarkSetsUsed(msgspec.Struct, frozen=True, tag=True):
-    """A request to mark new sets as used. Gateways never change the layout themselves."""
-
-    set_ids: tuple[int, ...]
-
-
 HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop"]
 
 
@@ -96,7 +90,7 @@ class AnswerChallenge(msgspec.Struct, frozen=True, tag=True):
     challenge: int
 
 
-GatewayRequest: TypeAlias = MarkSetsUsed | CheckHealth | ExecuteAdmin | AnswerChallenge
+GatewayRequest: TypeAlias = CheckHealth | ExecuteAdmin | AnswerChallenge
 
 
 class StorageReply(msgspec.Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile, default_profile, parse_profile
 from cluster.layout.document import NOT_A_MEMBER, Layout, Machines, machines_of
@@ -91,7 +91,7 @@ def first_layout(
     is_one_machine = len({machines[entry.node] for entry in entries}) == 1
     sets = form_pool(drives_of, profile, machines=machines, force=is_one_machine)
     return Layout(
-        epoch=1, cluster=cluster, nodes=entries, sets=sets, system_set=0, k=profile.k, m=profile.m,
+        epoch=1, cluster=cluster, nodes=entries, partitions=sets, system_set=PartitionId(0), k=profile.k, m=profile.m,
         codec=CODEC, feature_level=min(entry.supported_level for entry in entries),
     )  # fmt: skip
 

@@ -126,6 +126,7 @@ class ClusterMember:
             name=self._config.node_name,
             address=self._core.addresses.own,
             machine=self._config.machine,
+            zone=self._config.zone,
             fingerprint=key_fingerprint(self.identity.credentials.certificate),
             authority=fingerprint(self.identity.authority.certificate),
         )

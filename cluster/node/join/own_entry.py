@@ -7,21 +7,36 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
-from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.levels import SECOND_LEVEL, SUPPORTED_LEVEL
 from cluster.node.core import Core
 from cluster.topology.changes.members import change_node
 from storectl import __version__
 
 _POLL_SECONDS = 5.0
+_RECORD_SECONDS = 3.0
 
 
-async def keep_own_entry(core: Core, **fields: object) -> None:
+async def keep_own_entry(core: Core, *, zone: str, **fields: object) -> None:
     """Changes the layout whenever this node's NodeEntry differs from these fields or its version, until cancelled."""
     fields |= {"version": __version__, "supported_level": SUPPORTED_LEVEL}
     while True:
-        if any(now.node == core.me and replace(now, **fields) != now for now in core.layout.nodes):
-            with suppress(ClusterError):  # without a quorum, the next poll tries again
-                await core.agreement.propose(
-                    core.table, partial(change_node, node=core.me, **fields)
-                )
+        await _update(core, fields | _level_2_fields(core, zone=zone))
         await trio.sleep(_POLL_SECONDS)
+
+
+async def record_maintenance(core: Core) -> None:
+    """Writes into the layout at once whether this node is in maintenance, because it may be stopped next."""
+    with trio.move_on_after(_RECORD_SECONDS):
+        await _update(core, _level_2_fields(core))
+
+
+def _level_2_fields(core: Core, **fields: object) -> dict[str, object]:
+    if core.layout.feature_level < SECOND_LEVEL:
+        return {}
+    return fields | {"in_maintenance": core.maintenance.is_on}
+
+
+async def _update(core: Core, fields: dict[str, object]) -> None:
+    if any(now.node == core.me and replace(now, **fields) != now for now in core.layout.nodes):
+        with suppress(ClusterError):  # without a quorum, the next poll tries again
+            await core.agreement.propose(core.table, partial(change_node, node=core.me, **fields))

@@ -34,10 +34,9 @@ from cluster.base.errors import (
     StaleBucketError,
     UnavailableError,
 )
-from cluster.base.ids import BucketId
+from cluster.base.ids import BucketId, PartitionId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_for_each, run_together
-from cluster.drives.drive import ANSWERING
 from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.buckets.deletion import Deletions
@@ -56,7 +55,6 @@ from cluster.register.changes import Resubscribe
 from cluster.register.eras import any_revision, next_bucket_epoch, pack_bucket_epoch
 from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
-from cluster.topology.set_usage import UseSets
 
 _CACHE_BYTES = 64 * MIB
 _BUCKET_BYTES = 1000  # approximate size of a cached bucket, without its attributes
@@ -88,11 +86,10 @@ class Buckets:
         table: Table,
         runtime: Runtime,
         layout: Callable[[], Layout],
-        use_sets: UseSets,
         records: RecordCache | None = None,
     ) -> None:
         self._table, self._runtime, self._layout = table, runtime, layout
-        self._use_sets, self._records = use_sets, records or RecordCache(table.read)
+        self._records = records or RecordCache(table.read)
         self._deletions = Deletions(table)
         self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
         self._observers: list[Callable[[Bucket], None]] = []
@@ -130,21 +127,12 @@ class Buckets:
     ) -> Bucket:
         """Creates a bucket. Raises ExistsError or UnavailableError.
 
-        The bucket's placement sets are the current erasure sets that have space for records, or all of them if none
-        has.
+        The bucket's placement sets are the used erasure sets that have space for records, or all of them if none has.
         """
-        sets = tuple(s.set_id for s in self._layout().sets if s.is_used or self._is_up(s.set_id))
-        with_space = tuple(s for s in sets if self._table.members_of(s).takes_records)
-        if not all(one.is_used for one in self._layout().sets):
-            # Many programs create their bucket at every start. That must not mark new sets as used.
-            with contextlib.suppress(NotFoundError):
-                await self._find(name)
-                raise ExistsError(f"bucket {name} exists")
-        placement_sets = await self._use_sets(with_space or sets)
-        if not placement_sets:
-            raise UnavailableError(f"the erasure sets chosen for bucket {name} have been removed")
+        sets = self._layout().used_sets
+        with_space = tuple(s for s in sets if self._table.members_of(PartitionId(s)).takes_records)
         record = BucketRecord(
-            BucketId(self._runtime.rng.randbytes(16)), 1, False, placement_sets,
+            BucketId(self._runtime.rng.randbytes(16)), 1, False, with_space or sets,
             self._runtime.wall_ms(), owner, attributes, versioning, quota,
             creator,
         )  # fmt: skip
@@ -153,11 +141,6 @@ class Buckets:
         except PreconditionError:
             raise ExistsError(f"bucket {name} exists") from None
         return _bucket(name, record, self._era)
-
-    def _is_up(self, set_id: int) -> bool:
-        """Returns whether most drives of a set respond. A new set whose nodes are down stays unused and removable."""
-        drives = self._table.members_of(set_id).drives
-        return 2 * sum(drive.state in ANSWERING for drive in drives) > len(drives)
 
     async def get(self, name: str) -> Bucket:
         """Looks up a bucket, linearizably.
@@ -361,14 +344,14 @@ class Buckets:
 
         async def fence_one(set_id: int) -> None:
             while True:
-                members = table.members_of(set_id)
+                cover = table.directory.of_set(set_id)
                 try:
-                    await fence_set(members, fence, table.timer)
+                    await fence_set(cover, fence, table.timer)
                     break
                 except QuorumError:
                     # This fetches a newer layout, if there is one.
                     await table.read(record_ref(table, name))
-                    if table.members_of(set_id).epoch == members.epoch:
+                    if table.layout().epoch == cover.epoch:
                         raise
 
         await run_together(*(partial(fence_one, set_id) for set_id in record.placement_sets))

@@ -24,7 +24,7 @@ from cluster.base.errors import (
 from cluster.base.ids import OpId, RowKey
 from cluster.base.supervision import run_together
 from cluster.feed.outboxes import flush_bucket
-from cluster.metadata.members import Members
+from cluster.metadata.cover import Cover
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Table
 from cluster.objects.buckets.fence import fence_set
@@ -82,7 +82,7 @@ class Deletions:
         self, name: str, record: BucketRecord, version_ballot: Ballot
     ) -> bool | None:
         try:
-            if await self._is_empty(record):
+            if await self._is_empty(name, record):
                 await self._flush_changes(record)
                 await self._remove(name, record, version_ballot)
                 return True
@@ -94,17 +94,28 @@ class Deletions:
             return await self._read_result(name, version_ballot)
         return False
 
-    async def _is_empty(self, record: BucketRecord) -> bool:
+    async def _is_empty(self, name: str, record: BucketRecord) -> bool:
+        """Fences and scans the bucket under one layout, and does so again if that has changed meanwhile."""
+        while True:
+            epoch = self._table.layout().epoch
+            try:
+                return await self._fence_and_scan(record)
+            except QuorumError:
+                await self._table.read(record_ref(self._table, name))  # it fetches a newer layout
+                if self._table.layout().epoch == epoch:
+                    raise
+
+    async def _fence_and_scan(self, record: BucketRecord) -> bool:
         table = self._table
         fence = Fence(bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch))
-        fenced: dict[int, Members] = {}
+        fenced: dict[int, Cover] = {}
 
         async def fence_one(set_id: int) -> None:
-            fenced[set_id] = await fence_set(table.members_of(set_id), fence, table.timer)
+            fenced[set_id] = await fence_set(table.directory.of_set(set_id), fence, table.timer)
 
         await _in_all_sets(record, fence_one)
         # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
-        return await _is_empty(table.with_members(fenced), record)
+        return await _is_empty(table.with_covers(fenced), record)
 
     async def _flush_changes(self, record: BucketRecord) -> None:
         """Queues the changes that the bucket's tombstones still hold, because they are about to be dropped (I23)."""
@@ -127,7 +138,7 @@ class Deletions:
 
         async def mark_dead(set_id: int) -> None:
             with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
-                await fence_set(table.members_of(set_id), dead, table.timer)
+                await fence_set(table.directory.of_set(set_id), dead, table.timer)
 
         await _in_all_sets(record, mark_dead)
 

@@ -1,11 +1,10 @@
 """Raises a bucket's fence on the drives of a set, so that they refuse writes from older epochs of the bucket."""
 
-import attrs
 import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import QuorumError
-from cluster.metadata.members import Members
+from cluster.metadata.cover import Cover
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import Done, Fence, Reply, StaleEpoch
 
@@ -14,25 +13,25 @@ _RETRY_SECONDS = 0.05
 _STRAGGLER_SECONDS = 0.1  # extra wait for drives beyond the quorum; only fenced drives may be read
 
 
-async def fence_set(members: Members, fence: Fence, timer: RoundTimer) -> Members:
-    """Fences enough drives that no write from an older epoch can be chosen. Raises QuorumError.
+async def fence_set(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
+    """Fences enough drives of every partition that no write from an older epoch can be chosen. Raises QuorumError.
 
-    Returns `members` with reads restricted to the fenced drives. The other drives may still accept such a write, so
+    Returns `cover` with reads restricted to the fenced drives. The other drives may still accept such a write, so
     their rows of the bucket prove nothing.
     """
     done = refused = wanted = 0
-    drives, electorate = members.drives, members.electorate
-    fence, is_outdated = replace(fence, epoch=members.epoch), False
+    drives, unmet = cover.drives, list(cover.accepts)
+    fence, is_outdated = replace(fence, epoch=cover.epoch), False
 
     def count_reply(index: int, reply: Reply) -> bool:
-        nonlocal done, refused, is_outdated
+        nonlocal done, refused, is_outdated, unmet
         if isinstance(reply, Done):
             done |= 1 << index
-        else:
-            refused |= 1 << index
-            is_outdated |= isinstance(reply, StaleEpoch) and reply.epoch > members.epoch
-        enough = electorate.have_accepted(done) and done.bit_count() >= wanted
-        return enough or electorate.cannot_accept(refused)
+            unmet = [group for group in unmet if not group.is_met(done)]
+            return not unmet and done.bit_count() >= wanted
+        refused |= 1 << index
+        is_outdated |= isinstance(reply, StaleEpoch) and reply.epoch > cover.epoch
+        return any(group.is_lost(refused) for group in unmet)
 
     fencing = Round(drives, count_reply, timer)
     to_ask = (1 << len(drives)) - 1
@@ -41,16 +40,16 @@ async def fence_set(members: Members, fence: Fence, timer: RoundTimer) -> Member
         for index in range(len(drives)):
             if to_ask >> index & 1:
                 fencing.ask(index, fence)
-        if not await fencing.wait(left) or electorate.have_accepted(done) or is_outdated:
+        if not await fencing.wait(left) or not unmet or is_outdated:
             break
         await trio.sleep(_RETRY_SECONDS)  # an overloaded node refuses at once
         to_ask, refused = refused, 0
         fencing.reopen()
-    if electorate.have_accepted(done) and done.bit_count() < len(drives):
+    if not unmet and done.bit_count() < len(drives):
         wanted = len(drives)
         fencing.reopen()
         await fencing.wait(_STRAGGLER_SECONDS)
     fencing.close()
-    if not electorate.have_accepted(done):
-        raise QuorumError(electorate.accept[0].needed, done.bit_count(), "were fenced")
-    return attrs.evolve(members, readers=[i for i in members.readers if done >> i & 1])
+    if unmet:
+        raise QuorumError(unmet[0].needed, (unmet[0].members & done).bit_count(), "were fenced")
+    return cover.restricted_to(done)

@@ -106,7 +106,8 @@ class ChunkRead:
         """Prepares the read. The positions in `lost` probably have no shard, and are tried last."""
         part = piece.part
         self._context, self._piece = context, piece
-        self._drives = context.drives_of(part.set_id)
+        self._partition = context.partition_for(part.set_id, owner)
+        self._drives = context.drives_of(self._partition)
         self._headers = [piece.shard(owner, position) for position in range(part.k + part.m)]
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._got: dict[int, Sequence[memoryview]] = {}
@@ -263,7 +264,7 @@ class ChunkRead:
             self._start_digests(self._prefer_other_node(self._left_digests, self._open_digests))
 
     def _prefer_other_node(self, choices: list[int], asked: set[int]) -> int:
-        positions = self._context.layout().erasure_set(self._piece.part.set_id).positions
+        positions = self._context.layout().partition(self._partition).positions
         nodes = {positions[position].node for position in asked}
         return next((i for i, p in enumerate(choices) if positions[p].node not in nodes), 0)
 

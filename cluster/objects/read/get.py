@@ -356,7 +356,8 @@ class PartsReader:
             return True
         if runs >= _MAX_RUNS_AHEAD or context.buffers.used > context.settings.buffer_budget // 2:
             return False
-        round_trip = sorted(drive.cost for drive in context.drives_of(part.set_id))[part.k - 1]
+        drives = context.drives_for(part.set_id, self._shared.get(part.data_id, self._ref).row)
+        round_trip = sorted(drive.cost for drive in drives)[part.k - 1]
         return round_trip > runs * _RUN_SECONDS
 
     async def _load(self, piece: Piece) -> "_Loaded":
@@ -371,7 +372,7 @@ class PartsReader:
             return await self._read(owner, replace(piece, part=self._copies[owner][content]))
 
     async def _find_copies(self, holder: RegisterRef, part: Part) -> bool:
-        """Looks for a copy of the part under another data id. Parts can move to another set during a long download."""
+        """Looks for a copy of the part under another data id. Version 1.0 can move parts during a long download."""
         version_id = self._version_id if holder is self._ref else None
         ref, state = await locate_version(self._context.table, holder, version_id)
         for version in state.versions:

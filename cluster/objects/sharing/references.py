@@ -42,14 +42,14 @@ async def claim_body(context: StoreContext, reference: Part, holder: RegisterRef
     """
     table, body = context.table, reference.shared
     assert body is not None
-    table.members_of(body.set_id).require_free_space()
+    table.members_for(body_ref(body)).require_free_space()
     await add_referrer(table, reference, holder)
     stored = await hold_open(table, body)
     if stored is not None and stored.size == reference.size:
-        if await _has_enough_shards(context, stored):
+        if await _has_enough_shards(context, body, stored):
             return True
         await trio.sleep(_INDEXING_SECONDS)
-        if await _has_enough_shards(context, stored):
+        if await _has_enough_shards(context, body, stored):
             return True
     await abandon_reference(context, reference)
     return False
@@ -64,10 +64,11 @@ async def abandon_reference(context: StoreContext, reference: Part) -> None:
             await delete_if_unused(context.table, reference.shared)
 
 
-async def _has_enough_shards(context: StoreContext, part: Part) -> bool:
+async def _has_enough_shards(context: StoreContext, body: SharedBody, part: Part) -> bool:
     """Returns whether as many drives report an intact shard as a PUT would need."""
-    layout, drives = context.layout(), context.drives_of(part.set_id)
-    code, lost = layout.code_of(part.set_id), layout.erasure_set(part.set_id).lost
+    partition = context.partition_for(part.set_id, body.row)
+    layout, drives = context.layout(), context.drives_of(partition)
+    code, lost = layout.code_of(part.set_id), layout.partition(partition).lost
     needed = needed_shards(part.k, code.k, code.n, lost)
     answers: dict[int, bool] = {}
     decided = trio.Event()

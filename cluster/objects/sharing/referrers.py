@@ -127,7 +127,9 @@ async def list_referrers(
 ) -> Sequence[Referrer]:
     """Returns up to `limit` referrers of a body, from the reference id `start` on. Raises QuorumError."""
     stop = end_of(referrer_row(body.row, b""))
-    span = Span(start=referrer_row(body.row, start), stop=stop, bucket_epoch=ANY_EPOCH)
+    span = Span(
+        start=referrer_row(body.row, start), stop=stop, bucket_epoch=ANY_EPOCH, owner=body.row
+    )
     rows, _ = await Scanner(table).scan([body.set_id], span, limit)
     states = (row.state for row in rows)
     return [decode_referrer(v.attributes) for state in states if state for v in state.versions]

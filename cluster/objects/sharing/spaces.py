@@ -42,7 +42,7 @@ async def set_dedup(context: StoreContext, name: str, *, is_on: bool) -> None:
 async def read_savings(context: StoreContext, buckets: Iterable[Bucket]) -> dict[bytes, Savings]:
     """Returns the savings in the spaces of these buckets, by space. It reads counters. Raises QuorumError."""
     spaces = list({bucket.sharing.space: None for bucket in buckets if bucket.sharing is not None})
-    sets = [one.set_id for one in context.layout().sets if one.is_used]
+    sets = context.layout().used_sets
     parts = SpacePart.REFERRERS, SpacePart.BODIES
     wanted = {part.bucket(space): sets for space in spaces for part in parts}
     counts = dict(zip(wanted, await read_usage(context.table, wanted), strict=True))

@@ -61,7 +61,7 @@ async def _read_spills(
     rows: list[ScannedRow] = []
     versions: list[Version] = []
     while len(versions) < count:
-        span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch)
+        span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
         limit = 1 + (count - len(versions)) // KEPT_VERSIONS
         page, following = await Scanner(table).scan([ref.set_id], span, limit, only_live=False)
         for row in page:

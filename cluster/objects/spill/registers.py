@@ -81,7 +81,7 @@ async def find_spill(
 ) -> tuple[RegisterRef, KeyState] | None:
     """Returns the newest non-empty spill register among those that begin at or below the order key `order`."""
     start, stop = spills_from(ref.row, order)
-    span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch)
+    span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
     found, _ = await Scanner(table).scan([ref.set_id], span, 1, only_live=False)
     state = found[0].state if found else None
     return None if state is None else (replace(ref, row=found[0].row), state)

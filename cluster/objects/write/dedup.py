@@ -6,7 +6,6 @@ new shared body. The index is only a hint: if it cannot be read or written, the 
 """
 
 import hashlib
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Protocol, cast
@@ -29,9 +28,10 @@ from cluster.objects.sharing.referrers import (
     put_in_space,
     space_ref,
 )
+from cluster.objects.write.moved_shards import revise_parts
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.keys import bucket_of
-from cluster.register.mutations import HeadIs, PutVersion
+from cluster.register.mutations import HeadIs
 from cluster.register.records import Part, SharedBody, Version
 from cluster.register.shared import BodyStatus, body_row, index_row, space_of
 
@@ -87,7 +87,6 @@ class DeduplicatedBody:
     _bucket: Bucket
     _holder: RegisterRef
     _number: int
-    _revise: Callable[[PutVersion], PutVersion | None]
     _rejected: Version | None = None  # an index entry whose body cannot be used
 
     async def store(self, request: PutRequest, head: bytearray) -> tuple[Part, Seal]:
@@ -108,7 +107,6 @@ class DeduplicatedBody:
                 request,
                 head,
                 1,
-                homes=self._bucket.placement_sets,
                 on_received=refuse_duplicate,
             )
         except _DuplicateError as found:
@@ -121,11 +119,15 @@ class DeduplicatedBody:
     async def _commit(self, body: SharedBody, part: Part, seal: Seal, sha256: bytes) -> Part:
         """Makes durable shards a shared body. Returns a reference to it, or to an equal body that was indexed first."""
         context, table, entry = self._context, self._context.table, self._entry_ref(sha256)
-        reference = draw_reference(context, body, self._number, part.size, seal)
+        reference, begun = (
+            draw_reference(context, body, self._number, part.size, seal),
+            context.layout(),
+        )
         await add_referrer(table, reference, self._holder)  # first, so that no scan can miss it
         shards = (replace(part, etag="", attributes=b""),)  # these belong to each reference
         mutation = put_in_space(BodyStatus(sha256, entry.set_id), size=part.size, parts=shards)
-        await table.commit(body_ref(body), mutation, revise=partial(self._revise, mutation))
+        revise = partial(revise_parts, context, body.row, mutation, begun)
+        await table.commit(body_ref(body), mutation, revise=revise)
         for _ in range(_INDEX_TRIES):
             if await self._index(entry, body):
                 break
@@ -139,7 +141,7 @@ class DeduplicatedBody:
         table, rejected = self._context.table, self._rejected
         unchanged = HeadIs(version_ballot=None if rejected is None else rejected.version_ballot)
         with suppress(ClusterError):
-            table.members_of(entry.set_id).require_free_space()
+            table.members_for(entry).require_free_space()
             try:
                 await table.commit(
                     entry, put_in_space(body, etag=entry_etag(body)), expect=(unchanged,)

@@ -1,6 +1,6 @@
 """Stores a body, inline if it is small and as shards otherwise, and makes it visible with one compare-and-set."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import attrs
@@ -9,10 +9,8 @@ import xxhash
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import UnavailableError
 from cluster.base.ids import UploadId
 from cluster.layout.document import Layout
-from cluster.layout.quorum import needed_shards
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import refusal_error
 from cluster.metadata.table import RegisterRef
@@ -27,6 +25,7 @@ from cluster.objects.write.imported import (
     imported_as,
     insertion_of,
 )
+from cluster.objects.write.moved_shards import revise_parts
 from cluster.objects.write.refused import CommitWatch, give_up_body
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.counts import counted_bytes
@@ -91,7 +90,9 @@ async def put_body(
             expect=(*request.expect, BelowVersionLimit()) if named else request.expect,
             bodies=bodies,
             early=promises,
-            revise=partial(_revise, mutation, begun, context) if version.parts else None,
+            revise=partial(revise_parts, context, ref.row, mutation, begun)
+            if version.parts
+            else None,
             announce=None if upload_id else context.announce(current, key, request.cause),
         )
         write = partial(watch.run, propose)
@@ -154,16 +155,15 @@ async def _receive(
     first = bytearray(INLINE_LIMIT + 1)
     is_copy = request.same_as is not None
     filled = 0 if is_copy else await _fill(request.source, memoryview(first))
-    begun = context.layout()
     bodies: dict[BodyId, bytes] = {}
     body: BodyRef | None = None
     parts: tuple[Part, ...] = ()
-    home = context.table.members_of(ref.set_id)
+    home = context.table.members_for(ref)
     home.require_free_space()
     # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
     is_inline = filled <= INLINE_LIMIT and (not filled or home.takes_bodies)
     if upload_id is not None or not is_inline or is_copy:
-        staged = _StagedBody(context, ref, bucket, begun, early)
+        staged = _StagedBody(context, ref, bucket, early)
         part, seal = await staged.store(request, first[:filled], number)
         size, parts, early = part.size, (part,), staged.early
     else:
@@ -181,7 +181,7 @@ async def _receive(
         etag=seal.etag, attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(),
         body=body, parts=parts, upload_id=upload_id,
     )  # fmt: skip
-    return imported_as(version, seal.imported), seal.imported, bodies, begun, early
+    return imported_as(version, seal.imported), seal.imported, bodies, context.layout(), early
 
 
 async def _fill(source: Source, buffer: memoryview) -> int:
@@ -195,41 +195,6 @@ async def _fill(source: Source, buffer: memoryview) -> int:
     return filled
 
 
-def _revise(mutation: PutVersion, begun: Layout, context: StoreContext) -> PutVersion | None:
-    """Applies `without_replaced` to the parts of a mutation. Returns None if the layout has not changed."""
-    layout = context.layout()
-    if layout is begun:
-        return None
-    version = mutation.version
-    parts = tuple(without_replaced(part, begun, layout) for part in version.parts)
-    return replace(mutation, version=replace(version, parts=parts))
-
-
-def without_replaced(part: Part, begun: Layout, layout: Layout) -> Part:
-    """Returns a new part without its shards on drives that were replaced since the layout `begun`.
-
-    Raises UnavailableError if too few shards remain (I4).
-    """
-    if part.shared is not None:
-        return part
-    if begun.find_set(part.set_id) is None:  # the set was added during a long-running move
-        raise UnavailableError(f"set {part.set_id} was added during the write")
-    before, now = (of.erasure_set(part.set_id).positions for of in (begun, layout))
-    same = sum(1 << p for p in range(len(now)) if before[p].drive == now[p].drive)
-    staged = part.staged & same
-    code, lost = layout.code_of(part.set_id), begun.erasure_set(part.set_id).lost
-    if staged.bit_count() < needed_shards(part.k, code.k, code.n, lost):
-        raise UnavailableError("drives were replaced during the write")
-    return replace(part, staged=staged)
-
-
-def require_in_place(context: StoreContext, begun: Layout, parts: Iterable[Part]) -> None:
-    """Raises UnavailableError if a drive that holds a shard of the new parts was replaced since the layout `begun`."""
-    layout = context.layout()
-    if layout is not begun and any(without_replaced(part, begun, layout) != part for part in parts):
-        raise UnavailableError("drives were replaced while parts were written to them")
-
-
 @attrs.define
 class _StagedBody:
     """A body that is stored as shards. PREPARE is sent to its register while the shards are being synced."""
@@ -237,7 +202,6 @@ class _StagedBody:
     _context: StoreContext
     _ref: RegisterRef
     _bucket: Bucket
-    _begun: Layout
     early: EarlyPrepare | None = None
 
     async def store(self, request: PutRequest, head: bytearray, number: int) -> tuple[Part, Seal]:
@@ -249,8 +213,7 @@ class _StagedBody:
                 self.early = None
             if request.same_as is not None:
                 return await share_part(context, bucket, self._ref, request, number)
-            revise = partial(_revise, begun=self._begun, context=context)
-            body = DeduplicatedBody(context, bucket, self._ref, number, revise)
+            body = DeduplicatedBody(context, bucket, self._ref, number)
             return await body.store(request, head)
         try:
             return await store_shards(
@@ -259,7 +222,6 @@ class _StagedBody:
                 request,
                 head,
                 number,
-                homes=bucket.placement_sets,
                 on_closing=self._prepare,
             )
         except BaseException:

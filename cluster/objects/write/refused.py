@@ -59,7 +59,8 @@ def give_up_body(context: StoreContext, ref: RegisterRef, part: Part) -> None:
 
     They still read the register of the key first, and keep the shards for the grace period.
     """
-    drives = context.drives_of(part.set_id if part.shared is None else part.shared.set_id)
+    holder = ref if part.shared is None else part.shared
+    drives = context.drives_for(part.set_id if part.shared is None else holder.set_id, holder.row)
     everywhere = (1 << len(drives)) - 1
     check = make_check(
         owner_row(ref.row), ref.set_id, part, BALLOT_ZERO, None, positions=everywhere, seen=True

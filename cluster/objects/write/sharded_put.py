@@ -1,12 +1,12 @@
 """Stores a body as shards, in a pipeline: one chunk is received while the previous one is hashed, encoded and written.
 
 A drive that turns out to be faulty or full at the first stripe does not fail the PUT. The stripe is still in memory, so
-it is sent to another set or re-encoded for fewer drives. A drive that fails later reduces the redundancy until its
-shard is repaired, and the PUT fails if fewer than D shards remain (I4). It also fails if a drive fills up later,
-because that shard could not be repaired.
+it is re-encoded for fewer drives. A drive that fails later reduces the redundancy until its shard is repaired, and the
+PUT fails if fewer than D shards remain (I4). It also fails if a drive fills up later, because that shard could not be
+repaired.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import trio
@@ -25,6 +25,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Digest, PutRequest, Seal
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.write.intake import Intake, Received
+from cluster.objects.write.moved_shards import follow_moves
 from cluster.objects.write.set_choice import SetChoice, Target
 from cluster.objects.write.staging import Staging
 from cluster.register.keys import owner_row
@@ -41,11 +42,10 @@ async def store_shards(
     head: bytearray,
     number: int,
     *,
-    homes: Collection[int] = (),
     on_closing: Callable[[], None] = lambda: None,
     on_received: _OnReceived = None,
 ) -> tuple[Part, Seal]:
-    """Stores a body as durable shards. Raises the errors of Objects.put.
+    """Stores a body as durable shards, in the layout that is current when it returns. Raises as Objects.put does.
 
     Args:
         context: The object store.
@@ -53,19 +53,21 @@ async def store_shards(
         request: The body and its digests.
         head: The bytes that were already read from the request's source.
         number: The part number.
-        homes: The bucket's placement sets. If empty, the body stays in its home set whenever possible.
         on_closing: Called when all blocks are queued, but not yet durable.
         on_received: Called just before that, with the size and the seal. If it raises, the shards are dropped.
     """
     ticket, lacks_shards = context.stop_notices.begin_upload(), False
     try:
-        part, seal = await _store(
-            context, ref, request, head, number, homes, on_closing, on_received
-        )
+        part, seal = await _store(context, ref, request, head, number, on_closing, on_received)
         lacks_shards = part.staged.bit_count() < part.k + part.m
         return part, seal
     finally:
         context.stop_notices.end_upload(ticket, trio.current_time(), lacks_shards=lacks_shards)
+
+
+def body_set(_context: StoreContext, ref: RegisterRef) -> int:
+    """Returns the set for a new body, which is that of its register. Version 1.0 also chose other sets."""
+    return ref.set_id
 
 
 async def _store(
@@ -74,13 +76,15 @@ async def _store(
     request: PutRequest,
     head: bytearray,
     number: int,
-    homes: Collection[int],
     on_closing: Callable[[], None],
     on_received: _OnReceived,
 ) -> tuple[Part, Seal]:
-    layout, sets = context.layout(), SetChoice(context, ref.set_id, request.source.size_hint, homes)
+    layout = context.layout()
+    choice = SetChoice(
+        context, context.partition_for(body_set(context, ref), ref.row), request.source.size_hint
+    )
     hasher = _BodyHasher(request.digests)
-    target = sets.first()
+    target = choice.first()
     client_seconds = context.settings.client_seconds
     intake = Intake(context.buffers, context.slow_uploads, request.source, head)
     stripe = target.k * layout.block
@@ -89,7 +93,6 @@ async def _store(
     lease, filled = first.lease, first.filled
     try:
         while True:
-            target = await sets.claim(target)
             body = _Body(context, ref, target, request, hasher, on_closing, on_received)
             try:
                 if first.is_last:
@@ -97,7 +100,7 @@ async def _store(
                 intake.put_back(await body.store_first(lease, filled))
                 break
             except (QuorumError, StorageFullError) as error:
-                target = sets.after_failure(body.failed, error)
+                target = choice.after_failure(body.failed, error)
     finally:
         lease.release()
     return await body.store_rest(intake, number)
@@ -129,7 +132,7 @@ def _update(digests: Sequence[Digest], data: memoryview) -> None:
 
 
 class _Body:
-    """One attempt to store a body, on one set and with one code."""
+    """One attempt to store a body, with one code."""
 
     def __init__(
         self,
@@ -143,17 +146,18 @@ class _Body:
     ) -> None:
         layout, k, n = context.layout(), target.k, target.code.n
         self._hasher, self._on_closing, self._on_received = hasher, on_closing, on_received
-        self._context, self._request, self._set_id = context, request, target.set_id
+        self._context, self._request, self._set_id = context, request, target.partition.set_id
         self._header = ShardHeader(
             data_id=context.draw_data_id(), owner=owner_row(ref.row), position=0, k=k,
             m=n - k, block=layout.block, codec=layout.codec,
-            home=None if target.set_id == ref.set_id else ref.set_id,
+            home=None if self._set_id == ref.set_id else ref.set_id,
         )  # fmt: skip
         self._codec = codec_for(k, n - k, layout.codec)
         self._stripe = k * layout.block
         self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
         self._digests: list[bytes] = []
         self._size = 0
+        self._ref, self._target = ref, target
         self._staging = Staging(context, layout, target, self._header)
 
     @property
@@ -211,7 +215,7 @@ class _Body:
             codec=header.codec, set_id=self._set_id, k=header.k, m=header.m,
             block=header.block, staged=staged, digest_root=digest_root(digests),
         )  # fmt: skip
-        return part, seal
+        return await follow_moves(self._context, self._ref, part, self._target), seal
 
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
         """Receives each chunk while the chunk before it is stored."""

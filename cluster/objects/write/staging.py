@@ -159,14 +159,14 @@ class Staging:
 
     def _note_full(self, position: int) -> None:
         self._full |= 1 << position
-        self._context.free_space.note_refusal(self._target.drives[position], self._size_hint)
+        self._context.full_drives.note_refusal(self._target.drives[position], self._size_hint)
 
     @property
     def _is_spread(self) -> bool:
         if self._context.settings.ack == "shards":
             return True
         of_node = self._layout.machines
-        positions = self._layout.erasure_set(self._target.set_id).positions
+        positions = self._target.partition.positions
         machines = [of_node[position.node] for position in positions]
         return is_spread(self._durable, self._active_positions(), machines, self._header.k)
 
@@ -256,7 +256,7 @@ class Staging:
                     await self._changed.sleep()
                 return
             k = data_shards(code.k, code.m, live=done().bit_count(), full=0, lost=lost)
-            if k is not None or len(self._layout.sets) > 1 or trio.current_time() >= give_up:
+            if k is not None or trio.current_time() >= give_up:
                 return
 
     def abort(self) -> None:

@@ -11,21 +11,22 @@ from collections.abc import Collection, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from cluster.base.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.layout.document import (
     SYSTEM,
     DriveRef,
-    ErasureSet,
     Layout,
+    Partition,
     Position,
     Recovery,
     check_layout,
+    set_of,
 )
 from cluster.layout.votes import voters_of
 from cluster.topology.changes.history import add_to_history
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import LayoutRefusedError, TooFewRemainError, WrongStepError
-from cluster.topology.changes.stalls import find_stalled_sets
+from cluster.topology.changes.stalls import find_stalled_partitions
 
 # Exceeds the number of layout changes that the lost nodes can have made without the survivors.
 _EPOCH_GAP = 1_000_000
@@ -66,7 +67,7 @@ class ForcedRecovery(msgspec.Struct, frozen=True, kw_only=True):
 
     survivors: Survivors
     layout: Layout  # the forced layout
-    risks: Mapping[int, Risk]  # by set, including SYSTEM
+    risks: Mapping[PartitionId, Risk]  # by partition, including SYSTEM
 
 
 def plan_recovery(
@@ -91,9 +92,9 @@ def plan_recovery(
         _force_system_set(layout, survivors),
         epoch=epoch,
         # The lost nodes may have started to use a set without the survivors' knowledge.
-        sets=tuple(
-            replace(_force_set(layout, one, survivors, epoch, stalled), is_used=True)
-            for one in layout.sets
+        partitions=tuple(
+            replace(_force_partition(layout, one, survivors, epoch, stalled), is_used=True)
+            for one in layout.partitions
         ),
         recovery=Recovery(
             epoch,
@@ -106,7 +107,10 @@ def plan_recovery(
     return ForcedRecovery(
         survivors=survivors,
         layout=add_to_history(layout, forced, wall_ms),
-        risks={set_id: _find_risk(layout, set_id, survivors) for set_id in _set_ids(layout)},
+        risks={
+            partition: _find_risk(layout, partition, survivors)
+            for partition in _partition_ids(layout)
+        },
     )
 
 
@@ -117,41 +121,45 @@ def resume_gc(layout: Layout) -> Layout:
     return next_epoch(layout, recovery=replace(layout.recovery, gc_paused=False))
 
 
-def _set_ids(layout: Layout) -> list[int]:
-    return [SYSTEM, *(one.set_id for one in layout.sets)]
+def _partition_ids(layout: Layout) -> list[PartitionId]:
+    return [SYSTEM, *(one.id for one in layout.partitions)]
 
 
-def _can_read(layout: Layout, set_id: int, survivors: Survivors) -> bool:
-    voters = voters_of(layout, set_id)
+def _can_read(layout: Layout, partition: PartitionId, survivors: Survivors) -> bool:
+    voters = voters_of(layout, partition)
     return voters.electorate.read.is_met(voters.bitmap(survivors.intact))
 
 
-def _can_write(layout: Layout, set_id: int, survivors: Survivors) -> bool:
-    voters = voters_of(layout, set_id)
+def _can_write(layout: Layout, partition: PartitionId, survivors: Survivors) -> bool:
+    voters = voters_of(layout, partition)
     has_accepts = voters.electorate.have_accepted(voters.bitmap(survivors.intact))
-    return has_accepts and _can_read(layout, set_id, survivors)
+    return has_accepts and _can_read(layout, partition, survivors)
 
 
-def _find_risk(layout: Layout, set_id: int, survivors: Survivors) -> Risk:
+def _find_risk(layout: Layout, partition: PartitionId, survivors: Survivors) -> Risk:
     """Returns what a set may lose. Any intact read quorum holds every acknowledged value."""
-    if not _can_read(layout, set_id, survivors):
+    if not _can_read(layout, partition, survivors):
         return Risk.WRITES
-    return Risk.DELETIONS if voters_of(layout, set_id).bitmap(survivors.rolled_back) else Risk.NONE
+    return (
+        Risk.DELETIONS if voters_of(layout, partition).bitmap(survivors.rolled_back) else Risk.NONE
+    )
 
 
-def _find_stalled(layout: Layout, survivors: Survivors) -> list[int]:
+def _find_stalled(layout: Layout, survivors: Survivors) -> list[PartitionId]:
     """Returns the sets whose changes would stay stalled even if the surviving nodes replaced their dead drives."""
     replaceable = {
-        p.drive for one in layout.sets for p in one.positions if p.node in survivors.nodes
+        p.drive for one in layout.partitions for p in one.positions if p.node in survivors.nodes
     }
     gone = survivors.dropped | (replaceable - survivors.intact)
-    return find_stalled_sets(layout, survivors.intact, gone)
+    return find_stalled_partitions(layout, survivors.intact, gone)
 
 
 def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
     # A set that has lost all its drives in an earlier recovery only needs new ones.
-    empty = {one.set_id for one in layout.sets if one.lost == len(one.positions)}
-    stuck = [s for s in _set_ids(layout) if s not in empty and not _can_write(layout, s, survivors)]
+    empty = {one.id for one in layout.partitions if one.lost == len(one.positions)}
+    stuck = [
+        s for s in _partition_ids(layout) if s not in empty and not _can_write(layout, s, survivors)
+    ]
     if not stuck:
         raise QuorumExistsError(
             "every set has its write quorum, so nothing needs to be forced. `storectl drive replace` replaces a dead "
@@ -159,41 +167,40 @@ def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
         )
     if SYSTEM not in stuck and all(_is_replaceable(layout, one, survivors) for one in stuck):
         raise LayoutRefusedError(
-            f"set {', '.join(map(str, stuck))} can be made writable without force: replace all its dead drives with "
+            f"set {', '.join(dict.fromkeys(str(set_of(one)) for one in stuck))} can be made writable without force: replace all its dead drives with "
             "`storectl drive replace` on their nodes"
         )
 
 
-def _is_replaceable(layout: Layout, set_id: int, survivors: Survivors) -> bool:
+def _is_replaceable(layout: Layout, partition: PartitionId, survivors: Survivors) -> bool:
     """Returns whether ordinary drive replacements could restore the set's write quorum.
 
     The new drives must be able to pass the activation rule, which requires the nodes of the old drives to release them.
     A rolled-back drive is not replaced in such a set, because its index may hold small shards that objects still need.
     """
-    erasure_set = layout.erasure_set(set_id)
-    refs = [ref for p in erasure_set.positions for ref in (p.ref, p.previous) if ref is not None]
+    found = layout.partition(partition)
+    refs = [ref for p in found.positions for ref in (p.ref, p.previous) if ref is not None]
     return (
-        not erasure_set.is_recovering
-        and _can_read(layout, set_id, survivors)
+        not (found.is_recovering or found.is_handing_over)
+        and _can_read(layout, partition, survivors)
         and all(ref.node in survivors.nodes for ref in refs)
         and survivors.rolled_back.isdisjoint(ref.drive for ref in refs)
     )
 
 
-def _force_set(
+def _force_partition(
     layout: Layout,
-    erasure_set: ErasureSet,
+    partition: Partition,
     survivors: Survivors,
     epoch: int,
     stalled: Collection[int],
-) -> ErasureSet:
+) -> Partition:
     """Abandons the dead drives of a set. A set that has lost nothing and is not `stalled` keeps its quorums."""
-    is_working = erasure_set.set_id not in stalled and _can_write(
-        layout, erasure_set.set_id, survivors
-    )
+    is_working = partition.id not in stalled and _can_write(layout, partition.id, survivors)
+    ended = tuple(_end_handover(one, survivors) for one in partition.positions)
     is_whole = is_working and all(
         p.drive in survivors.intact and (p.voting or p.previous == survivors.keep(p.previous))
-        for p in erasure_set.positions
+        for p in ended
     )
 
     def force(old: Position) -> Position:
@@ -207,7 +214,17 @@ def _force_set(
             return replace(kept, recovery="refilling", since=epoch)
         return replace(kept, recovery="lost")
 
-    return replace(erasure_set, positions=tuple(map(force, erasure_set.positions)))
+    return replace(partition, positions=tuple(map(force, ended)))
+
+
+def _end_handover(position: Position, survivors: Survivors) -> Position:
+    """Leaves a position to one of the two drives of its handover. The forced layout's floor covers their promises."""
+    ended, old = replace(position, handover="", handover_since=0), position.previous
+    is_new_lost = position.handover == "switched" and position.drive not in survivors.intact
+    if is_new_lost and old is not None and old.drive in survivors.intact:
+        # Every ACCEPT has needed a majority with the old drive. It gets the shards that went to the new one by repair.
+        return Position(old.drive, old.node, vote_since=position.vote_since)
+    return ended
 
 
 def _force_system_set(layout: Layout, survivors: Survivors) -> Layout:

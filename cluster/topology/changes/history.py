@@ -1,15 +1,17 @@
 """Describes layout changes for operators, and records the most recent ones in the layout."""
 
+from collections import Counter
 from collections.abc import Iterator
 
 import msgspec
 from msgspec.structs import replace
 
 from cluster.layout.document import MAX_HISTORY, Layout, LayoutChange, NodeEntry, Position
-from cluster.layout.names import name_of, node_names
+from cluster.layout.names import node_names
 from cluster.topology.changes.positions import PositionRef
 
 _MAX_TEXT = 500
+_NAMED = 6  # drives or positions; more are only counted
 
 
 class LayoutAdopted(msgspec.Struct, frozen=True):
@@ -32,7 +34,13 @@ def describe_change(old: Layout, new: Layout) -> str:
     """Describes all differences between two layouts of one cluster, whose epochs need not be consecutive."""
     return "; ".join(
         text
-        for describe in (_describe_recovery, _describe_nodes, _describe_sets, _describe_system_set)
+        for describe in (
+            _describe_recovery,
+            _describe_nodes,
+            _describe_drives,
+            _describe_sets,
+            _describe_system_set,
+        )
         for text in describe(old, new)
     )
 
@@ -73,31 +81,66 @@ def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
         yield "has a new certificate authority"
     if new.machine != old.machine:
         yield f"is on machine {new.machine}" if new.machine else "is on a machine of its own"
+    if new.zone != old.zone:
+        yield f"is in zone {new.zone}" if new.zone else "is in no zone"
     if (new.version, new.supported_level) != (old.version, old.supported_level):
         yield f"runs storectl {new.version}"
     if new.state != old.state:
         yield "is being retired" if new.state == "draining" else "is no longer being retired"
 
 
+def _describe_drives(old: Layout, new: Layout) -> Iterator[str]:
+    changes: dict[str, list[str]] = {}
+    for drive in old.entries.keys() | new.entries.keys():
+        before, now = old.entries.get(drive), new.entries.get(drive)
+        if now is None or before is None:
+            change = "left" if now is None else "joined"
+        elif now.state != before.state:
+            change = {"active": "returned to use", "retiring": "began to retire"}.get(
+                now.state, "failed"
+            )
+        else:
+            change = "changed in size" if now != before else ""
+        changes.setdefault(change, []).append(drive.hex()[:8])
+    for change, drives in sorted(changes.items()):
+        if change:
+            named = (
+                f"drive {', '.join(sorted(drives))}"
+                if len(drives) <= _NAMED
+                else f"{len(drives)} drives"
+            )
+            yield f"{named} {change}"
+
+
 def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
-    for pool in new.all_pools:
-        fresh = [str(set_id) for set_id in pool.sets if old.find_set(set_id) is None]
-        if fresh:
-            yield f"{pool.name} was formed: set {', '.join(fresh)}"
-    if new.auto_grow != old.auto_grow:
-        yield f"automatic growth is {'on' if new.auto_grow else 'off'}"
-    for former in old.sets:
-        erasure_set = new.find_set(former.set_id)
-        if erasure_set is None:
-            yield f"set {former.set_id} was removed"
-            continue
-        if erasure_set.is_used and not former.is_used:
-            yield f"set {former.set_id} is in use"
-        pairs = zip(erasure_set.positions, former.positions, strict=True)
-        for number, (now, before) in enumerate(pairs):
-            if now != before:
-                change = _describe_position(before, now, name_of(new, now.node))
-                yield f"{PositionRef(erasure_set.set_id, number)} {change}"
+    if fresh := [str(set_id) for set_id in new.by_set if set_id not in old.by_set]:
+        yield f"set {', '.join(fresh)} was formed"
+    changes: list[tuple[PositionRef, Position, Position]] = []
+    for set_id, former in old.by_set.items():
+        partitions = new.by_set.get(set_id, ())
+        if len(partitions) != len(former):
+            yield f"set {set_id} was {f'split into {len(partitions)} parts' if partitions else 'removed'}"
+        for one in partitions:
+            pairs = enumerate(
+                zip(former[one.index % len(former)].positions, one.positions, strict=True)
+            )
+            changes += [
+                (PositionRef(one.id, at), before, now)
+                for at, (before, now) in pairs
+                if now != before
+            ]
+    names = node_names(new.nodes)
+    texts = [
+        (at, _describe_position(before, now, names.get(now.node, str(now.node))))
+        for at, before, now in changes
+    ]
+    if len(texts) <= _NAMED:
+        yield from (f"{at} {text}" for at, text in texts)
+    else:
+        yield from (
+            f"{count} × a position {text}"
+            for text, count in Counter(text for _, text in texts).items()
+        )
 
 
 def _describe_position(old: Position, new: Position, node: str) -> str:
@@ -105,6 +148,8 @@ def _describe_position(old: Position, new: Position, node: str) -> str:
         return f"went to drive {new.drive.hex()[:8]} of node {node}"
     if new.recovery == "lost" and old.recovery != "lost":
         return "has lost its drive"
+    if new.handover != old.handover:
+        return "began to move" if new.handover else "has one vote again"
     if new.learner != old.learner:
         return "is about to move" if new.learner is not None else "is no longer moving"
     if new.voting != old.voting:

@@ -1,20 +1,16 @@
-"""Layout changes that add, update and remove nodes, that add pools of new drives, and that raise the feature level."""
+"""Layout changes that add, update and remove nodes, and that raise the feature level."""
 
-from collections.abc import Mapping, Sequence
 from typing import Literal
 
 from msgspec.structs import replace
 
-from cluster.base.ids import DriveId, NodeId
-from cluster.erasure.profile import Profile
-from cluster.layout.document import EXCLUDED, Code, DriveRef, Layout, NodeEntry, Pool
+from cluster.base.ids import NodeId
+from cluster.layout.document import EXCLUDED, Layout, NodeEntry
 from cluster.layout.levels import FeatureLevelError
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
     PositionRef,
     next_epoch,
-    refuse_in_flight,
-    refuse_used,
 )
 from cluster.topology.changes.refusals import (
     DriveInUseError,
@@ -22,7 +18,6 @@ from cluster.topology.changes.refusals import (
     StillInUseError,
     WrongStepError,
 )
-from cluster.topology.formation import form_pool
 
 
 def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "draining"]) -> Layout:
@@ -78,7 +73,15 @@ def raise_feature_level(layout: Layout, level: int) -> Layout:
                 f"node {name_of(layout, entry.node)} runs storectl {entry.version}, which does not support feature "
                 f"level {level}: upgrade that node first"
             )
-    return next_epoch(layout, feature_level=level)
+    # No node can take a set into use any more. The drives of the unused ones are listed like any new drives.
+    unused = [one.set_id for one in layout.partitions if not one.is_used]
+    return next_epoch(
+        layout,
+        feature_level=level,
+        partitions=tuple(one for one in layout.partitions if one.is_used),
+        pools=(),
+        last_removed_set=max([layout.last_removed_set, *unused]),
+    )
 
 
 def remove_node(layout: Layout, node: NodeId) -> Layout:
@@ -96,54 +99,20 @@ def remove_node(layout: Layout, node: NodeId) -> Layout:
             f"node {name} still has {', '.join(uses[:6])}{' and more' if len(uses) > 6 else ''}: "
             f"move them to other nodes with `storectl node retire {name}`, and wait until that is complete"
         )
-    return next_epoch(layout, nodes=tuple(known for known in layout.nodes if known.node != node))
+    return next_epoch(
+        layout,
+        nodes=tuple(known for known in layout.nodes if known.node != node),
+        drives=tuple(entry for entry in layout.drives if entry.node != node),
+    )
 
 
 def uses_of(layout: Layout, node: NodeId) -> set[str]:
     """Returns descriptions of the positions and system drives that a node still holds."""
     uses = {
-        str(PositionRef(s.set_id, number))
-        for s in layout.sets
+        str(PositionRef(s.id, number))
+        for s in layout.partitions
         for number, p in enumerate(s.positions)
         if any(ref is not None and ref.node == node for ref in (p.ref, p.learner, p.previous))
     }
     system = (*layout.system, *layout.system_next, *layout.system_previous)
     return uses | ({"a system drive"} if any(ref.node == node for ref in system) else set())
-
-
-def add_pool(
-    layout: Layout,
-    name: str,
-    drives_of: Mapping[NodeId, Sequence[DriveId]],
-    *,
-    profile: Profile | None = None,
-    force: bool = False,
-) -> Layout:
-    """Adds a pool of unused sets formed from new drives on member nodes, by default with the first pool's code.
-
-    Raises:
-        LayoutRefusedError: Another change is in progress, or a drive or the name is already in use.
-        TooManyPositionsError: A set would have more than m drives on one machine, and `force` is false.
-        ConfigError: The drives do not form whole sets.
-    """
-    refuse_in_flight(layout)
-    for node, drives in drives_of.items():
-        for drive in drives:
-            refuse_used(layout, DriveRef(drive, node))
-    profile = profile or Profile(layout.k, layout.m)
-    first = max(layout.sets[-1].set_id, layout.last_removed_set) + 1
-    new = form_pool(
-        drives_of,
-        profile,
-        machines=layout.machines,
-        first_set=first,
-        since=layout.epoch + 1,
-        force=force,
-    )
-    sets = layout.sets + tuple(
-        replace(one, code=Code(profile.k, profile.m), is_used=False) for one in new
-    )
-    pool = Pool(name, tuple(one.set_id for one in new))
-    if any(known.name == name for known in layout.all_pools):
-        raise DriveInUseError(f"there is a pool named {name!r}: choose another name")
-    return next_epoch(layout, sets=sets, pools=(*layout.all_pools, pool))

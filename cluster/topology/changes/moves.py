@@ -1,14 +1,14 @@
-"""Advances the move of a position step by step, until its successor holds it.
+"""Advances, at feature level 1, the move of a position step by step, until its successor holds it.
 
 The layout alone records the progress of a move, by naming the successor as the position's learner, so any node can
-continue it after a restart. If the old drive holds system registers, they are moved first.
+continue it after a restart. If the old drive holds system registers, they are moved first. Version 1.0 begins such
+moves for working drives, too.
 """
 
 from collections.abc import Collection
-from contextlib import suppress
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import SYSTEM_SIZES, Layout
+from cluster.layout.document import Layout
 from cluster.topology.changes.positions import (
     PositionRef,
     holds_system_registers,
@@ -16,11 +16,10 @@ from cluster.topology.changes.positions import (
     replace_drive,
     switch_move,
 )
-from cluster.topology.changes.refusals import NotInLayoutError, WrongStepError
+from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.changes.system_set import (
-    begin_system_change,
     cancel_system_change,
-    choose_system_drives,
+    leave_system_set,
 )
 
 
@@ -37,18 +36,7 @@ def continue_move(layout: Layout, target: PositionRef, down: Collection[DriveId]
     if is_down and old.ref in layout.system_next:
         return cancel_system_change(layout)  # that change would wait for this drive
     if holds_system_registers(layout, target):
-        return _leave_system_set(layout, {old.drive, *down})
+        return leave_system_set(layout, {old.drive, *down})
     if is_down:  # the risks were accepted when the successor was designated
         return replace_drive(layout, target, old.learner, accept_data_loss=True, force=True)
     return switch_move(layout, target)
-
-
-def _leave_system_set(layout: Layout, avoid: Collection[DriveId]) -> Layout:
-    """Begins to move the system registers to other drives, keeping their number if enough drives are eligible."""
-    size = 1
-    for larger in SYSTEM_SIZES:
-        if larger <= max(len(layout.system_drives), 1):
-            with suppress(NotInLayoutError):
-                choose_system_drives(layout, larger, avoid)
-                size = larger
-    return begin_system_change(layout, size, avoid=avoid)

@@ -1,12 +1,14 @@
 """Layout changes that give a position to another drive.
 
+This is the way to replace a dead drive. At feature level 1 it also moves a position; at level 2 that is a handover.
+
 A drive that takes over a position goes through three layouts:
 
     replace_drive or switch_move   it does not vote, and copies rows
-    activate                       it votes
-    complete_data                  it has all shards, and the previous drive is dropped from the layout
+    activated                      it votes
+    completed                      it has all shards, and the previous drive is dropped from the layout
 
-`activate` checks three conditions, which together are called the activation rule:
+`activated` checks three conditions, which together are called the activation rule:
 
 1. The drive has copied the rows of Qr other drives, after they adopted the epoch in which it got the position.
 2. Qw of the drives that voted before that epoch have adopted it. Otherwise a partitioned coordinator could still read
@@ -20,19 +22,26 @@ rebuilding drive, so the epoch of such a drive proves nothing.
 After a forced recovery, the rule of cluster.topology.changes.refilling applies instead.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
+from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
-from cluster.base.ids import DriveId, NodeId
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.layout.document import (
+    SET_BITS,
     DriveRef,
     Layout,
     LayoutError,
+    Partition,
     Position,
     check_layout,
+    set_of,
 )
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import name_of
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.refilling import require_refilled
@@ -53,13 +62,23 @@ from cluster.topology.formation import TooManyPositionsError
 
 
 class PositionRef(msgspec.Struct, frozen=True):
-    """A reference to one position of a set."""
+    """A reference to one position of a partition."""
 
-    set_id: int
+    partition: PartitionId
     position: int
 
+    @property
+    def set_id(self) -> int:
+        """The set of the partition."""
+        return set_of(self.partition)
+
     def __str__(self) -> str:
-        return f"position {self.position} of set {self.set_id}"
+        index = self.partition >> SET_BITS
+        return f"position {self.position} of set {self.set_id}{f'.{index}' if index else ''}"
+
+
+# Returns what a position becomes in the next epoch, or raises LayoutRefusedError.
+PositionStep: TypeAlias = Callable[[Layout, PositionRef], Position]
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
@@ -88,16 +107,31 @@ def begin_replacement(
     accept_data_loss: bool = False,
     force: bool = False,
 ) -> Layout:
-    """Begins to replace a dead drive, like replace_drive.
+    """Begins to replace a dead drive at one position. See `replacing`."""
+    step = partial(replacing, new=new, accept_data_loss=accept_data_loss, force=force)
+    return change_positions(layout, {target: step})
 
-    If the dead drive holds system registers, the new drive is only designated as its successor, and takes over after
-    they have moved (see cluster.topology.changes.moves).
+
+def replacing(
+    layout: Layout,
+    target: PositionRef,
+    new: DriveRef,
+    *,
+    accept_data_loss: bool = False,
+    force: bool = False,
+) -> Position:
+    """Returns the position of a dead drive with its replacement begun, as by replace_drive.
+
+    If the system registers or a handover are in the way, the new drive is only designated as the successor, and takes
+    over afterwards.
     """
     _check_replacement(layout, target, new, accept_data_loss=accept_data_loss, force=force)
     old = position_at(layout, target)
-    if holds_system_registers(layout, target):
-        return _with_position(layout, target, replace(old, learner=new))
-    return _with_position(layout, target, _rebuilding(layout, old, new))
+    if old.handover == "copying":
+        return replace(old, learner=new, handover="", handover_since=0)
+    if holds_system_registers(layout, target) or layout.partition(target.partition).is_handing_over:
+        return replace(old, learner=new)
+    return _rebuilding(layout, old, new)
 
 
 def replace_drive(
@@ -122,12 +156,14 @@ def _check_replacement(
     layout: Layout, target: PositionRef, new: DriveRef, *, accept_data_loss: bool, force: bool
 ) -> None:
     others = _others(layout, target)
-    if new != position_at(layout, target).learner:
+    if layout.feature_level >= SECOND_LEVEL:
+        refuse_member(layout, target, new)
+    elif new != position_at(layout, target).learner:
         refuse_used(layout, new)
     _require_spread(layout, target, new, force=force)
     if position_at(layout, target).recovery:
         return  # the loss of this position was accepted with the forced recovery
-    if layout.erasure_set(target.set_id).is_recovering:
+    if layout.partition(target.partition).is_recovering:
         raise ChangeInFlightError(
             f"set {target.set_id} still has reduced quorums after a forced recovery: first replace the drives that "
             "were lost then, and wait until the new ones vote. If the set has lost its quorum again, the last "
@@ -135,14 +171,14 @@ def _check_replacement(
         )
     # The layout is stored in the system set, so activating the new drive needs that set's accept quorum.
     code = layout.code_of(target.set_id)
-    quorum, is_system = Quorum(code.n), target.set_id == layout.system_set
+    quorum, is_system = Quorum(code.n), target.partition == layout.system_set
     needed = quorum.accept if is_system else quorum.read
     instead = (
         "wait until a rebuilding drive votes, or put a drive of this set back first. If they are lost for good, the "
         "last resort is `storectl cluster recover`"
     )
     _require_voters(target, sum(p.voting for p in others), needed, instead)
-    complete = sum(p.data_complete for p in others)
+    complete = sum(p.data_complete or p.was_handed_over for p in others)
     if complete < code.k and not accept_data_loss:
         raise DataLossError(
             f"set {target.set_id} would have {complete} complete positions, and its code needs {code.k}: data would "
@@ -172,23 +208,6 @@ def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
 # -- moving a position
 
 
-def begin_move(layout: Layout, target: PositionRef, to: DriveRef, *, force: bool = False) -> Layout:
-    """Begins a move by designating the position's successor. The current drive continues to vote.
-
-    The successor receives no rows yet. Otherwise it would keep rows that all members purge in the meantime, and would
-    revive them once it votes.
-    """
-    old = position_at(layout, target)
-    if old.learner is not None:
-        raise ChangeInFlightError(f"{target} is about to move to another drive: cancel that first")
-    refuse_used(layout, to)
-    _require_spread(layout, target, to, force=force)
-    if old.previous is not None or not old.data_complete:
-        raise WrongStepError(f"{target} is not complete: wait until it is healed")
-    _require_whole_set(layout, target)
-    return _with_position(layout, target, replace(old, learner=to))
-
-
 def switch_move(layout: Layout, target: PositionRef) -> Layout:
     """Gives the position to its learner, which then copies rows from the other drives and from its predecessor."""
     _refuse_system_member(layout, target)
@@ -199,21 +218,11 @@ def switch_move(layout: Layout, target: PositionRef) -> Layout:
     return _with_position(layout, target, _rebuilding(layout, old, old.learner))
 
 
-def cancel_move(layout: Layout, target: PositionRef) -> Layout:
-    """Cancels a move that has not reached switch_move yet."""
-    old = position_at(layout, target)
-    if old.learner is None:
-        raise WrongStepError(
-            f"no move of {target} can be cancelled: after its second step, let it end and move back"
-        )
-    return _with_position(layout, target, replace(old, learner=None))
-
-
 # -- finishing a replacement or a move
 
 
-def activate(layout: Layout, target: PositionRef, evidence: Evidence) -> Layout:
-    """Lets a rebuilding drive vote, if the evidence satisfies the activation rule.
+def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Position:
+    """Returns a rebuilding position with its vote, if the evidence satisfies the activation rule.
 
     Raises:
         NotSyncedError: The drive has not copied the rows or ceilings of enough drives.
@@ -224,10 +233,9 @@ def activate(layout: Layout, target: PositionRef, evidence: Evidence) -> Layout:
     if old.voting:
         raise WrongStepError(f"{target} votes already: only its data may be incomplete")
     if old.recovery:
-        erasure_set = layout.erasure_set(target.set_id)
-        require_refilled(erasure_set, target.position, evidence.synced, evidence.epochs)
-        voting = replace(old, voting=True, vote_since=layout.epoch + 1, recovery="")
-        return _with_position(layout, target, voting)
+        partition = layout.partition(target.partition)
+        require_refilled(partition, target.position, evidence.synced, evidence.epochs)
+        return replace(old, voting=True, vote_since=layout.epoch + 1, recovery="")
     quorum = Quorum(layout.code_of(target.set_id).n)
     sources = {p.drive for p in _others(layout, target) if p.voting}
     if old.previous is not None:
@@ -256,11 +264,11 @@ def activate(layout: Layout, target: PositionRef, evidence: Evidence) -> Layout:
             f"{hold} of the drives that voted in set {target.set_id} before epoch {old.vote_since} hold it, and "
             f"{quorum.accept} must: {STALL_REMEDY}"
         )
-    return _with_position(layout, target, replace(old, voting=True, vote_since=layout.epoch + 1))
+    return replace(old, voting=True, vote_since=layout.epoch + 1)
 
 
-def complete_data(layout: Layout, target: PositionRef) -> Layout:
-    """Records that the drive has all shards of its position, and drops the previous drive from the layout.
+def completed(layout: Layout, target: PositionRef) -> Position:
+    """Returns a position whose drive has all its shards, without the previous drive.
 
     Raises:
         WrongStepError: The position does not vote yet, or is already complete.
@@ -272,7 +280,9 @@ def complete_data(layout: Layout, target: PositionRef) -> Layout:
             if old.voting
             else f"{target} is rebuilding: wait until it votes"
         )
-    return _with_position(layout, target, replace(old, data_complete=True, previous=None))
+    if old.handover:
+        raise WrongStepError(f"{target} is still being handed over: wait until that has ended")
+    return replace(old, data_complete=True, previous=None, floor_ms=0)
 
 
 def _voters_before(layout: Layout, target: PositionRef) -> set[DriveId]:
@@ -293,62 +303,50 @@ def _voters_before(layout: Layout, target: PositionRef) -> set[DriveId]:
 
 def placed_drives(layout: Layout) -> set[DriveId]:
     """Returns the drives that hold data, including predecessors whose successors are not yet complete."""
-    positions = [position for erasure_set in layout.sets for position in erasure_set.positions]
-    refs = [ref for p in positions for ref in (p.ref, p.previous) if ref is not None]
+    positions = [position for partition in layout.partitions for position in partition.positions]
+    refs = [ref for p in positions for ref in (p.ref, p.previous, p.partner) if ref is not None]
     refs += (*layout.system, *layout.system_next, *layout.system_previous)
     return {ref.drive for ref in refs}
 
 
-def find_position(layout: Layout, drive: DriveId) -> PositionRef | None:
-    """Returns the position that a drive holds, or None."""
-    for erasure_set in layout.sets:
-        for number, position in enumerate(erasure_set.positions):
-            if position.drive == drive:
-                return PositionRef(erasure_set.set_id, number)
-    return None
+def find_positions(layout: Layout, drive: DriveId) -> list[PositionRef]:
+    """Returns the positions that a drive holds. At feature level 1, there is at most one."""
+    places = layout.positions_of(drive)
+    return [PositionRef(one.id, at) for one, at in places if one.positions[at].drive == drive]
+
+
+def list_positions(layout: Layout) -> Iterator[tuple[PositionRef, Position]]:
+    """Yields every position of the layout."""
+    for partition in layout.partitions:
+        for number, position in enumerate(partition.positions):
+            yield PositionRef(partition.id, number), position
 
 
 def position_at(layout: Layout, target: PositionRef) -> Position:
     """Returns the referenced position. Raises NotInLayoutError if it does not exist."""
-    erasure_set = layout.find_set(target.set_id)
-    if erasure_set is not None and 0 <= target.position < len(erasure_set.positions):
-        return erasure_set.positions[target.position]
+    partition = layout.find_partition(target.partition)
+    if partition is not None and 0 <= target.position < len(partition.positions):
+        return partition.positions[target.position]
     raise NotInLayoutError(f"no {target}: `cluster status` shows the sets")
-
-
-def refuse_in_flight(layout: Layout) -> None:
-    """Raises ChangeInFlightError while a position moves or rebuilds, or the system set changes."""
-    for erasure_set in layout.sets:
-        for number, position in enumerate(erasure_set.positions):
-            if position.learner is not None or not position.voting:
-                target = PositionRef(erasure_set.set_id, number)
-                if position.recovery == "lost" and position.learner is None:
-                    raise ChangeInFlightError(
-                        f"{target} has no drive since a forced recovery: give it one first, by "
-                        "`storectl drive replace` or `storectl node retire`"
-                    )
-                raise ChangeInFlightError(f"{target} is changing: wait until that has ended")
-    if layout.system_next or layout.system_previous:
-        raise ChangeInFlightError("the system set is changing: finish or cancel that first")
 
 
 def _others(layout: Layout, target: PositionRef) -> list[Position]:
     position_at(layout, target)  # raises if the set was removed
-    positions = layout.erasure_set(target.set_id).positions
+    positions = layout.partition(target.partition).positions
     return [p for number, p in enumerate(positions) if number != target.position]
 
 
 def _require_whole_set(layout: Layout, target: PositionRef) -> None:
     """Refuses a voluntary move unless all other positions are voting and complete, and form an accept quorum."""
     others = _others(layout, target)
-    for number, position in enumerate(layout.erasure_set(target.set_id).positions):
+    for number, position in enumerate(layout.partition(target.partition).positions):
         if number != target.position and not (position.voting and position.data_complete):
             raise ChangeInFlightError(
-                f"{PositionRef(target.set_id, number)} is {'partial' if position.voting else 'rebuilding'}: wait until "
+                f"{PositionRef(target.partition, number)} is {'partial' if position.voting else 'rebuilding'}: wait until "
                 "the set is complete"
             )
     needed = Quorum(layout.code_of(target.set_id).n).accept
-    _require_voters(target, len(others), needed, "put new objects into another set instead")
+    _require_voters(target, len(others), needed, "copy the objects to another store instead")
 
 
 def _require_voters(target: PositionRef, remain: int, needed: int, instead: str) -> None:
@@ -364,6 +362,15 @@ def refuse_used(layout: Layout, new: DriveRef) -> None:
         raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
     if any(ref.drive == new.drive for ref in layout.all_drives()):
         raise DriveInUseError(f"drive {new.drive.hex()} is already in the layout: use an empty one")
+
+
+def refuse_member(layout: Layout, target: PositionRef, new: DriveRef) -> None:
+    """Raises LayoutRefusedError if the drive already holds data of the partition, or its node is not a member."""
+    if layout.nodes and all(new.node != node.node for node in layout.nodes):
+        raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
+    positions = layout.partition(target.partition).positions
+    if any(new in {one.ref, one.previous, one.partner} for one in positions):
+        raise DriveInUseError(f"drive {new.drive.hex()} has data beside {target}: use another one")
 
 
 def exceeds_machine_limit(layout: Layout, target: PositionRef, node: NodeId) -> bool:
@@ -402,7 +409,9 @@ def holds_system_registers(layout: Layout, target: PositionRef) -> bool:
     old = position_at(layout, target)
     system = (*layout.system, *layout.system_next, *layout.system_previous)
     changing = bool(layout.system_next or layout.system_previous)
-    return old.ref in system or (changing and target.set_id == layout.system_set)
+    # From level 2 on, a drive can hold the system registers without holding a position.
+    is_tied = old.ref in system and layout.feature_level < SECOND_LEVEL
+    return is_tied or (changing and target.partition == layout.system_set)
 
 
 def _refuse_system_member(layout: Layout, target: PositionRef) -> None:
@@ -413,11 +422,35 @@ def _refuse_system_member(layout: Layout, target: PositionRef) -> None:
 
 
 def _with_position(layout: Layout, target: PositionRef, position: Position) -> Layout:
-    erasure_set = layout.erasure_set(target.set_id)
-    positions = list(erasure_set.positions)
-    positions[target.position] = position
-    sets = layout.sets_with(replace(erasure_set, positions=tuple(positions)))
-    return next_epoch(layout, sets=sets)
+    return change_positions(layout, {target: lambda *_: position})
+
+
+def change_positions(layout: Layout, steps: Mapping[PositionRef, PositionStep]) -> Layout:
+    """Returns the next layout, in which each partition has taken the first of its steps that is not refused.
+
+    Raises the first refusal if there is no such step.
+    """
+    changed: dict[PartitionId, Partition] = {}
+    refusals: list[ConfigError] = []
+    for target, step in steps.items():
+        if target.partition not in changed:
+            try:
+                position = step(layout, target)
+            except ConfigError as refusal:
+                refusals.append(refusal)
+                continue
+            changed[target.partition] = with_position(
+                layout.partition(target.partition), target.position, position
+            )
+    if not changed:
+        raise refusals[0] if refusals else WrongStepError("there is nothing to do")
+    return next_epoch(layout, partitions=layout.partitions_with(*changed.values()))
+
+
+def with_position(partition: Partition, number: int, position: Position) -> Partition:
+    """Returns the partition with another value of one position."""
+    positions = (*partition.positions[:number], position, *partition.positions[number + 1 :])
+    return replace(partition, positions=positions)
 
 
 def next_epoch(layout: Layout, **changes: object) -> Layout:

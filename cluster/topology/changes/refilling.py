@@ -8,19 +8,19 @@ chosen before that epoch.
 from collections.abc import Collection, Mapping
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import DriveRef, ErasureSet
+from cluster.layout.document import DriveRef, Partition
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.refusals import NotSyncedError, WrongStepError
 
 
-def refill_sources(erasure_set: ErasureSet, number: int) -> tuple[list[DriveRef], int]:
+def refill_sources(partition: Partition, number: int) -> tuple[list[DriveRef], int]:
     """Returns the drives from which position `number` copies rows, and how many of them it must copy completely.
 
     Any Qr voting drives suffice. If there are fewer, a row may exist on only one drive, so all remaining drives are
     needed.
     """
-    others = [one for at, one in enumerate(erasure_set.positions) if at != number]
-    voters, needed = [p.ref for p in others if p.voting], Quorum(len(erasure_set.positions)).read
+    others = [one for at, one in enumerate(partition.positions) if at != number]
+    voters, needed = [p.ref for p in others if p.voting], Quorum(len(partition.positions)).read
     if len(voters) >= needed:
         return voters, needed
     everyone = [p.ref for p in others if p.recovery != "lost"]
@@ -28,7 +28,7 @@ def refill_sources(erasure_set: ErasureSet, number: int) -> tuple[list[DriveRef]
 
 
 def require_refilled(
-    erasure_set: ErasureSet,
+    partition: Partition,
     number: int,
     synced: Mapping[DriveId, Collection[DriveId]],
     epochs: Mapping[DriveId, int],
@@ -38,12 +38,12 @@ def require_refilled(
     `synced` and `epochs` are the fields of Evidence.
     """
     position, label = (
-        erasure_set.positions[number],
-        f"position {number} of set {erasure_set.set_id}",
+        partition.positions[number],
+        f"position {number} of set {partition.set_id}",
     )
     if position.recovery == "lost":
         raise WrongStepError(f"the drive at {label} is lost: replace it")
-    sources, needed = refill_sources(erasure_set, number)
+    sources, needed = refill_sources(partition, number)
     copied = sum(
         ref.drive in synced.get(position.drive, ()) and epochs.get(ref.drive, 0) >= position.since
         for ref in sources

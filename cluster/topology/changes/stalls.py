@@ -8,17 +8,17 @@ that makes sure that the lost nodes never vote again.
 from collections.abc import Callable, Collection
 from functools import partial
 
-from cluster.base.ids import DriveId
+from cluster.base.ids import DriveId, PartitionId
 from cluster.layout.document import SYSTEM, Layout
-from cluster.topology.changes.positions import Evidence, PositionRef, activate
+from cluster.topology.changes.positions import Evidence, PositionRef, activated
 from cluster.topology.changes.refusals import LayoutRefusedError
 from cluster.topology.changes.system_set import finish_system_change
 
 
-def find_stalled_sets(
+def find_stalled_partitions(
     layout: Layout, answering: Collection[DriveId], gone: Collection[DriveId]
-) -> list[int]:
-    """Returns the sets in which a drive that responds cannot get its vote, and SYSTEM if its change cannot end.
+) -> list[PartitionId]:
+    """Returns the partitions in which a new drive cannot get its vote, and SYSTEM if its change cannot end.
 
     `gone` is as in Evidence.
     """
@@ -27,18 +27,18 @@ def find_stalled_sets(
         synced=dict.fromkeys(answering, answering),
         gone=gone,
     )
-    steps: list[tuple[int, Callable[[], Layout]]] = [
-        (one.set_id, partial(activate, layout, PositionRef(one.set_id, number), best))
-        for one in layout.sets
+    steps: list[tuple[PartitionId, Callable[[], object]]] = [
+        (one.id, partial(activated, layout, PositionRef(one.id, number), best))
+        for one in layout.partitions
         for number, position in enumerate(one.positions)
         if not (position.voting or position.recovery) and position.drive in answering
     ]
     if layout.system_previous:
         steps.append((SYSTEM, partial(finish_system_change, layout, best)))
-    return sorted({set_id for set_id, step in steps if _is_refused(step)})
+    return sorted({partition for partition, step in steps if _is_refused(step)})
 
 
-def _is_refused(step: Callable[[], Layout]) -> bool:
+def _is_refused(step: Callable[[], object]) -> bool:
     try:
         step()
     except LayoutRefusedError:

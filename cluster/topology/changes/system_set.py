@@ -1,4 +1,4 @@
-"""Layout changes that move the system set to 1, 3, 5 or 7 other drives by joint consensus (ADR 8).
+"""Layout changes that move the system set to other drives by joint consensus (ADR 8).
 
 The old drives O hand over to the new drives N in three epochs:
 
@@ -21,13 +21,15 @@ replacement of a drive does.
 
 from collections import Counter
 from collections.abc import Collection
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import SYSTEM, SYSTEM_SIZES, DriveRef, Layout
+from cluster.layout.document import SYSTEM, DriveRef, Layout, system_sizes
 from cluster.layout.quorum import Quorum
-from cluster.topology.changes.positions import Evidence
+from cluster.topology.changes.drive_list import usable_drives
+from cluster.topology.changes.positions import Evidence, next_epoch
 from cluster.topology.changes.refusals import (
     STALL_REMEDY,
     ChangeInFlightError,
@@ -42,21 +44,23 @@ from cluster.topology.changes.unused_sets import with_used_sets
 def choose_system_drives(
     layout: Layout, size: int, avoid: Collection[DriveId] = ()
 ) -> tuple[DriveRef, ...]:
-    """Chooses `size` drives on as many machines as possible, preferring the current system drives.
+    """Chooses `size` drives in as many zones and on as many machines as possible, preferring the current system drives.
 
     Raises:
         NotInLayoutError: The size is not allowed, or too few drives are eligible.
     """
-    if size not in SYSTEM_SIZES:
+    if size not in system_sizes(layout):
         raise NotInLayoutError(f"no system set of {size} drives: choose 1, 3, 5 or 7")
     present = layout.system_drives
     draining = {node.node for node in layout.nodes if node.state == "draining"}
     voters = [
         p.ref
-        for s in layout.sets
+        for s in layout.partitions
         for p in s.positions
         if p.voting and p.data_complete and p.learner is None and p.node not in draining
     ]
+    if layout.drives:
+        voters = [entry.ref for entry in usable_drives(layout)]
     # Current members first, then the others in order of position, which alternates between machines.
     wanted = [s for s in dict.fromkeys((*present, *voters)) if s.drive not in avoid and s in voters]
     if len(wanted) < size:
@@ -64,13 +68,16 @@ def choose_system_drives(
             f"{size} system drives were requested, but only {len(wanted)} are eligible: choose a smaller size"
         )
     chosen: list[DriveRef] = []
-    machines, on_machine = layout.machines, Counter[str]()
+    machines, on_machine, in_zone = layout.machines, Counter[str](), Counter[str]()
+    zones = {node.node: node.zone for node in layout.nodes}
     while len(chosen) < size:
         ref = min(
-            (s for s in wanted if s not in chosen), key=lambda s: on_machine[machines[s.node]]
+            (s for s in wanted if s not in chosen),
+            key=lambda s: (in_zone[zones.get(s.node, "")], on_machine[machines[s.node]]),
         )
         chosen.append(ref)
         on_machine[machines[ref.node]] += 1
+        in_zone[zones.get(ref.node, "")] += 1
     return tuple(chosen)
 
 
@@ -85,9 +92,31 @@ def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId]
     if set(new) == set(layout.system_drives) and not layout.system_forced:
         raise WrongStepError("the system set already has these drives: there is nothing to do")
     epoch = layout.epoch + 1
-    hosts = [one.set_id for one in layout.sets if any(p.ref in new for p in one.positions)]
+    hosts = [one.set_id for one in layout.partitions if any(p.ref in new for p in one.positions)]
     sets = with_used_sets(layout, hosts)
-    return replace(layout, epoch=epoch, sets=sets, system_next=new, system_since=epoch)
+    return replace(layout, epoch=epoch, partitions=sets, system_next=new, system_since=epoch)
+
+
+def leave_system_set(layout: Layout, avoid: Collection[DriveId]) -> Layout:
+    """Begins to move the system registers off some drives, keeping their number if enough drives are eligible."""
+    size = 1
+    for larger in system_sizes(layout):
+        if larger <= max(len(layout.system_drives), 1):
+            with suppress(NotInLayoutError):
+                choose_system_drives(layout, larger, avoid)
+                size = larger
+    return begin_system_change(layout, size, avoid=avoid)
+
+
+def list_system_drives(layout: Layout) -> Layout:
+    """Separates the system set from the partition whose drives it has, so that either can change alone (level 2).
+
+    The voters and the quorums stay the same, so this takes one epoch. The partition must have at most seven drives.
+    """
+    _refuse_another_change(layout)
+    if layout.system_set == SYSTEM:
+        raise WrongStepError("the system drives are listed already")
+    return next_epoch(layout, system_set=SYSTEM, system=layout.system_drives)
 
 
 def _refuse_another_change(layout: Layout) -> None:
@@ -95,7 +124,7 @@ def _refuse_another_change(layout: Layout) -> None:
     if layout.system_next or layout.system_previous:
         raise ChangeInFlightError("the system set is changing: finish or cancel that first")
     if layout.system_set != SYSTEM:
-        positions = layout.erasure_set(layout.system_set).positions
+        positions = layout.partition(layout.system_set).positions
         if not all(position.voting for position in positions):
             raise ChangeInFlightError(
                 "a drive of the system set is rebuilding: wait until it votes"

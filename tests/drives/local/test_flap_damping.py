@@ -39,5 +39,5 @@ def test_any_history_is_forgotten_in_half_a_day(gaps):
 )  # fmt: skip
 def test_a_hold_never_costs_the_quorum_or_the_last_redundancy(k, m, down, needed):
     layout = make_layout(k + m, 1, k, m)
-    drives = [position.drive for position in layout.sets[0].positions[:down]]
+    drives = [position.drive for position in layout.partitions[0].positions[:down]]
     assert is_needed(layout, drives, drives[0]) is needed

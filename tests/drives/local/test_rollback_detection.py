@@ -82,11 +82,13 @@ async def test_a_forced_recovery_only_forgives_the_rollbacks_that_it_knew_of(
     """A drive that was rebuilding refills, too. If it forgets commits afterwards, that must still be noticed."""
     bench, layout = LocalBench(tmp_path), make_layout(1, 6, 4, 2)
     async with bench.open() as drive:
-        first, *others = layout.sets[0].positions
+        first, *others = layout.partitions[0].positions
         own = replace(
             first, drive=drive.drive_id, voting=was_rolled_back, data_complete=was_rolled_back
         )
-        layout = replace(layout, sets=(replace(layout.sets[0], positions=(own, *others)),))
+        layout = replace(
+            layout, partitions=(replace(layout.partitions[0], positions=(own, *others)),)
+        )
         survivors = Survivors(
             nodes=frozenset(layout.members),
             drives=frozenset({own.drive, others[0].drive}),

@@ -38,7 +38,7 @@ from cluster.drives.index.group_commit import (
 from cluster.drives.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.drives.index.incarnations import INCARNATIONS, Incarnations
 from cluster.drives.index.rows import Batch, ShardRow
-from cluster.drives.rows.layout_copy import LayoutCopy, adopt_position, state_by_vote
+from cluster.drives.rows.layout_copy import LayoutCopy, state_by_vote
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.queues.repair_queue import measure_backlog
@@ -127,6 +127,7 @@ class MemoryDrive:
             index.control(), set_id=self._set_id, position=self._position, limits=self._limits
         )
         self._registers = Registers(
+            self.drive_id,
             self._acceptor,
             self._commits,
             reads,
@@ -138,7 +139,7 @@ class MemoryDrive:
             on_layout=self._apply_layout,
             on_write=self._on_write,
         )
-        self._apply_layout(self._acceptor.control.layout)
+        self._apply_layout()
         self._rows = ShardRows(self._registers, self._commits, reads)
         self.writing: set[ShardKey] = set()  # shards that have a writer, or are being removed again
 
@@ -258,10 +259,9 @@ class MemoryDrive:
         self._state, self.reason = DriveState.MISSING, "gone"
         self._restart()
 
-    def _apply_layout(self, layout: bytes) -> None:
+    def _apply_layout(self) -> None:
         """Take the place and the vote that a new layout gives the drive."""
-        adopt_position(self._acceptor, layout, self.drive_id)
-        voting = self._acceptor.voting
+        voting = self._acceptor.holdings.votes
         self._state, self.reason = state_by_vote(self._state, self.reason, voting=voting)
 
     # -- registers
@@ -450,6 +450,7 @@ class MemoryDrive:
 
     async def collect(self) -> None:
         """Remove superseded shards whose grace is over, and search all bodies for unreferenced ones."""
+        await self._rows.cleanup.look_for_strays(list(self.disk.index.shards.values()))
         await self.reference_checks.add_unreferenced(*_ALL_BODIES)
 
         async def unlink(shards: Sequence[tuple[DataId, int]]) -> None:

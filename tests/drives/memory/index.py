@@ -1,6 +1,7 @@
 """An index in dictionaries, for the simulator. It has the interface of the index over SQLite."""
 
 from bisect import bisect_left, insort
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
 import attrs
@@ -161,6 +162,10 @@ class MemoryIndex:
             row: None if row in self.corrupt else self.rows[row] for row in rows if row in self.rows
         }
 
+    def flags_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
+        """See IndexReads."""
+        return {row: self.rows[row].flags for row in rows if row in self.rows}
+
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
         """See IndexReads."""
         keys, at = self._keys, bisect_left(self._keys, row)
@@ -254,10 +259,30 @@ class MemoryIndex:
         """See IndexReads."""
         return sorted(row for row in self._open_uploads if start <= row < stop)[:limit]
 
-    def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
+    def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:
         """See IndexReads."""
-        rows = self._counts.items()
+        rows = [
+            (row, one) for row, one in self._counts.items() if self.rows[row].flags & ~255 in tags
+        ]
         return [add_counts(one for row, one in rows if bucket_of(row) == b) for b in buckets]
+
+    def bytes_by_tag(self) -> dict[int, int]:
+        """See IndexReads."""
+        found = Counter[int]()
+        for row, one in self._counts.items():
+            if one != NO_COUNTS:
+                found[self.rows[row].flags & ~255] += one.quota_bytes - one.tiered_bytes
+        return dict(found)
+
+    def shards_after(self, after: DataId, limit: int) -> list[ShardRow]:
+        """See IndexReads."""
+        bodies = sorted({data_id for data_id, _ in self.shards if data_id > after})[:limit]
+        return [shard for data_id in bodies for shard in self.shards_of(data_id)]
+
+    def own_checks(self, data: Sequence[DataId]) -> dict[DataId, bytes]:
+        """See IndexReads."""
+        found = {data_id: self.checks.get((CheckKind.OWN, data_id)) for data_id in data}
+        return {data_id: check.packed for data_id, check in found.items() if check is not None}
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
         """See IndexReads."""
@@ -291,20 +316,10 @@ class MemoryIndex:
         due = sorted((due_ms, data_id) for data_id, due_ms in self.garbage.items())
         return [(data_id, due_ms) for due_ms, data_id in due[:limit] if due_ms <= now_ms]
 
-    def missing_shards_after(
-        self, after: DataId, limit: int
-    ) -> list[tuple[DataId, RowKey, bytes | None]]:
+    def missing_shards_after(self, after: DataId, limit: int) -> list[tuple[DataId, int, RowKey]]:
         """See IndexReads."""
-        found = sorted((data_id, owner) for (data_id, _), (owner, _) in self.heal.items())
-        checks = {
-            data_id: check.packed
-            for (kind, data_id), check in self.checks.items()
-            if kind == CheckKind.OWN
-        }
-        left = [
-            (data_id, owner, checks.get(data_id)) for data_id, owner in found if data_id > after
-        ]
-        return left[:limit]
+        found = sorted((*shard, owner) for shard, (owner, _) in self.heal.items())
+        return [entry for entry in found if entry[0] > after][:limit]
 
     def lacking(self, data: Sequence[DataId]) -> list[DataId]:
         """See IndexReads."""

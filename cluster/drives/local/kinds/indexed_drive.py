@@ -43,7 +43,6 @@ from cluster.drives.local.kinds.storage import (
 from cluster.drives.local.scrubbing import ScrubTarget, ShardCheck
 from cluster.drives.rows.layout_copy import (
     LayoutCopy,
-    adopt_position,
     restart_commits_at,
     state_by_vote,
 )
@@ -107,6 +106,7 @@ class IndexedDrive(ABC):
             limits=settings.limits,
         )
         self._registers = Registers(
+            opening.drive,
             self._acceptor,
             self._commits,
             self._reads,
@@ -118,7 +118,7 @@ class IndexedDrive(ABC):
             on_layout=self._apply_layout,
             on_write=settings.on_write,
         )
-        self._apply_layout(storage.control.layout)
+        self._apply_layout()
         self._rows = ShardRows(self._registers, self._commits, self._reads)
         self._rows.on_damage = self.health.report_damage
         self._space = FreeSpace(
@@ -252,11 +252,12 @@ class IndexedDrive(ABC):
         else:
             self.health.fail(reason)
 
-    def _apply_layout(self, layout: bytes) -> None:
-        """Adopts the position and the vote that a new layout gives the drive."""
-        self._has_position = adopt_position(self._acceptor, layout, self.drive_id)
+    def _apply_layout(self) -> None:
+        """Makes the drive's state follow the votes that a new layout gives it."""
         health = self.health
-        health.set_state(*state_by_vote(health.state, health.reason, voting=self._acceptor.voting))
+        health.set_state(
+            *state_by_vote(health.state, health.reason, voting=self._acceptor.holdings.votes)
+        )
 
     # -- registers
 
@@ -374,8 +375,8 @@ class IndexedDrive(ABC):
         return DriveStatus(
             drive=self.drive_id,
             path=str(self.root),
-            set_id=self._acceptor.set_id,
-            position=self._acceptor.position,
+            set_id=self._acceptor.holdings.first_set,
+            position=min(self._acceptor.holdings.positions, default=0),
             state=self.state,
             reason=self.reason,
             usage=self._space.usage,

@@ -5,11 +5,12 @@ from functools import partial
 
 import msgspec
 
-from cluster.base.ids import RowKey
+from cluster.base.ids import DriveId, RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import IndexReads
 from cluster.register.anti_entropy import DropHints, ListHints, RowAt, RowPage
+from cluster.register.holdings import Holdings
 from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo
 
 
@@ -17,7 +18,7 @@ class _FoundHints(msgspec.Struct, frozen=True):
     """A page of the hints for one drive."""
 
     page: RowPage
-    undecided: list[RowAt]
+    undecided: list[tuple[RowAt, int]]  # with their flags
     rowless: list[RowKey]  # hints that were written after their row was deleted
     is_empty: bool  # there are no hints for any drive
 
@@ -41,7 +42,11 @@ class HintedHandoff:
             self._put_meanwhile.add(row)
 
     def show(
-        self, request: ListHints, reply: ReplyTo, on_undecided: Callable[[RowAt], None]
+        self,
+        request: ListHints,
+        holdings: Holdings,
+        reply: ReplyTo,
+        on_undecided: Callable[[RowAt, int], None],
     ) -> None:
         """Replies with a page of the rows that one drive has missed.
 
@@ -61,11 +66,11 @@ class HintedHandoff:
             self.is_empty = found.is_empty and is_current
             for key in found.rowless if is_current else ():
                 self.put(key, 0)
-            for row in found.undecided:
-                on_undecided(row)
+            for row, flags in found.undecided:
+                on_undecided(row, flags)
             reply(found.page)
 
-        self._reads.submit(partial(_find_hints, request), on_read)
+        self._reads.submit(partial(_find_hints, request, holdings), on_read)
 
     def drop(self, request: DropHints, rows: Sequence[RowKey], reply: ReplyTo) -> None:
         """Removes one drive from the hints of the given rows."""
@@ -94,18 +99,25 @@ class HintedHandoff:
         self._reads.submit(lambda index: index.hints_of(stored), on_read)
 
 
-def _find_hints(request: ListHints, index: IndexReads) -> _FoundHints:
-    hints = index.hints_after(request.after, request.stop, request.limit)
-    missed = [row for row, bitmap in hints if bitmap >> request.position & 1]
-    heads = index.heads(missed)
-    rows: list[RowAt] = []
-    undecided: list[RowAt] = []
-    for row in missed:
-        head = heads.get(row)
-        if head is not None:
-            (rows if head.flags & CHOSEN else undecided).append(RowAt(row, head.ballot))
-    page = RowPage(rows, hints[-1][0] if len(hints) == request.limit else None)
-    rowless = [row for row in missed if row not in heads]
+def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _FoundHints:
+    hints = dict(index.hints_after(request.after, request.stop, request.limit))
+    flags = index.flags_of(list(hints))
+
+    def was_missed(row: RowKey) -> bool:
+        set_id, position = holdings.set_of(flags[row]), request.position
+        if request.drive and holdings.layout is not None:
+            found = holdings.position_of(DriveId(request.drive), set_id, row)
+            return set_id == request.set_id and found is not None and bool(hints[row] >> found & 1)
+        return bool(hints[row] >> position & 1)
+
+    heads = index.heads([row for row in flags if was_missed(row)])
+    found = [head for _, head in sorted(heads.items()) if head is not None]
     return _FoundHints(
-        page, undecided, rowless, is_empty=not index.hints_after(RowKey(b""), None, 1)
+        page=RowPage(
+            [RowAt(head.row, head.ballot) for head in found if head.flags & CHOSEN],
+            max(hints) if len(hints) == request.limit else None,
+        ),
+        undecided=[(RowAt(h.row, h.ballot), h.flags) for h in found if not h.flags & CHOSEN],
+        rowless=[row for row in hints if row not in flags],
+        is_empty=not index.hints_after(RowKey(b""), None, 1),
     )

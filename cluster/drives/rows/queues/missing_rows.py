@@ -4,6 +4,7 @@ The list is bounded and kept only in memory. Losing an entry is safe, because a 
 next read, and other drives keep durable hints for a missed state.
 """
 
+from collections.abc import Callable
 from itertools import islice
 
 from cluster.base.clock import Ballot
@@ -14,27 +15,27 @@ MISSING_ROWS_KEPT = 10_000
 
 
 class KnownMissingRows:
-    """A FIFO queue of missing rows, each with the ballot of its chosen state, or None if the row is corrupt."""
+    """A FIFO queue of missing rows, each with its set and its chosen ballot, or None if the row is corrupt."""
 
     def __init__(self) -> None:
-        self._rows: dict[RowKey, Ballot | None] = {}
+        self._rows: dict[RowKey, tuple[int, Ballot | None]] = {}
 
     def __len__(self) -> int:
         return len(self._rows)
 
-    def add(self, row: RowKey, ballot: Ballot | None) -> None:
+    def add(self, row: RowKey, set_id: int, ballot: Ballot | None) -> None:
         """Records that the drive lacks the state chosen at `ballot`, or that the row is corrupt if `ballot` is None."""
-        known = self._rows.get(row)
         if row in self._rows:
+            _, known = self._rows[row]
             if known is not None and (ballot is None or ballot > known):
-                self._rows[row] = ballot
+                self._rows[row] = set_id, ballot
         elif len(self._rows) < MISSING_ROWS_KEPT:
-            self._rows[row] = ballot
+            self._rows[row] = set_id, ballot
 
     def drop_up_to(self, row: RowKey, ballot: Ballot) -> None:
         """Removes the entry if an intact state at `ballot` satisfies it."""
         if row in self._rows:
-            missing = self._rows[row]
+            _, missing = self._rows[row]
             if missing is None or missing <= ballot:
                 del self._rows[row]
 
@@ -47,9 +48,13 @@ class KnownMissingRows:
 
         They move to the end of the queue, so that a row that no drive can supply does not block the others.
         """
-        asked = (item for item in self._rows.items() if request.covers(item[0]))
+        asked = (item for item in self._rows.items() if request.covers(item[0], item[1][0]))
         some = list(islice(asked, limit))
-        for row, ballot in some:
+        for row, entry in some:
             del self._rows[row]
-            self._rows[row] = ballot
-        return [MissingRow(row, ballot) for row, ballot in some]
+            self._rows[row] = entry
+        return [MissingRow(row, ballot) for row, (_, ballot) in some]
+
+    def keep_only(self, is_needed: Callable[[int, RowKey], bool]) -> None:
+        """Removes the entries for whose set and row `is_needed` returns False."""
+        self._rows = {row: entry for row, entry in self._rows.items() if is_needed(entry[0], row)}

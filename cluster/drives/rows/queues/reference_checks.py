@@ -24,8 +24,10 @@ from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
+from cluster.drives.index.sets import sets_of_rows
 from cluster.drives.rows.drive_clock import DriveClock
 from cluster.register.acceptor import Acceptor, WriteRow
+from cluster.register.holdings import Holdings, Role
 from cluster.register.keys import bucket_of, is_object, spills_from
 from cluster.register.messages import CHOSEN
 from cluster.register.mutations import record_data
@@ -82,7 +84,7 @@ class ReferenceChecks:
 
     def on_write(self, row: RowKey, held: Register | None, write: WriteRow) -> None:
         """Adds the outgoing checks that are needed when a new state replaces `held`."""
-        home, new = self._acceptor.set_id, write.register
+        home, new = write.holding.set_id, write.register
         checks = checks_on_change(row, home, held or BOTTOM, new.state, new.ballot)
         for check in checks + checks_on_lists(row, home, new, write.message.bodies):
             self._put(CheckKind.OUTGOING, check, _CHOICE_MS)
@@ -90,28 +92,29 @@ class ReferenceChecks:
     def on_unreferenced(
         self,
         row: RowKey,
+        tag: int,
         parts: Sequence[Part],
         referred: Collection[DataId],
         upload: UploadId | None,
         chosen: Ballot,
     ) -> None:
         """Adds checks for the remote parts of a closed upload that the state chosen at `chosen` does not reference."""
-        home = self._acceptor.set_id
+        home = self._acceptor.holdings.set_of(tag)
         for part in unreferenced_remote_parts(parts, referred, home):
             # This ballot outranks the checks of earlier states.
             self._put(CheckKind.OUTGOING, make_check(row, home, part, chosen, upload), 0)
 
-    def on_dead(self, row: RowKey, parts: Sequence[Part]) -> None:
+    def on_dead(self, row: RowKey, flags: int, parts: Sequence[Part]) -> None:
         """Adds checks for the remote bodies of a row that is removed because its bucket was deleted."""
-        home = self._acceptor.set_id
+        home = self._acceptor.holdings.set_of(flags)
         for part in unreferenced_remote_parts(parts, (), home):
             check = make_check(row, home, part, BALLOT_ZERO, None, dead=True)
             self._put(CheckKind.OUTGOING, check, 0)
 
-    def on_shared_write(self, row: RowKey, held: KeyState, state: KeyState) -> None:
+    def on_shared_write(self, row: RowKey, set_id: int, held: KeyState, state: KeyState) -> None:
         """Adds the first check of a new referrer or shared body, due once the age rule has decided about it."""
         with suppress(msgspec.DecodeError):  # such a referrer keeps its body for ever
-            check = None if held.versions else first_shared_check(row, self._acceptor.set_id, state)
+            check = None if held.versions else first_shared_check(row, set_id, state)
             if check is not None:
                 self._put(CheckKind.SHARED, check, self._until_first_check(DataId(check.data_id)))
 
@@ -129,7 +132,16 @@ class ReferenceChecks:
 
     def on_staged(self, row: ShardRow, home: int) -> None:
         """Adds a check for a new shard, due once the age rule prevents any record from introducing its body."""
-        self._put_first(row.data_id, row.owner, home, self._until_first_check(row.data_id))
+        holdings = self._acceptor.holdings
+        sets = set(holdings.sets_for_shard(row.owner, row.position)) - {home}
+        if (
+            len(sets) <= 1
+        ):  # otherwise the shard is a repair, which a check that knows its set has caused
+            check = first_check(
+                row.data_id, row.owner, home,
+                set_id=min(sets, default=holdings.first_set), positions=1 << row.position,
+            )  # fmt: skip
+            self._put(CheckKind.OWN, check, self._until_first_check(row.data_id))
 
     def _until_first_check(self, data_id: DataId) -> int:
         return self._first_check_ms - max(0, self._clock.hybrid_ms() - data_id_hlc(data_id))
@@ -139,33 +151,32 @@ class ReferenceChecks:
         """The age after which no record can reference a body for the first time (I8)."""
         return self._acceptor.limits.max_put_ms + self._acceptor.limits.op_ttl_ms
 
-    def _put_first(self, data_id: DataId, owner: RowKey, home: int, delay_ms: int) -> None:
-        set_id, positions = self._acceptor.set_id, 1 << self._acceptor.position
-        check = first_check(data_id, owner, home, set_id=set_id, positions=positions)
-        self._put(CheckKind.OWN, check, delay_ms)
-
     async def add_unreferenced(self, after: DataId, last: DataId) -> None:
         """Adds a check for each old body in (after, last] that no record on this drive references. Raises DriveError.
 
-        A non-voting drive adds none, because it either has not received all records yet or has no position, and so
-        cannot identify the register's set.
+        It adds none for a partition in which it does not vote, because it may not have all of its records.
         """
-        if not self._acceptor.voting:
-            return
+        holdings = self._acceptor.holdings
         old_ms = max(self._clock.hybrid_ms() - self._first_check_ms, 0)
         old = DataId(old_ms.to_bytes(6, "big") + bytes(10))
-        found = await self._reads.run(partial(_find_unreferenced, after, min(last, old)))
-        for data_id, owner in found.items():
-            self._put_first(data_id, owner, self._acceptor.set_id, 0)
+        found = await self._reads.run(partial(_find_unreferenced, after, min(last, old), holdings))
+        for data_id, (owner, set_id) in found.items():
+            place = self._acceptor.holdings.find(set_id, owner)
+            if place is not None and place.role is Role.VOTER:
+                check = first_check(
+                    data_id, owner, set_id, set_id=set_id, positions=1 << place.position
+                )
+                self._put(CheckKind.OWN, check, 0)
 
     async def add_checks(self, checks: Sequence[ReferenceCheck]) -> None:
         """Durably stores those of the given checks that concern this drive. Raises DriveError."""
         assert len(checks) <= CHECKS_AT_A_TIME
-        acceptor, commits = self._acceptor, self._commits
+        holdings, commits = self._acceptor.holdings, self._commits
         if commits.failed:
             raise DriveError(commits.failed)
         for check in checks:
-            is_mine = check.set_id == acceptor.set_id and check.positions >> acceptor.position & 1
+            place = holdings.roles.get(holdings.locate(check.set_id, RowKey(check.owner)))
+            is_mine = place is not None and check.positions >> place.position & 1
             if is_mine and is_object(RowKey(check.owner)):
                 self._put(CheckKind.OWN, check, 0)
         if not await commits.committed(commits.newest):
@@ -223,12 +234,19 @@ class ReferenceChecks:
         batch, check = self._commits.batch, due.check
         data_id = DataId(check.data_id)
         self._unnamed.discard(data_id)
+        holdings = self._acceptor.holdings
+        place = holdings.roles.get(holdings.locate(check.set_id, RowKey(check.owner)))
+        if place is None and holdings.record is not None and not holdings.stale:
+            self._replace(
+                CheckKind.OWN, due, None, 0
+            )  # the partition has left, and its shards are gone
+            return
         if verdict is BodyVerdict.UNNAMED and len(self._unnamed) < _UNNAMED_KEPT:
             self._unnamed.add(data_id)
         elif verdict is BodyVerdict.COLLECT:
             batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
-        elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN}:
-            batch.repair[data_id, self._acceptor.position] = RowKey(check.owner)
+        elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN} and place is not None:
+            batch.repair[data_id, place.position] = RowKey(check.owner)
         self._postpone(CheckKind.OWN, due, verdict, again_ms)
 
     def finish_shared(self, due: DueCheck, verdict: BodyVerdict, again_ms: int) -> None:
@@ -265,8 +283,10 @@ def _read_outgoing(after: DataId, index: IndexReads) -> Sequence[bytes]:
     return index.checks_after(int(CheckKind.OUTGOING), after, CHECKS_AT_A_TIME)
 
 
-def _find_unreferenced(after: DataId, last: DataId, index: IndexReads) -> Mapping[DataId, RowKey]:
-    """Returns the bodies, with their owner rows, that have no check and that no chosen local row references."""
+def _find_unreferenced(
+    after: DataId, last: DataId, holdings: Holdings, index: IndexReads
+) -> Mapping[DataId, tuple[RowKey, int]]:
+    """Returns the bodies, with their owners and sets, that have no check and that no chosen local row references."""
     found = index.unchecked_bodies(after, last)
     referred = set[DataId]()
     for row, head in index.heads(list(set(found.values()))).items():
@@ -276,7 +296,9 @@ def _find_unreferenced(after: DataId, last: DataId, index: IndexReads) -> Mappin
                 referred |= record_data(state)
                 if state.spilled is not None:
                     referred |= _spilled_data(index, row, max(found))
-    return {data_id: owner for data_id, owner in found.items() if data_id not in referred}
+    left = {data_id: owner for data_id, owner in found.items() if data_id not in referred}
+    sets = sets_of_rows(index, holdings, list(set(left.values())))
+    return {data_id: (owner, sets[owner]) for data_id, owner in left.items() if owner in sets}
 
 
 def _spilled_data(index: IndexReads, owner: RowKey, newest: DataId) -> set[DataId]:

@@ -1,7 +1,8 @@
 """The durable queue of a drive's missing and corrupt shards. An entry is removed when its shard is rebuilt."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
+from itertools import product
 
 import msgspec
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from cluster.drives.drive import Backlog
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, IndexReads
+from cluster.drives.index.sets import sets_of_bodies
 from cluster.register.acceptor import Acceptor, all_parts
 from cluster.register.anti_entropy import (
     CheckPage,
@@ -22,12 +24,21 @@ from cluster.register.anti_entropy import (
     MissingShard,
     MissingShardPage,
 )
+from cluster.register.holdings import Holdings
 from cluster.register.messages import Done, Failed, Reply, ReplyTo
 from cluster.register.records import decode_state
 from cluster.register.remote_bodies import ReferenceCheck
 
 _DATED_ENTRIES = 64  # at most, for one status
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
+
+
+class QueuePage(msgspec.Struct, frozen=True):
+    """A page of the repair queue."""
+
+    wanted: list[tuple[MissingShard, int]]  # each with the set of its shard
+    unwanted: list[tuple[DataId, int]]  # shards that do not belong on the drive
+    next: DataId | None
 
 
 class RepairQueue:
@@ -53,11 +64,11 @@ class RepairQueue:
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None:
             reply(refusal)
-        elif isinstance(request, ListMissingShards) and not any(request.after):
-            self._list_from_start(request, reply)
+        elif isinstance(request, ListMissingShards):
+            self._list(request, reply)
         elif isinstance(request, DropMissingShards):
-            for data_id in request.data:
-                self._commits.batch.heal[data_id, self._acceptor.position] = None
+            for shard in product(request.data, self._acceptor.holdings.positions):
+                self._commits.batch.heal[shard] = None
             self._commits.schedule()
             self._reply_when_durable(self._commits.newest, reply, Done())
         else:
@@ -65,17 +76,54 @@ class RepairQueue:
                 partial(_answer, request), lambda found, error: reply(found or Failed(error))
             )
 
-    def _list_from_start(self, request: ListMissingShards, reply: ReplyTo) -> None:
+    def _list(self, request: ListMissingShards, reply: ReplyTo) -> None:
+        """Replies with the entries of a set. Those of positions that have left the drive are dropped on the way."""
+        holdings, is_first = self._acceptor.holdings, not any(request.after)
         if self._nothing_missing.is_known:
             reply(MissingShardPage([], None))
             return
         end_read = self._nothing_missing.begin_read()
 
-        def on_read(found: Reply | None, error: str) -> None:
-            end_read(isinstance(found, MissingShardPage) and not found.repairs)
-            reply(found or Failed(error))
+        def on_read(found: QueuePage | None, error: str) -> None:
+            end_read(is_first and found is not None and not (found.wanted or found.unwanted))
+            if found is None:
+                reply(Failed(error))
+                return
+            if holdings is self._acceptor.holdings:
+                self.drop(found.unwanted)
+            repairs = [one for one, set_id in found.wanted if request.set_id in {-1, set_id}]
+            reply(MissingShardPage(repairs, found.next))
 
-        self._reads.submit(partial(_answer, request), on_read)
+        self._reads.submit(
+            partial(read_queue_page, holdings, request.after, request.limit), on_read
+        )
+
+    def drop(self, shards: Sequence[tuple[DataId, int]]) -> None:
+        """Removes entries in the open batch."""
+        for shard in shards:
+            self._commits.batch.heal[shard] = None
+            self._commits.schedule()
+
+
+def read_queue_page(holdings: Holdings, after: DataId, limit: int, index: IndexReads) -> QueuePage:
+    """Reads a page of the repair queue. Blocking.
+
+    An entry whose set is unknown is unwanted. The drive has no row of its key, and queues it again if one arrives.
+    """
+    entries = index.missing_shards_after(after, limit)
+    sets = sets_of_bodies(index, holdings, {data_id: owner for data_id, _, owner in entries})
+    page = QueuePage([], [], entries[-1][0] if len(entries) == limit else None)
+    for data_id, position, owner in entries:
+        found = sets.get(data_id)
+        if found is None or (
+            holdings.record is not None
+            and found.shards not in holdings.sets_for_shard(owner, position)
+        ):
+            page.unwanted.append((data_id, position))
+        else:
+            home = None if found.home == found.shards else found.home
+            page.wanted.append((MissingShard(data_id, owner, home), found.shards))
+    return page
 
 
 def measure_backlog(index: IndexReads, without: Collection[DataId]) -> Backlog:
@@ -84,7 +132,7 @@ def measure_backlog(index: IndexReads, without: Collection[DataId]) -> Backlog:
     if not backlog.oldest_repair_ms:
         return backlog
     page = index.missing_shards_after(NO_DATA_ID, _DATED_ENTRIES)
-    for data_id, owner, _ in page:
+    for data_id, _, owner in page:
         if commits and data_id_hlc(data_id) >= min(commits):
             break  # the queue is ordered by the starts of uploads
         if data_id not in without:
@@ -97,17 +145,9 @@ def measure_backlog(index: IndexReads, without: Collection[DataId]) -> Backlog:
     return replace(backlog, oldest_commit_ms=min(commits, default=0))
 
 
-def _answer(request: ListMissingShards | FindLacking | ListChecks, index: IndexReads) -> Reply:
+def _answer(request: FindLacking | ListChecks, index: IndexReads) -> Reply:
     if isinstance(request, FindLacking):
         return Lacking(index.lacking(request.data))
-    if isinstance(request, ListChecks):
-        packed = index.checks_after(int(CheckKind.OWN), request.after, request.limit)
-        checks = [_decoder.decode(check) for check in packed]
-        is_full = len(checks) == request.limit
-        return CheckPage(checks, DataId(checks[-1].data_id) if is_full else None)
-    found = index.missing_shards_after(request.after, request.limit)
-    repairs = [
-        MissingShard(data_id, owner, None if check is None else _decoder.decode(check).home)
-        for data_id, owner, check in found
-    ]
-    return MissingShardPage(repairs, found[-1][0] if len(found) == request.limit else None)
+    packed = index.checks_after(int(CheckKind.OWN), request.after, request.limit)
+    checks = [_decoder.decode(check) for check in packed]
+    return CheckPage(checks, DataId(checks[-1].data_id) if len(checks) == request.limit else None)

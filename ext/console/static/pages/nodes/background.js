@@ -99,7 +99,7 @@ export function repairMeter(drive) {
 
 /** Describes the stage and the expected end of a drive's repair. */
 export function describeRepair({ state, votes, missing_shards: missing, vitals }) {
-  if (state === "coming") return "Copying the data of the drive whose position it takes over";
+  if (state === "coming") return "Copying its share of the data";
   if (!votes) return "Copying object metadata";
   if (!missing) return "Finding the missing shards";
   const seconds = vitals?.repair?.seconds_left;

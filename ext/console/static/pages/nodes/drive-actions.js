@@ -1,8 +1,8 @@
 // What an operator can do with drives: replace, add, retire, verify and scrub them.
 
-import { api, ApiError } from "../../lib/api.js";
+import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { formatBytes, plural } from "../../lib/format.js";
+import { formatBytes } from "../../lib/format.js";
 import { hasFailed } from "../../lib/health.js";
 import { pollNow } from "../../lib/poll.js";
 import { may } from "../../lib/session.js";
@@ -61,7 +61,7 @@ export function replaceDrive(drive, status) {
   return planDialog({
     title: `Replace ${fullName(drive)}`,
     inputs: [
-      h("p", "Mount an empty disk at the same path. Without one, a spare drive is used."),
+      h("p", "Mount an empty disk at the same path. Without one, an unused drive is taken."),
       h(
         "details.options",
         h("summary", "Other options"),
@@ -69,7 +69,7 @@ export function replaceDrive(drive, status) {
           "div.stack",
           field("New drive", {
             name: "new",
-            hint: "The path of an empty directory, or the id of a spare drive.",
+            hint: "The path of an empty directory, or the id of an unused drive.",
           }),
           nodeChoice("Node of that directory", status, drive.node),
           checkbox("Force", {
@@ -93,7 +93,7 @@ export function replaceDrive(drive, status) {
   });
 }
 
-/** Asks for a directory, shows what it would become, and adds it as a spare drive. */
+/** Asks for a directory, shows what it would become, and adds it as a drive. */
 export async function addDrive() {
   const status = await loadStatus();
   return planDialog({
@@ -115,11 +115,7 @@ export async function addDrive() {
         h(
           "p",
           h("code", plan.directory),
-          ` of node ${plan.node_name}, with ${formatBytes(plan.total_bytes)}, is formatted as a spare drive.`,
-        ),
-        h(
-          "p",
-          "Once there are enough spare drives, the command storectl layout apply forms a new erasure set of them.",
+          ` of node ${plan.node_name}, with ${formatBytes(plan.total_bytes)}, is formatted as a drive.`,
         ),
       ];
     },
@@ -128,36 +124,10 @@ export async function addDrive() {
   });
 }
 
-/** Shows the erasure sets that the spare drives can form, and forms them. */
-export function formSets() {
-  return planDialog({
-    title: "Form new erasure sets",
-    inputs: field("Erasure code", {
-      name: "erasure",
-      placeholder: "As the first set",
-      hint: "Data and parity shards, such as 8+4. It cannot be changed later.",
-    }),
-    async plan(values) {
-      const plan = await api.get("/layout/plan", values);
-      if (!plan.sets) throw new ApiError(409, `No set can be formed: ${plan.lacking}`);
-      const shares = plan.drives.map((node) => `${node.drives.length} of node ${node.node_name}`);
-      return [
-        h(
-          "p",
-          `${plural(plan.sets, "new set")} with the code ${plan.code} will use these drives: ${shares.join(", ")}.`,
-        ),
-        h("p", `${plural(plan.spare_drives, "drive remains", "drives remain")} as spare.`),
-      ];
-    },
-    submit: "Form the sets",
-    action: (values) => change("/layout/apply", values, "The sets have been formed."),
-  });
-}
-
 function describeReplacement(plan, mayLoseData) {
   const { old } = plan;
   const successor = plan.new
-    ? ["The spare drive ", h("code", plan.new.path)]
+    ? ["The unused drive ", h("code", plan.new.path)]
     : [
         plan.renews_index ? "With a new index, the directory " : "The empty directory ",
         h("code", plan.directory),
@@ -166,7 +136,7 @@ function describeReplacement(plan, mayLoseData) {
     h(
       "p",
       successor,
-      ` of node ${plan.node_name} takes over position ${old.position} of set ${old.set}, and is rebuilt from the other drives.`,
+      ` of node ${plan.node_name} takes its place in set ${old.set}, and is rebuilt from the other drives.`,
     ),
     riskNote(old.set, plan.tolerates_drives, plan.tolerates_drives_then),
     ["missing", "hung"].includes(old.state) &&
@@ -181,24 +151,19 @@ function describeReplacement(plan, mayLoseData) {
 async function retireDrive(drive) {
   const request = { drive: drive.drive };
   const progress = await api.get("/drive/retire", request).catch(() => null); // the plan shows an error
-  if (progress?.has_begun) return showRetirement(drive, progress);
+  if (progress?.has_begun) return showRetirement(drive);
   return planDialog({
     title: `Retire ${fullName(drive)}`,
     async plan() {
       const plan = await api.get("/drive/retire", request);
-      if (plan.drive === null)
+      if (!plan.moves)
         return h(
           "p",
           `The drive is in no set, so it is removed from node ${drive.node_name} at once.`,
         );
-      const successor = `the spare drive ${plan.drive.slice(0, 8)} of node ${plan.node_name}`;
       return [
-        h("p", `Position ${drive.position} of set ${drive.set} moves to ${successor}.`),
-        h("p", "The old drive serves its data until the new one has all of it."),
-        h(
-          "p.hint",
-          "You can stop the retirement only until the new drive has copied the metadata, which may take just seconds.",
-        ),
+        h("p", "Its data moves to the other drives. It serves that data until they have all of it."),
+        h("p.hint", "If you stop the retirement, the data moves back."),
       ];
     },
     submit: "Retire the drive",
@@ -206,22 +171,12 @@ async function retireDrive(drive) {
   });
 }
 
-function showRetirement(drive, plan) {
-  const title = `${fullName(drive)} is being retired`;
-  const body = h(
-    "p",
-    `Its data is moving to drive ${plan.drive.slice(0, 8)} of node ${plan.node_name}.`,
-  );
-  if (plan.old.state === "leaving") {
-    const advice =
-      "It is too late to stop this. To move the data back, retire the new drive afterwards.";
-    return openDialog({ title, body: [body, h("p", advice)] }).closed;
-  }
+function showRetirement(drive) {
   return formDialog({
-    title,
-    body,
+    title: `${fullName(drive)} is being retired`,
+    body: h("p", "Its data is moving to the other drives."),
     submit: "Stop the retirement",
-    action: () => change("/drive/keep", { drive: drive.drive }, "The drive keeps its position."),
+    action: () => change("/drive/keep", { drive: drive.drive }, "The drive stays in service."),
   });
 }
 

@@ -41,7 +41,7 @@ function details(drive, status, dialog) {
       isReachable && ["Path", h("span.mono", drive.path)],
       [
         "Position",
-        drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,
+        drive.set === null ? "In no erasure set" : `${drive.position ?? "Several"} of set ${drive.set}`,
       ],
       ...(hasFailed(drive) ? [] : figures(drive, status.scrub.now_ms)),
       ["Id", h("span.mono", drive.drive)],

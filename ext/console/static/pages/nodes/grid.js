@@ -1,15 +1,12 @@
-// The erasure sets and the spare drives, as tiles that are grouped by node and coloured by state.
+// The erasure sets and the unused drives, as tiles that are grouped by node and coloured by state.
 
 import { h } from "../../lib/dom.js";
 import { formatLatency, formatPercent, plural } from "../../lib/format.js";
 import { driveState, nodeState } from "../../lib/health.js";
-import { may } from "../../lib/session.js";
-import { button, menu } from "../../ui/button.js";
+import { menu } from "../../ui/button.js";
 import { icon } from "../../ui/icons.js";
 import { badge, card, meter, usageTone } from "../../ui/layout.js";
-import { message } from "../../ui/text.js";
 import { repairMeter } from "./background.js";
-import { formSets } from "./drive-actions.js";
 import { showDrive } from "./drive-details.js";
 import { nodeActions } from "./node-actions.js";
 import { isUnderRepair, usedFraction } from "./snapshot.js";
@@ -20,7 +17,7 @@ export function erasureSets(snapshot) {
   return h(
     "div.stack",
     snapshot.status.sets.map((set) => setCard(set, snapshot)),
-    others.length > 0 && spareCard(others, snapshot),
+    others.length > 0 && unusedCard(others, snapshot),
   );
 }
 
@@ -48,20 +45,9 @@ function toleranceBadge({ code, can_write: canWrite, is_full: isFull, tolerates 
   return badge(tone, `Can lose ${plural(tolerates.drives, "drive")}`);
 }
 
-function spareCard(drives, snapshot) {
-  const { growth } = snapshot;
+function unusedCard(drives, snapshot) {
   return card(
-    {
-      title: "Spare drives",
-      description:
-        growth?.lacking && !growth.sets
-          ? message(growth.lacking)
-          : "They replace failed drives, or form new sets.",
-      actions:
-        growth?.sets > 0 &&
-        may("admin:ApplyLayout") &&
-        button("Form new sets…", { kind: "small", onclick: formSets }),
-    },
+    { title: "Unused drives", description: "They hold no objects yet." },
     nodeGroups(drives, snapshot),
   );
 }

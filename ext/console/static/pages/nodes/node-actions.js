@@ -40,7 +40,7 @@ export async function addNode() {
     body: [
       h(
         "p",
-        "A new node joins with a token, which is valid for one hour. Its drives become spare drives.",
+        "A new node joins with a token, which is valid for one hour. Its drives get their share of the data.",
       ),
       field("Number of nodes", { name: "uses", type: "number", min: 1, value: 1, required: true }),
     ],
@@ -112,7 +112,7 @@ async function retireNode(node) {
       return [
         h(
           "p",
-          `The data of ${plural(positions, "drive")} moves to spare drives of other nodes, one drive at a time. Afterwards the node can be removed.`,
+          `The data of this node moves to the other nodes. Afterwards the node can be removed.`,
         ),
         degraded.map((set) => riskNote(set.set_id, set.tolerates, set.tolerates_then)),
         !degraded.length &&
@@ -130,7 +130,7 @@ function showRetirement(node, { positions, is_empty: isEmpty }) {
     : "Its last drives serve their data until the new ones have all of it.";
   return formDialog({
     title: `Node ${node.name} is being retired`,
-    body: h("p", positions ? `The data of ${plural(positions, "drive")} has yet to move.` : rest),
+    body: h("p", positions ? `${plural(positions, "piece")} of its data still to move.` : rest),
     submit: "Stop the retirement",
     action: () =>
       change(

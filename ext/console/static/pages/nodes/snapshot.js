@@ -11,7 +11,7 @@ const MOST_EVENTS = 500;
 const LONGEST_NAME = 16; // characters that fit on a tile
 
 /**
- * Resolves to the `status`, the `drives` including all spares, and the plan for `growth` or null.
+ * Resolves to the `status`, and the `drives` including all spares.
  * Each drive also has a short `name`, its `vitals`, and its recent `errors`, the newest first. The
  * last two are null if they are unknown.
  */
@@ -31,7 +31,6 @@ export async function loadSnapshot(signal) {
     ...(listed ?? []).filter((drive) => !known.has(drive.drive) && drive.set === null),
   ];
   all.sort((a, b) => compareNames(a.node_name, b.node_name) || compareNames(a.path, b.path));
-  const hasSpares = all.some((drive) => drive.state === "free");
   return {
     status,
     drives: all.map((drive) => ({
@@ -40,7 +39,6 @@ export async function loadSnapshot(signal) {
       vitals: vitals?.drives.find((one) => one.drive === drive.drive) ?? null,
       errors: feed?.records.filter((record) => concerns(record, drive)).toReversed() ?? null,
     })),
-    growth: hasSpares ? await optional("admin:PlanLayout", "/layout/plan") : null,
   };
 }
 

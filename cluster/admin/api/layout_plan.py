@@ -1,0 +1,56 @@
+"""Messages about what the store would be like with more or fewer drives."""
+
+from cluster.admin.api.base import AdminRequest, AdminResponse
+
+
+class ImaginedDrive(AdminResponse, frozen=True):
+    """A drive that does not exist yet. An unknown `node` stands for a new machine."""
+
+    node: str
+    capacity: int  # bytes
+
+
+class Outlook(AdminResponse, frozen=True):
+    """The space of a store, and the failures that both reads and writes survive."""
+
+    usable_bytes: int  # for objects, after parity
+    tolerates_drives: int
+    tolerates_machines: int
+
+
+class PlannedDrive(AdminResponse, frozen=True):
+    """What a drive holds afterwards."""
+
+    drive: str | None  # null if it does not exist yet
+    node_name: str
+    capacity: int
+    stored_bytes: int  # of the present objects
+    full_bytes: int  # when the store is full
+
+
+class Advice(AdminResponse, frozen=True):
+    """The one drive that would add the most usable space."""
+
+    capacity: int
+    node_name: str | None  # null means a new machine
+    zone: str | None  # null means a new zone
+    gain_bytes: int
+
+
+class LayoutPlan(AdminResponse, frozen=True):
+    """The store as it is, and as it will be when all data has moved."""
+
+    before: Outlook
+    after: Outlook
+    drives: list[PlannedDrive]
+    moved_bytes: int
+    buy_next: Advice | None  # null if little space is stranded, or no single drive helps
+
+
+class PlanLayout(AdminRequest[LayoutPlan], frozen=True):
+    """Forecasts the use of all present drives, with those of `add` and without those of `remove`. It changes nothing."""
+
+    route = "POST /layout/plan"
+    is_read_only = True
+    add: tuple[ImaginedDrive, ...] = ()
+    remove: tuple[str, ...] = ()

@@ -1,0 +1,72 @@
+"""Forecasts the space, the tolerance and the moves of a store with more or fewer drives. Pure."""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+from cluster.admin.api import layout_plan as api
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.layout.names import node_names
+from cluster.topology.changes.drive_list import list_drives
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.planner import forecast
+from cluster.topology.planner.assignment import assign
+from cluster.topology.planner.model import Disk, KeySpace, ShortageError
+from cluster.topology.planning import disks_of, key_spaces
+
+
+def plan_layout(
+    inventory: Inventory, add: Sequence[api.ImaginedDrive], remove: Collection[DriveId]
+) -> api.LayoutPlan:
+    """Runs the planner, which takes seconds in a large store. Raises ConfigError if too few drives would be left."""
+    layout = inventory.layout
+    with suppress(WrongStepError):
+        layout = list_drives(layout, inventory.entries())
+    names = node_names(layout.nodes)
+    sites = {
+        names[one.node]: (layout.machines[one.node].encode(), one.zone) for one in layout.nodes
+    }
+    hosts: dict[bytes, str] = {one.drive: names[one.node] for one in layout.drives}
+    disks = [disk for disk in disks_of(layout) if disk.id not in remove]
+    for number, one in enumerate(add):
+        if one.capacity <= 0:
+            raise ConfigError(f"the size of a drive of node {one.node} must be positive")
+        machine, zone = sites.setdefault(one.node, (f"new {one.node}".encode(), ""))
+        disks.append(Disk(b"new %d" % number, machine, zone, one.capacity))
+        hosts[disks[-1].id] = one.node
+    before = key_spaces(layout, inventory.set_bytes)
+    try:
+        after = assign(disks, before)
+    except ShortageError as error:
+        raise ConfigError(error.shortage.describe()) from error
+    outlook, shares = _judge(disks, after), forecast.shares(disks, after)
+    stored, advice = inventory.user_bytes, None
+    if (best := forecast.next_purchase(disks, after)) is not None:
+        host = next((name for name, site in sites.items() if site[0] == best.machine), None)
+        advice = api.Advice(best.capacity, host, best.zone, best.gain_bytes)
+    return api.LayoutPlan(
+        before=_judge(disks_of(layout, layout.drives), before),
+        after=outlook,
+        drives=[
+            api.PlannedDrive(
+                drive=disk.id.hex() if disk.id in layout.entries else None,
+                node_name=hosts[disk.id],
+                capacity=disk.capacity,
+                stored_bytes=round(shares[disk.id] * stored),
+                full_bytes=round(shares[disk.id] * outlook.usable_bytes),
+            )
+            for disk in disks
+        ],
+        moved_bytes=round(forecast.moved_share(before, after) * stored),
+        buy_next=advice,
+    )
+
+
+def _judge(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> api.Outlook:
+    losses = forecast.tolerance(disks, spaces)
+    return api.Outlook(
+        usable_bytes=forecast.usable_bytes(disks, spaces),
+        tolerates_drives=min(losses.read.drives, losses.write.drives),
+        tolerates_machines=min(losses.read.machines, losses.write.machines),
+    )

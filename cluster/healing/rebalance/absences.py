@@ -1,0 +1,67 @@
+"""Decides when a drive has been out of service for so long that it is rebuilt on the others. Pure.
+
+A node that does not respond is likely to return with all its drives, and there is more to rebuild, so it gets more time
+than a drive that its own node reports as out of service. Time during which a partition of the drive has no quorum does
+not count. Drives that fail together have a common cause, and when that is fixed, the first nodes to return must not
+rebuild the others.
+"""
+
+from collections.abc import Collection, Mapping
+
+import attrs
+
+from cluster.base.ids import DriveId, NodeId
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import DriveEntry, Layout
+from cluster.layout.quorum import Quorum
+from cluster.topology.changes.drive_list import usable_drives
+
+_LEAVING_SECONDS = 15.0  # the much shorter wait for a drive that is being retired anyway
+
+
+@attrs.define
+class Absences:
+    """How long each drive has been continuously out of service. Times are in seconds on any one clock."""
+
+    _since: dict[DriveId, float] = attrs.field(factory=dict)
+
+    def update(self, layout: Layout, down: Collection[DriveId], now: float) -> dict[DriveId, float]:
+        """Records which drives are down, and returns for how many seconds each has been."""
+        counted = set(down)
+        for partition in layout.partitions if down else ():
+            drives = [one.drive for one in partition.positions if one.recovery != "lost"]
+            needed = min(len(drives), Quorum(len(partition.positions)).accept)
+            if sum(drive not in down for drive in drives) < needed:
+                counted.difference_update(drives)
+        self._since = {drive: self._since.get(drive, now) for drive in counted}
+        return {drive: now - since for drive, since in self._since.items()}
+
+
+def find_overdue(
+    layout: Layout,
+    absences: Mapping[DriveId, float],
+    absent_nodes: Collection[NodeId],
+    spared_nodes: Collection[NodeId],
+    settings: HealingSettings,
+) -> list[DriveId]:
+    """Returns the usable drives that have been away too long. `spared_nodes` have announced their maintenance."""
+    given_up = layout.given_up
+
+    def is_overdue(entry: DriveEntry) -> bool:
+        is_absent = entry.node in absent_nodes
+        limit = settings.rebuild_node_seconds if is_absent else settings.rebuild_drive_seconds
+        return entry.node not in spared_nodes and absences.get(entry.drive, -1) >= limit
+
+    return [one.drive for one in usable_drives(layout) if one.drive in given_up or is_overdue(one)]
+
+
+def find_dead(
+    layout: Layout, absences: Mapping[DriveId, float], dropped: Collection[DriveId]
+) -> set[DriveId]:
+    """Returns the drives whose positions are rebuilt, instead of being handed over."""
+    usable = {one.drive for one in usable_drives(layout)}
+    return {*dropped, *layout.given_up} | {
+        drive
+        for drive, seconds in absences.items()
+        if drive not in usable and seconds >= _LEAVING_SECONDS
+    }

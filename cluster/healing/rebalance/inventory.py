@@ -1,0 +1,137 @@
+"""Measures the drives of the cluster, for the planner and for the moves that it has planned."""
+
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property, partial
+from statistics import median_low
+
+import attrs
+import trio
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId
+from cluster.base.supervision import run_together
+from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveStatus, DriveUsage
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.drives.shared_space import divide_shared_space
+from cluster.layout.document import DriveEntry, DriveRef, Layout, Partition
+from cluster.metadata.table import Table
+from cluster.register.anti_entropy import HoldingsReport, ReadHoldings
+from cluster.topology.changes.positions import find_positions
+
+_STATUS_SECONDS = 5.0
+_DEFAULT_CAPACITY = 1 << 40  # if no drive reports a size, as those in a database do not
+_RESIZED = 0.05  # a smaller change of a drive's size is ignored
+
+
+@attrs.frozen(slots=False)
+class Inventory:
+    """What the drives that respond have reported under one layout. Drives that share a file system get equal parts."""
+
+    layout: Layout
+    refs: Sequence[DriveRef]  # all that were asked
+    usage: Mapping[DriveId, DriveUsage]
+    reports: Mapping[DriveId, HoldingsReport]
+
+    def stored_bytes(self, drive: DriveId) -> int:
+        """Returns about how much a drive stores, and rather too much.
+
+        Its file system may hold other data too, and its objects need less than their size if they are erasure-coded.
+        """
+        usage, report = self.usage.get(drive), self.reports.get(drive)
+        bounds = [usage.total - usage.free] if usage is not None and usage.total else []
+        return min(bounds + ([sum(report.set_bytes)] if report is not None else []), default=0)
+
+    def position_bytes(self, partition: Partition) -> int:
+        """Returns about how much one position of a partition stores."""
+        sizes = [0.0]
+        for position in partition.positions:
+            places = (
+                self.layout.partition(one.partition)
+                for one in find_positions(self.layout, position.drive)
+            )
+            share = sum(self._weight(one) for one in places)
+            sizes.append(self.stored_bytes(position.drive) * self._weight(partition) / share)
+        return round(max(sizes))
+
+    def _weight(self, partition: Partition) -> float:
+        size = self.set_bytes.get(partition.set_id, 0) + 1
+        return size / self.layout.code_of(partition.set_id).k / (1 << partition.bits)
+
+    @cached_property
+    def set_bytes(self) -> Mapping[int, int]:
+        """The size of the objects whose records are in each set, before erasure coding."""
+        sizes, shares = Counter[int](), dict.fromkeys(self.layout.by_set, 0.0)
+        for drive, report in self.reports.items():
+            sizes.update(dict(zip(report.sets, report.set_bytes, strict=True)))
+            for target in find_positions(self.layout, drive):
+                shares[target.set_id] += 1 / len(self.layout.by_set[target.set_id])
+        return {key: round(sizes[key] / share) for key, share in shares.items() if share}
+
+    @property
+    def user_bytes(self) -> int:
+        """About how much the objects take on the drives, without their parity."""
+        codes = self.layout.code_of
+        return sum(self.position_bytes(one) * codes(one.set_id).k for one in self.layout.partitions)
+
+    def entries(self) -> list[DriveEntry]:
+        """Returns the drives that are not listed yet, and the listed ones whose size has changed.
+
+        A drive that version 1.0 has begun to empty is listed as retiring.
+        """
+        layout, sizes = (
+            self.layout,
+            {key: one.total for key, one in self.usage.items() if one.total},
+        )
+        usual = median_low(
+            [*sizes.values()] or [one.capacity for one in layout.drives] or [_DEFAULT_CAPACITY]
+        )
+        found = []
+        for ref in self.refs:
+            listed, size = layout.entries.get(ref.drive), sizes.get(ref.drive)
+            places = [one.positions[at] for one, at in layout.positions_of(ref.drive)]
+            if listed is not None:
+                if size and abs(size - listed.capacity) > _RESIZED * listed.capacity:
+                    found.append(replace(listed, capacity=size))
+            elif places or ref.drive in self.reports:
+                is_leaving = any(
+                    ref == one.previous or (ref == one.ref and one.learner) for one in places
+                )
+                found.append(
+                    DriveEntry(
+                        ref.drive, ref.node, size or usual, "retiring" if is_leaving else "active"
+                    )
+                )
+        return found
+
+
+async def take_inventory(
+    table: Table, drives: LayoutDrives, refs: Collection[DriveRef]
+) -> Inventory:
+    """Asks these drives concurrently. It takes up to ten seconds."""
+    layout = table.layout()
+    answering = [drive for drive in map(drives.drive, refs) if drive.state in ANSWERING]
+    statuses: list[DriveStatus] = []
+
+    async def measure(drive: Drive) -> None:
+        with suppress(DriveError), trio.move_on_after(_STATUS_SECONDS):
+            statuses.append(await drive.status())
+
+    await run_together(*(partial(measure, drive) for drive in answering))
+    reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
+    usage = {one.drive: one.usage for one in divide_shared_space(statuses) if one.usage is not None}
+    return Inventory(layout, list(refs), usage, reports)
+
+
+async def ask_holdings(
+    table: Table, drives: Sequence[Drive], epoch: int, *, sizes: bool = False
+) -> dict[DriveId, HoldingsReport]:
+    """Returns the reports of those drives that respond in this epoch."""
+    request = ReadHoldings(epoch=epoch, sizes=sizes)
+    replies = await table.ask_each([(drive, request) for drive in drives])
+    return {
+        drive.drive_id: reply
+        for drive, reply in zip(drives, replies, strict=True)
+        if isinstance(reply, HoldingsReport)
+    }

@@ -1,0 +1,166 @@
+"""Chooses the next steps of the moves that the layout has planned. Pure.
+
+A dead drive's positions are all rebuilt at once. The others move in waves: a drive begins to receive further positions
+only when it has completed those of its last wave, and a partition moves one position at a time.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId, PartitionId
+from cluster.drives.drive import STAGING, VOTING, DriveState
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.layout.document import MAX_SYSTEM_DRIVES, SYSTEM, DriveRef, Layout, Position
+from cluster.topology.changes.drive_list import usable_drives
+from cluster.topology.changes.handover import begun, cancelled
+from cluster.topology.changes.positions import (
+    PositionRef,
+    PositionStep,
+    list_positions,
+    position_at,
+    replacing,
+)
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.changes.system_set import (
+    cancel_system_change,
+    leave_system_set,
+    list_system_drives,
+)
+
+_MARGIN = (
+    0.02  # the fraction of its size that a drive must have left after a wave, beyond its reserve
+)
+
+
+def plan_endings(
+    layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
+) -> dict[PositionRef, PositionStep]:
+    """Cancels the handovers that a drive's absence has stalled, or that are in the way of a rebuild or not wanted."""
+    usable, steps = {one.drive for one in usable_drives(layout)}, dict[PositionRef, PositionStep]()
+    for target, position in list_positions(layout):
+        if position.handover == "copying" and position.learner is not None:
+            learner, partition = position.learner.drive, layout.partition(target.partition)
+            # A partition of one or two drives cannot accept writes without the learner.
+            is_needed = len(partition.positions) <= 2 or any(
+                states[p.drive] not in VOTING for p in partition.positions
+            )
+            is_stalled = states[learner] not in VOTING and is_needed
+            if (
+                is_stalled
+                or learner not in usable
+                or any(p.drive in dead for p in partition.positions)
+            ):
+                steps[target] = cancelled
+    return steps
+
+
+def plan_rebuilds(
+    layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
+) -> dict[PositionRef, PositionStep]:
+    """Gives the positions of dead drives to their learners, where the partition allows it."""
+    steps = dict[PositionRef, PositionStep]()
+    for target, position in list_positions(layout):
+        learner = position.learner
+        if position.drive in dead and learner is not None and states[learner.drive] in STAGING:
+            # The planner has spread the drives, and what the code cannot rebuild is lost whatever happens here.
+            step = partial(
+                replacing, new=learner, force=True, accept_data_loss=bool(position.recovery)
+            )
+            with suppress(ConfigError):
+                if step(layout, target).drive == learner.drive:
+                    steps[target] = step
+    return steps
+
+
+def find_movable(
+    layout: Layout, states: Mapping[DriveId, DriveState]
+) -> dict[PositionRef, DriveRef]:
+    """Returns the positions, with their learners, whose handover could begin as far as the layout and the states tell."""
+    busy = {
+        (p.learner if p.handover == "copying" and p.learner else p).drive
+        for _, p in list_positions(layout)
+        if not p.is_settled
+    }
+    usable, found = {one.drive for one in usable_drives(layout)}, dict[PositionRef, DriveRef]()
+    for partition in layout.partitions:
+        if not all(one.is_settled and states[one.drive] in VOTING for one in partition.positions):
+            continue
+        holders = {one.drive for one in partition.positions}
+        for number, position in enumerate(partition.positions):
+            learner = position.learner
+            is_free = learner is not None and learner.drive not in busy | holders
+            if (
+                learner
+                and is_free
+                and learner.drive in usable
+                and states[learner.drive] is DriveState.ACTIVE
+            ):
+                found[PositionRef(partition.id, number)] = learner
+    return found
+
+
+def plan_wave(
+    inventory: Inventory, movable: Mapping[PositionRef, DriveRef]
+) -> dict[PositionRef, PositionStep]:
+    """Begins those of the `movable` handovers whose drives are ready, and whose learners have the space."""
+    layout, reports = inventory.layout, inventory.reports
+    incoming, moving = Counter[DriveId](), set[PartitionId]()
+    steps = dict[PositionRef, PositionStep]()
+    for target, learner in movable.items():
+        partition, report = layout.partition(target.partition), reports.get(learner.drive)
+        others = [reports.get(one.drive) for one in partition.positions]
+        if target.partition in moving or report is None or target.partition in report.stale:
+            continue
+        # Until the drives have tagged their rows, their totals need all parts of a split partition in one place.
+        if target.partition == layout.system_set or any(
+            one is None or one.has_old_tags for one in others
+        ):
+            continue
+        size, usage = inventory.position_bytes(partition), inventory.usage.get(learner.drive)
+        if (
+            usage is not None
+            and incoming[learner.drive] + size <= usage.available - _MARGIN * usage.total
+        ):
+            incoming[learner.drive] += size
+            moving.add(target.partition)
+            steps[target] = _begin_for(learner)
+    return steps
+
+
+def _begin_for(learner: DriveRef) -> PositionStep:
+    def step(layout: Layout, target: PositionRef) -> Position:
+        if position_at(layout, target).learner != learner:
+            raise WrongStepError(f"{target} has another successor now")
+        return begun(layout, target)
+
+    return step
+
+
+def plan_system_change(
+    layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
+) -> Callable[[Layout], Layout] | None:
+    """Returns the change that takes the system registers off drives that are leaving, or unties them from a partition."""
+    if any(ref.drive in dead for ref in layout.system_next):
+        return cancel_system_change  # it would wait for that drive
+    if layout.system_next or layout.system_previous:
+        return None
+    usable = {one.drive for one in usable_drives(layout)}
+    avoid = {drive for drive, state in states.items() if state not in VOTING}
+    if layout.system_set == SYSTEM:
+        is_leaving = any(ref.drive not in usable for ref in layout.system)
+        # A drive that is only restarting must not make the system set smaller.
+        is_leaving &= len(usable - avoid) >= min(len(layout.system), len(usable))
+        return partial(leave_system_set, avoid=avoid) if is_leaving and usable - avoid else None
+    positions = layout.partition(layout.system_set).positions
+    if not all(one.voting for one in positions) or all(
+        not one.learner or one.drive in avoid for one in positions
+    ):
+        return None
+    return (
+        list_system_drives
+        if len(positions) <= MAX_SYSTEM_DRIVES
+        else partial(leave_system_set, avoid=avoid)
+    )

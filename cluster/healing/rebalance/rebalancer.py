@@ -1,0 +1,303 @@
+"""Keeps the partitions spread over the usable drives, from feature level 2 on (ADR 55).
+
+The first reachable node does this. It lists new drives, marks drives as failed and as returned, runs the planner when
+the usable drives have changed, and begins and ends the planned moves. The nodes of the new drives do the copying. All
+state that matters is in the layout, so any node can take over, and two that act at once only race for the same
+compare-and-set.
+"""
+
+import math
+from collections.abc import Callable, Collection, Hashable, Mapping
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+import trio
+
+from cluster.base.errors import ClusterError, ConfigError
+from cluster.base.ids import DriveId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import ANSWERING, DriveState
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.drives.throttle import BackgroundSwitch
+from cluster.healing.rebalance.absences import Absences, find_dead, find_overdue
+from cluster.healing.rebalance.inventory import Inventory, ask_holdings, take_inventory
+from cluster.healing.rebalance.next_steps import (
+    find_movable,
+    plan_endings,
+    plan_rebuilds,
+    plan_system_change,
+    plan_wave,
+)
+from cluster.healing.rebalance.removal import find_shortage
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import DriveEntry, DriveRef, Layout
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.metadata.table import Table
+from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes.drive_list import list_drives, set_drive_state, usable_drives
+from cluster.topology.changes.handover import finished
+from cluster.topology.changes.positions import (
+    PositionRef,
+    PositionStep,
+    change_positions,
+    list_positions,
+)
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.planner.assignment import assign
+from cluster.topology.planner.model import ShortageError
+from cluster.topology.planning import disks_of, key_spaces, with_plan
+
+_CHECK_SECONDS = 2.0
+_MEASURE_SECONDS = 300.0  # between two measurements of the drives' sizes
+_TRIED_ALONE = 8  # of the overdue drives, if the others cannot replace them all
+_RETRY_SECONDS = 60.0  # between two attempts to rebuild drives for which the others had no place
+
+
+class RebuildRefused(msgspec.Struct, frozen=True):
+    """The event that drives have been out of service for long, but cannot be rebuilt on the others."""
+
+    drives: tuple[DriveId, ...]
+    reason: str
+
+
+class Rebalancer:
+    """Acts on this node while `run` is running and the node is the first that is reachable."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        agreement: LayoutAgreement,
+        table: Table,
+        layout_drives: LayoutDrives,
+        is_routable: Callable[[NodeId], bool],
+        in_maintenance: Callable[[NodeId], bool],
+        runtime: Runtime,
+        settings: HealingSettings,
+        switch: BackgroundSwitch,
+    ) -> None:
+        self._me, self._agreement, self._table, self._drives = me, agreement, table, layout_drives
+        self._is_routable, self._in_maintenance = is_routable, in_maintenance
+        self._runtime, self._settings, self._switch = runtime, settings, switch
+        self._absences = Absences()
+        self._new: tuple[set[DriveRef], float] = set(), 0.0  # unlisted drives, and since when
+        self._measured_at = self._refused_at = -math.inf
+        self._refusal: RebuildRefused | None = None
+        self._refused_with: tuple[DriveEntry, ...] = ()
+        self._planned_for: Hashable = None
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            layout = self._agreement.current
+            if layout.feature_level >= SECOND_LEVEL:
+                with suppress(
+                    ClusterError
+                ):  # no quorum, or another change: the next check tries again
+                    await self._step(layout)
+            with trio.move_on_after(_CHECK_SECONDS):
+                if self._agreement.current is layout:
+                    await self._agreement.wait_changed()
+            await trio.sleep(
+                _CHECK_SECONDS / 10
+            )  # requests that an epoch has interrupted can finish
+
+    @property
+    def refusal(self) -> RebuildRefused | None:
+        """Why overdue drives are not being rebuilt. Only the node that acts knows it."""
+        return self._refusal
+
+    def known_drives(self) -> list[DriveRef]:
+        """Returns the drives of the layout, followed by those that nodes have reported and it does not list yet."""
+        layout, free = self._agreement.current, self._drives.free_drives()
+        reported = (DriveRef(drive, node) for node, drives in free.items() for drive in drives)
+        return list(
+            dict.fromkeys((*layout.all_drives(), *(one.ref for one in layout.drives), *reported))
+        )
+
+    async def take_inventory(self) -> Inventory:
+        """Measures all drives of the cluster."""
+        return await take_inventory(self._table, self._drives, self.known_drives())
+
+    async def list_drives(self) -> None:
+        """Lists all new drives now, even in a store without parity. Raises ClusterError."""
+        await self._list((await self.take_inventory()).entries())
+
+    async def _step(self, layout: Layout) -> None:
+        """Makes at most one change, so that each decision is based on the current layout."""
+        states = {ref.drive: self._drives.drive(ref).state for ref in self.known_drives()}
+        down = {drive for drive, state in states.items() if state not in ANSWERING}
+        absences = self._absences.update(layout, down, trio.current_time())
+        if next((node for node in layout.members if self._is_routable(node)), self._me) != self._me:
+            self._planned_for = self._refusal = None
+            return
+        dead = find_dead(layout, absences, self._drives.find_dropped())
+        for act in (
+            partial(self._end_handovers, layout, states, dead),
+            partial(self._update_list, layout),
+            partial(self._judge_absences, layout, absences, down),
+            partial(self._plan, layout),
+            partial(self._begin_moves, layout, states, dead),
+        ):
+            with suppress(ConfigError):  # a step that is refused must not hold up the others
+                await act()
+            if self._agreement.current is not layout:
+                return
+
+    # -- the list of drives
+
+    async def _update_list(self, layout: Layout) -> None:
+        """Lists new drives once no more have come for a while, because nodes and drives are often added together."""
+        now, placed = trio.current_time(), set(layout.all_drives())
+        new = {ref for ref in self.known_drives() if ref.drive not in layout.entries}
+        # Without parity, each further drive makes a loss more likely, so the operator decides about it.
+        is_leaving = len(usable_drives(layout)) < len(layout.drives)
+        if not is_leaving and any(not layout.code_of(one).m for one in layout.by_set):
+            new &= placed
+        if new != self._new[0]:
+            self._new = set(new), now
+        if now < self._new[1] + self._settings.grow_after_seconds:
+            new &= placed
+        has_dropped = any(
+            layout.entries[drive].state != "retiring" or not layout.positions_of(drive)
+            for drive in self._drives.find_dropped() & layout.entries.keys()
+        )
+        if new or has_dropped or now >= self._measured_at + _MEASURE_SECONDS:
+            self._measured_at, entries = now, (await self.take_inventory()).entries()
+            await self._list(
+                [one for one in entries if one.ref in new or one.drive in layout.entries]
+            )
+
+    async def _list(self, entries: Collection[DriveEntry]) -> None:
+        change = partial(list_drives, entries=entries, dropped=self._drives.find_dropped())
+        with suppress(WrongStepError):
+            change(self._agreement.current)  # it raises if there is nothing to propose
+            await self._agreement.propose(self._table, change)
+
+    async def _judge_absences(
+        self, layout: Layout, absences: Mapping[DriveId, float], down: Collection[DriveId]
+    ) -> None:
+        """Takes back the failed drives that respond, and marks overdue ones as failed if the others can replace them."""
+        given_up = layout.given_up
+        failed = (
+            one.drive
+            for one in layout.drives
+            if one.state == "failed" and one.node not in layout.excluded
+        )
+        if returned := [drive for drive in failed if drive not in down and drive not in given_up]:
+            await self._agreement.propose(
+                self._table, partial(set_drive_state, drives=returned, state="active")
+            )
+            return
+        absent = [node for node in layout.members if not self._is_routable(node)]
+        spared = [
+            one.node for one in layout.nodes if one.in_maintenance or self._in_maintenance(one.node)
+        ]
+        overdue = tuple(find_overdue(layout, absences, absent, spared, self._settings))
+        if not overdue or self._is_paused:
+            self._refusal = None
+            return
+        is_known = self._refusal is not None and self._refusal.drives == overdue
+        if (
+            is_known
+            and layout.drives == self._refused_with
+            and trio.current_time() < self._refused_at + _RETRY_SECONDS
+        ):
+            return
+        inventory = await self.take_inventory()
+        for drives in dict.fromkeys((overdue, *((drive,) for drive in overdue[:_TRIED_ALONE]))):
+            shortage = await self._runtime.offload(partial(find_shortage, inventory, drives))
+            if shortage is None:
+                await self._agreement.propose(
+                    self._table, partial(set_drive_state, drives=drives, state="failed")
+                )
+                return
+            if drives == overdue and self._refusal != (
+                refusal := RebuildRefused(overdue, shortage.describe())
+            ):
+                self._refusal = refusal
+                self._runtime.emit(refusal)
+        self._refused_at, self._refused_with = trio.current_time(), layout.drives
+
+    @property
+    def _is_paused(self) -> bool:
+        return self._switch.settings is None or self._switch.settings.is_paused
+
+    # -- moves
+
+    async def _plan(self, layout: Layout) -> None:
+        """Runs the planner if the disks have changed, a planned move cannot be made, or all moves have ended."""
+        disks, positions = disks_of(layout), [position for _, position in list_positions(layout)]
+        if any(one.drive not in layout.entries for one in positions):
+            return  # they are listed first
+        usable = {disk.id for disk in disks}
+        is_stranded = any(one.drive not in usable and one.learner is None for one in positions)
+        needs_plan = is_stranded or _has_impossible_move(layout, usable)
+        is_quiet = all(one.is_settled and one.learner is None for one in positions)
+        situation = tuple(disks), is_quiet, layout.epoch if needs_plan else 0
+        if situation == self._planned_for:
+            return
+        set_bytes = (await self.take_inventory()).set_bytes if len(layout.by_set) > 1 else {}
+        try:
+            spaces = await self._runtime.offload(
+                partial(assign, disks, key_spaces(layout, set_bytes))
+            )
+            planned = with_plan(layout, spaces)
+        except (ShortageError, WrongStepError):
+            self._planned_for = situation
+            return
+        await self._agreement.propose(self._table, partial(_only_after, layout, planned))
+        self._planned_for = tuple(disks), False, 0
+
+    async def _end_handovers(
+        self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
+    ) -> None:
+        steps = plan_endings(layout, states, dead)
+        switched = [target for target, one in list_positions(layout) if one.handover == "switched"]
+        drives = {
+            drive.drive_id: drive
+            for target in switched
+            for drive in self._drives.members_of(target.partition)
+            if drive.state in ANSWERING
+        }
+        reports = await ask_holdings(self._table, list(drives.values()), layout.epoch)
+        floors = {drive: report.floor_ms for drive, report in reports.items()}
+        steps |= dict.fromkeys(switched, partial(finished, epoch=layout.epoch, floors=floors))
+        await self._take_steps(steps)
+
+    async def _begin_moves(
+        self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
+    ) -> None:
+        if steps := plan_rebuilds(layout, states, dead):
+            await self._take_steps(steps)
+            return
+        if layout.drives and (change := plan_system_change(layout, states, dead)) is not None:
+            with suppress(ConfigError):
+                await self._agreement.propose(self._table, change)
+                return
+        if not self._is_paused and (movable := find_movable(layout, states)):
+            inventory = await self.take_inventory()
+            if inventory.layout is layout:
+                await self._take_steps(plan_wave(inventory, movable))
+
+    async def _take_steps(self, steps: Mapping[PositionRef, PositionStep]) -> None:
+        if steps:
+            await self._agreement.propose(self._table, partial(change_positions, steps=steps))
+
+
+def _has_impossible_move(layout: Layout, usable: Collection[bytes]) -> bool:
+    """Returns whether a learner is not usable any more, or holds another position of its partition and stays there."""
+    for partition in layout.partitions:
+        staying = {one.drive for one in partition.positions if one.handover != "copying"}
+        waiting = (one.learner for one in partition.positions if one.handover != "copying")
+        if any(
+            one is not None and (one.drive in staying or one.drive not in usable) for one in waiting
+        ):
+            return True
+    return False
+
+
+def _only_after(base: Layout, changed: Layout, now: Layout) -> Layout:
+    if now.epoch != base.epoch:
+        raise WrongStepError("the layout has changed while it was being planned")
+    return changed

@@ -1,0 +1,29 @@
+"""Decides whether the store can do without some drives. Pure."""
+
+from collections.abc import Collection
+
+from cluster.base.ids import DriveId
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.topology.planner.assignment import assign
+from cluster.topology.planner.forecast import shortage, tolerance
+from cluster.topology.planner.model import Shortage, ShortageError
+from cluster.topology.planning import disks_of, key_spaces
+
+_FULL = 0.95  # the fraction of the usable space that the data may fill afterwards
+
+
+def find_shortage(
+    inventory: Inventory, leaving: Collection[DriveId], *, keeps_tolerance: bool = True
+) -> Shortage | None:
+    """Returns what the other usable drives lack to take over from `leaving`, or None. A large store takes seconds.
+
+    They must hold the data, and survive the loss of a machine or a zone if the usable drives do so now.
+    """
+    layout = inventory.layout
+    disks, spaces = disks_of(layout), key_spaces(layout, inventory.set_bytes)
+    rest = [disk for disk in disks if disk.id not in leaving]
+    present = tolerance(disks_of(layout, layout.drives), spaces) if keeps_tolerance else None
+    try:
+        return shortage(rest, assign(rest, spaces), round(inventory.user_bytes / _FULL), present)
+    except ShortageError as error:
+        return error.shortage

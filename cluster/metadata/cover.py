@@ -1,0 +1,176 @@
+"""Asks the drives of many partitions at once, so that each partition has a read quorum and no drive is asked twice."""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
+
+import attrs
+import trio
+
+from cluster.base.errors import QuorumError
+from cluster.base.ids import DriveId, PartitionId, RowKey
+from cluster.drives.distance import order_by_distance
+from cluster.drives.drive import Drive
+from cluster.layout.quorum import Group
+from cluster.metadata.members import Members
+from cluster.metadata.queries import Refusals
+from cluster.metadata.rounds import Round, RoundTimer
+from cluster.register.counts import DriveCounts
+from cluster.register.messages import Page, Reply, Request
+from cluster.register.partitions import partition_of
+
+# Builds the request for a layout epoch, and for a drive that votes on the given fraction of the rows.
+AskCover = Callable[[int, float], Request]
+
+
+@attrs.frozen(slots=False)
+class Cover:
+    """The drives of some partitions of one set, under one layout. Each drive appears once; bitmaps refer to `drives`."""
+
+    set_id: int
+    masks: Mapping[int, int]  # those of the layout
+    partitions: Mapping[PartitionId, Members]
+
+    @property
+    def epoch(self) -> int:
+        """The epoch of the layout."""
+        return next(iter(self.partitions.values())).epoch
+
+    @cached_property
+    def drives(self) -> Sequence[Drive]:
+        """The drives, in the order in which the partitions name them."""
+        everyone = (drive for members in self.partitions.values() for drive in members.drives)
+        return list({drive.drive_id: drive for drive in everyone}.values())
+
+    @cached_property
+    def _indexes(self) -> Mapping[DriveId, int]:
+        return {drive.drive_id: index for index, drive in enumerate(self.drives)}
+
+    def _translate(self, members: Members, group: Group) -> Group:
+        named = (drive for at, drive in enumerate(members.drives) if group.members >> at & 1)
+        return Group(sum(1 << self._indexes[drive.drive_id] for drive in named), group.needed)
+
+    @cached_property
+    def reads(self) -> Mapping[PartitionId, Group]:
+        """The read quorum of each partition."""
+        return {
+            key: self._translate(one, one.electorate.read) for key, one in self.partitions.items()
+        }
+
+    @cached_property
+    def accepts(self) -> Sequence[Group]:
+        """The conditions under which all partitions have an accept quorum."""
+        groups = (
+            self._translate(one, group)
+            for one in self.partitions.values()
+            for group in one.electorate.accept
+        )
+        return list(dict.fromkeys(groups))
+
+    @cached_property
+    def voted(self) -> Mapping[int, Sequence[PartitionId]]:
+        """For the index of each drive that may be read, the partitions in which it votes."""
+        found: dict[int, list[PartitionId]] = {}
+        for key, members in self.partitions.items():
+            for at in members.readers:
+                found.setdefault(self._indexes[members.drives[at].drive_id], []).append(key)
+        return found
+
+    def locate(self, row: RowKey) -> PartitionId:
+        """Returns the partition of a row."""
+        return partition_of(self.masks, self.set_id, row)
+
+    def restricted_to(self, drives: int) -> "Cover":
+        """Returns a cover in which only the drives of this bitmap may be read."""
+
+        def restrict(one: Members) -> Members:
+            readers = [
+                at for at in one.readers if drives >> self._indexes[one.drives[at].drive_id] & 1
+            ]
+            return attrs.evolve(one, readers=readers)
+
+        partitions = {key: restrict(one) for key, one in self.partitions.items()}
+        return Cover(self.set_id, self.masks, partitions)
+
+
+class CoverQuery:
+    """A hedged read from the nearest drives that give each partition a read quorum, and from others if they fail.
+
+    Attributes:
+        pages: The replies to a scan, by index of the drive.
+        counts: The same for ReadCounts.
+    """
+
+    def __init__(self, cover: Cover, ask: AskCover, timer: RoundTimer) -> None:
+        self.cover, self.refusals = cover, Refusals(cover.epoch)
+        self.pages: dict[int, Page] = {}
+        self.counts: dict[int, DriveCounts] = {}
+        self._ask = ask
+        self._requests: dict[int, Request] = {}  # equal requests to one node are sent only once
+        self._unasked = list(order_by_distance(cover.drives, list(cover.voted)))
+        # By partition: how many replies it lacks, and how many drives it lacks if all that were asked reply.
+        self._unanswered = {key: group.needed for key, group in cover.reads.items()}
+        self._unasked_for = dict(self._unanswered)
+        self._pending = 0
+        self._round = Round(cover.drives, self._on_reply, timer)
+
+    async def run(self, *, hedge_seconds: float, round_seconds: float) -> None:
+        """Collects replies, until each partition has its quorum, or too many drives have failed or timed out."""
+        self._ask_more()
+        if not self._round.done and not self._is_enough():
+            self._round.hedge_at = trio.current_time() + hedge_seconds
+            self._round.on_hedge = lambda: self._ask_more(everyone=True)
+            await self._round.wait(round_seconds)
+        self._round.close()
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether a read quorum of every partition has replied."""
+        return not self._unanswered
+
+    def require_quorum(self) -> None:
+        """Raises QuorumError unless a read quorum of every partition has replied."""
+        for partition, lacking in self._unanswered.items():
+            needed = self.cover.reads[partition].needed
+            raise QuorumError(needed, needed - lacking)
+
+    def _is_enough(self) -> bool:
+        return self.refusals.is_final or self.has_quorum or not self._pending
+
+    def _ask_more(self, *, everyone: bool = False) -> None:
+        voted, chosen, left = self.cover.voted, list[int](), list[int]()
+        for index in self._unasked:
+            if everyone:
+                is_needed = any(key in self._unanswered for key in voted[index])
+            else:
+                is_needed = any(self._unasked_for[key] > 0 for key in voted[index])
+            (chosen if is_needed else left).append(index)
+            for key in voted[index] if is_needed else ():
+                self._unasked_for[key] -= 1
+        self._unasked = left
+        self._pending += len(chosen)  # before the first is asked, which may reply at once
+        for index in chosen:
+            count = len(voted[index])
+            if count not in self._requests:
+                self._requests[count] = self._ask(
+                    self.cover.epoch, count / len(self.cover.partitions)
+                )
+            self._round.ask(index, self._requests[count])
+
+    def _on_reply(self, index: int, reply: Reply) -> bool:
+        if index in self.pages or index in self.counts:
+            return self._is_enough()  # a duplicate
+        self._pending -= 1
+        if isinstance(reply, Page):
+            self.pages[index] = reply
+        elif isinstance(reply, DriveCounts):
+            self.counts[index] = reply
+        else:
+            self.refusals.add(reply)
+            for key in self.cover.voted[index]:
+                self._unasked_for[key] += 1
+            self._ask_more()
+            return self._is_enough()
+        for key in self.cover.voted[index]:
+            if (lacking := self._unanswered.pop(key, 0)) > 1:
+                self._unanswered[key] = lacking - 1
+        return self._is_enough()

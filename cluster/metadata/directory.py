@@ -1,0 +1,90 @@
+"""Looks up the drives that hold a register, a partition or a set."""
+
+from collections.abc import Callable, Mapping
+from typing import Protocol
+
+import attrs
+
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import PartitionId, RowKey
+from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.votes import voters_of
+from cluster.metadata.cover import Cover
+from cluster.metadata.members import DrivesOf, Members
+from cluster.register.partitions import partition_of
+
+
+class MemberDirectory(Protocol):
+    """The lookups of a table. They raise UnavailableError for a set that this node's layout does not have yet."""
+
+    def of_row(self, set_id: int, row: RowKey) -> Members:
+        """Returns the drives of the partition that holds a row."""
+        ...
+
+    def of_set(self, set_id: int, owner: RowKey | None = None) -> Cover:
+        """Returns the drives of all partitions of a set, or only of the one that holds the rows of `owner`."""
+        ...
+
+
+class CurrentMembers:
+    """The MemberDirectory of the current layout. It caches its answers until that, or the node's drives, change."""
+
+    def __init__(self, layout: Callable[[], Layout], drives_of: DrivesOf) -> None:
+        self._layout, self._drives_of = layout, drives_of
+        self._cached_for: Layout | None = None
+        self._members: dict[PartitionId, Members] = {}
+        self._covers: dict[tuple[PartitionId, bool], Cover] = {}
+
+    def of_partition(self, partition: PartitionId) -> Members:
+        """Returns the drives of a partition, or of the system registers."""
+        now, drives = self._layout(), self._drives_of(partition)
+        if now is not self._cached_for:
+            self._members.clear()
+            self._covers.clear()
+            self._cached_for = now
+        members = self._members.get(partition)
+        if members is None:
+            positions = () if partition == SYSTEM else now.partition(partition).positions
+            handover = next((at for at, one in enumerate(positions) if one.handover), None)
+            members = Members(
+                now.epoch, drives, voters_of(now, partition).electorate, handover=handover
+            )
+        elif members.drives is not drives:
+            members = attrs.evolve(members, drives=drives)
+        self._members[partition] = members
+        return members
+
+    def of_row(self, set_id: int, row: RowKey) -> Members:
+        """See MemberDirectory."""
+        return self.of_partition(partition_of(self._layout().masks, set_id, row))
+
+    def of_set(self, set_id: int, owner: RowKey | None = None) -> Cover:
+        """See MemberDirectory."""
+        layout = self._layout()
+        is_whole = owner is None and set_id in layout.masks
+        first = PartitionId(set_id) if owner is None else partition_of(layout.masks, set_id, owner)
+        members, cover = self.of_partition(first), self._covers.get((first, is_whole))
+        if cover is None or cover.partitions[first] is not members:
+            ids = [one.id for one in layout.by_set[set_id]] if is_whole else [first]
+            cover = Cover(set_id, layout.masks, {one: self.of_partition(one) for one in ids})
+            self._covers[first, is_whole] = cover
+        return cover
+
+
+@attrs.frozen
+class FixedMembers:
+    """A MemberDirectory of given covers, by set."""
+
+    _covers: Mapping[int, Cover]
+
+    def of_row(self, set_id: int, row: RowKey) -> Members:
+        """See MemberDirectory."""
+        cover = self.of_set(set_id)
+        return cover.partitions[cover.locate(row)]
+
+    def of_set(self, set_id: int, owner: RowKey | None = None) -> Cover:
+        """See MemberDirectory. The whole set serves for one owner, too."""
+        del owner
+        if set_id not in self._covers:
+            raise UnavailableError(f"set {set_id} is not among those that were fenced")
+        return self._covers[set_id]

@@ -1,0 +1,131 @@
+"""Keeps I4 for a body whose positions get other drives between the start of its upload and its commit."""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import RowKey
+from cluster.drives.drive import Drive, DriveError
+from cluster.erasure.geometry import Geometry
+from cluster.erasure.shard_format import ShardHeader
+from cluster.layout.document import Layout, Partition, Position
+from cluster.layout.quorum import needed_shards
+from cluster.metadata.table import RegisterRef
+from cluster.objects.context import StoreContext
+from cluster.objects.write.refused import give_up_body
+from cluster.objects.write.set_choice import Target
+from cluster.register.keys import owner_row
+from cluster.register.mutations import PutVersion
+from cluster.register.partitions import partition_of
+from cluster.register.records import Part
+
+_REPLACED = "drives were replaced during the write"
+
+
+async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, target: Target) -> Part:
+    """Returns a part that was stored on `target`, with only the shards that are in place under the current layout.
+
+    If too few are, it copies shards to the new drives of their positions. Without spare parity, every upload that is
+    running during a move would fail otherwise. Raises UnavailableError if that does not help.
+    """
+    owner, drives, before = owner_row(ref.row), target.drives, target.partition
+    needed = needed_shards(part.k, target.code.k, target.code.n, target.lost)
+    while (now := context.drives_for(part.set_id, owner)) is not drives:
+        partition = _partition_in(context.layout(), part, owner)
+        pairs = enumerate(zip(before.positions, partition.positions, strict=True))
+        moved = [p for p, (old, new) in pairs if not _has_stayed(old, new)]
+        staged = part.staged & ~sum(1 << position for position in moved)
+        for position in moved:
+            if staged.bit_count() < needed and part.staged >> position & 1:
+                with suppress(DriveError, trio.TooSlowError):
+                    await _copy_shard(
+                        context, owner, part, position, drives[position], now[position]
+                    )
+                    staged |= 1 << position
+        part, drives, before = replace(part, staged=staged), now, partition
+        if moved and staged.bit_count() < needed:
+            give_up_body(context, ref, part)
+            raise UnavailableError(_REPLACED)
+        if not moved:
+            break
+    return part
+
+
+async def _copy_shard(
+    context: StoreContext, owner: RowKey, part: Part, position: int, source: Drive, target: Drive
+) -> None:
+    shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
+    header = ShardHeader(
+        data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
+        block=part.block, codec=part.codec,
+    )  # fmt: skip
+    stage, seconds = (
+        target.open_stage(header, part.size // part.k + 1),
+        context.settings.stage_seconds,
+    )
+    try:
+        runs: Sequence[range] = list(shape.chunks_for(0, part.size)) if part.size else ()
+        for run in runs:
+            with trio.fail_after(seconds):
+                lengths = shape.block_lengths(run.start, run.stop)
+                await stage.write(await source.read_blocks(header, run.start, lengths))
+        with trio.fail_after(seconds):
+            await stage.close(await source.read_digests(header, shape.stripes) if runs else b"")
+    finally:
+        stage.abort()
+
+
+def revise_parts(
+    context: StoreContext, owner: RowKey, mutation: PutVersion, begun: Layout
+) -> PutVersion | None:
+    """Applies `without_replaced` to the parts of a mutation. Returns None if the layout has not changed."""
+    layout = context.layout()
+    if layout is begun:
+        return None
+    version = mutation.version
+    parts = tuple(without_replaced(part, owner, begun, layout) for part in version.parts)
+    return replace(mutation, version=replace(version, parts=parts))
+
+
+def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -> Part:
+    """Returns a new part without its shards on drives that were replaced since the layout `begun`.
+
+    A drive that is still handing its position over counts, because its successor cannot be complete before it has seen
+    the writes of this epoch. Raises UnavailableError if too few shards remain (I4).
+    """
+    if part.shared is not None:
+        return part
+    before, now = (_partition_in(one, part, owner) for one in (begun, layout))
+    pairs = enumerate(zip(before.positions, now.positions, strict=True))
+    same = sum(
+        1 << p for p, (old, new) in pairs if _has_stayed(old, new) or _is_handing_over(old, new)
+    )
+    staged, code = part.staged & same, layout.code_of(part.set_id)
+    if staged.bit_count() < needed_shards(part.k, code.k, code.n, before.lost):
+        raise UnavailableError(_REPLACED)
+    return replace(part, staged=staged)
+
+
+def _has_stayed(old: Position, new: Position) -> bool:
+    """Returns whether a position has had its drive all the time. One that lost it meanwhile has deleted its shards."""
+    return (old.drive, old.since) == (new.drive, new.since)
+
+
+def _is_handing_over(old: Position, new: Position) -> bool:
+    return (old.handover, new.handover, old.handover_since) == ("copying", "switched", new.since)
+
+
+def _partition_in(layout: Layout, part: Part, owner: RowKey) -> Partition:
+    return layout.partition(partition_of(layout.masks, part.set_id, owner))
+
+
+def require_in_place(
+    context: StoreContext, owner: RowKey, begun: Layout, parts: Iterable[Part]
+) -> None:
+    """Raises UnavailableError if a drive that holds a shard of the new parts was replaced since the layout `begun`."""
+    layout = context.layout()
+    if layout is not begun and any(without_replaced(p, owner, begun, layout) != p for p in parts):
+        raise UnavailableError(_REPLACED)

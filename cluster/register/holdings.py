@@ -1,0 +1,252 @@
+"""What the layout makes of one drive: the partitions that it holds, and those whose rows it must delete (ADR 55).
+
+A drive has one index for all its partitions. The flags of each row carry a *tag*, which names the partition that the
+row had when it was last written. The tag tells the row's set, which the row key does not, and selects the totals to
+which the row is added. It is stored relative to the drive's first set, so the rows of version 1.0 have the tag 0.
+
+A partition that has left the drive is *stale* until its rows are deleted. The drive serves nothing of a stale
+partition, even if the layout has given it back: the other drives may have purged tombstones meanwhile (I31).
+"""
+
+import enum
+from collections.abc import Collection, Iterator, Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId, PartitionId, RowKey
+from cluster.layout.document import SET_BITS, SYSTEM, Layout, Position, set_of
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.partitions import family_of, partition_of
+
+TAG_SHIFT = 8  # the flags of a row are below its tag
+_SET_MASK = (1 << SET_BITS) - 1
+
+
+class Role(enum.Enum):
+    """What a drive does for a partition. In every role, it stores the states that are proposed to it."""
+
+    REBUILDING = "rebuilding"  # copies rows, and has no vote
+    LEARNER = "learner"  # copies rows in a handover, and votes only on ACCEPTs
+    VOTER = "voter"
+    FORMER = "former"  # a source for its successor; it votes on ACCEPTs until a handover has ended
+
+
+class Holding(msgspec.Struct, frozen=True, gc=False):
+    """A drive's place in one partition."""
+
+    partition: PartitionId
+    position: int
+    role: Role
+    since: int = 0  # rows from before this epoch belong to an earlier stay
+
+    @property
+    def set_id(self) -> int:
+        """The set of the partition."""
+        return set_of(self.partition)
+
+    @property
+    def is_copying(self) -> bool:
+        """Whether the drive has yet to copy the rows that the partition had before it came."""
+        return self.role is Role.REBUILDING or self.role is Role.LEARNER
+
+
+class HoldingsRecord(msgspec.Struct, frozen=True, array_like=True):
+    """What a drive stores about its partitions, with each layout of feature level 2."""
+
+    first_set: int  # the set of the tag 0
+    epoch: int
+    masks: dict[int, int]  # those of the layout
+    held: frozenset[PartitionId]  # the partitions in which it has a role
+    stale: frozenset[PartitionId]
+    tagged: dict[int, int]  # by set: no row has a tag from before this mask
+    is_mixed: bool = False  # it has held a partition of another set than the first
+
+
+class Holdings:
+    """The partitions of one drive under one layout. It never changes, so any thread may use it.
+
+    Attributes:
+        layout: The layout, or None if the drive has none that it can read.
+        record: The stored part, or None below feature level 2.
+        is_mixed: Whether the index may have rows of several sets.
+        is_plain: Whether the drive votes on every row of an object that is in its index.
+    """
+
+    def __init__(
+        self,
+        drive: DriveId,
+        roles: Collection[Holding],
+        layout: Layout | None = None,
+        record: HoldingsRecord | None = None,
+    ) -> None:
+        self.drive, self.layout, self.record = drive, layout, record
+        self.roles = {one.partition: one for one in roles}
+        self.masks: Mapping[int, int] = {} if record is None else record.masks
+        self.stale = frozenset() if record is None else record.stale
+        self.held = {key: one for key, one in self.roles.items() if key not in self.stale}
+        data = [one for one in roles if one.partition != SYSTEM]
+        self.first_set = (
+            next((one.set_id for one in data), 0) if record is None else record.first_set
+        )
+        self.is_mixed = record is not None and record.is_mixed
+        self.is_plain = (
+            not self.is_mixed
+            and self.stale <= {SYSTEM}
+            and all(one.role is Role.VOTER for one in data)
+        )
+        # The numbers of its positions, including those for which it has only been designated.
+        self.positions = {one.position for one in data} | {
+            number for _, number in (layout.positions_of(drive) if layout is not None else ())
+        }
+        # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
+        is_idle = not roles and layout is not None and drive in layout.entries
+        self.votes = is_idle or any(one.role is not Role.REBUILDING for one in roles)
+
+    @classmethod
+    def formatted_for(cls, set_id: int, position: int, role: Role = Role.VOTER) -> "Holdings":
+        """Returns the holdings of a drive that has no layout yet."""
+        roles = [Holding(one, position, role) for one in (PartitionId(set_id), SYSTEM)]
+        return cls(DriveId(b""), roles)
+
+    @classmethod
+    def stored(
+        cls, drive: DriveId, layout: Layout | None, record: HoldingsRecord | None
+    ) -> "Holdings":
+        """Returns the holdings of a drive that has stored this layout, or an unreadable one, and this record."""
+        return cls(
+            drive, () if layout is None else list(_find_roles(layout, drive)), layout, record
+        )
+
+    # -- rows
+
+    def set_of(self, flags: int) -> int:
+        """Returns the set of a stored row, unless it is a system register."""
+        return (flags >> TAG_SHIFT ^ self.first_set) & _SET_MASK
+
+    def tag_of(self, partition: PartitionId) -> int:
+        """Returns the tag of a partition's rows, in its place among their flags."""
+        return 0 if partition == SYSTEM else (partition ^ self.first_set) << TAG_SHIFT
+
+    def locate(self, set_id: int, row: RowKey) -> PartitionId:
+        """Returns the partition of a row in a set. A request of version 1.0 names no set, and means the first."""
+        if row < AFTER_SYSTEM:
+            return SYSTEM
+        if set_id < 0:
+            set_id = self.first_set
+        return partition_of(self.masks, set_id, row)
+
+    def find(self, set_id: int, row: RowKey) -> Holding | None:
+        """Returns the drive's place in the partition of a row, or None if it has none or the partition is stale."""
+        return self.held.get(self.locate(set_id, row))
+
+    def votes_on(self, set_id: int, row: RowKey) -> bool:
+        """Returns whether the drive promises and answers reads for a row."""
+        holding = self.held.get(self.locate(set_id, row))
+        return holding is not None and holding.role is Role.VOTER
+
+    def of_set(self, set_id: int, start: RowKey = AFTER_SYSTEM) -> list[Holding]:
+        """Returns the drive's places in the set of a request for the rows from `start` on."""
+        wanted = set_of(self.locate(set_id, start))
+        return [one for one in self.held.values() if one.set_id == wanted]
+
+    def position_of(self, drive: DriveId, set_id: int, row: RowKey) -> int | None:
+        """Returns the position at which any drive votes on a row of an object, if it does. It needs a layout."""
+        partition = self.layout and self.layout.find_partition(self.locate(set_id, row))
+        for number, position in enumerate(partition.positions if partition else ()):
+            if position.drive == drive and (position.voting or position.recovery == "refilling"):
+                return number
+        return None
+
+    # -- shards
+
+    def sets_for_shard(self, owner: RowKey, position: int) -> list[int]:
+        """Returns the sets in which the layout puts this position of a key's bodies on the drive, now or soon."""
+        if self.layout is None:
+            return [self.first_set] if position in self.positions else []
+        return [
+            partition.set_id
+            for partition, number in self.layout.positions_of(self.drive)
+            if number == position and self.locate(partition.set_id, owner) == partition.id
+        ]
+
+    # -- changes
+
+    def under(self, drive: DriveId, layout: Layout) -> "Holdings":
+        """Returns the holdings after the drive has stored a layout, which may be many epochs ahead of its last one."""
+        roles = {one.partition: one for one in _find_roles(layout, drive)}
+        if layout.feature_level < SECOND_LEVEL:
+            return Holdings(drive, roles.values(), layout)
+        old, masks = self.record or self._first_record(roles.values()), dict(layout.masks)
+        stale = set[PartitionId]()
+        for was in old.held | old.stale:
+            set_id = set_of(was)
+            for now in family_of(was, old.masks.get(set_id, 0), masks.get(set_id, 0)):
+                if was in old.stale or now not in roles or roles[now].since > old.epoch:
+                    stale.add(now)
+        sets = {one.set_id for one in roles.values()} - {SYSTEM, old.first_set}
+        record = HoldingsRecord(
+            old.first_set, layout.epoch, masks, frozenset(roles), frozenset(stale),
+            old.tagged if old.held or old.stale else masks, old.is_mixed or bool(sets),
+        )  # fmt: skip
+        return Holdings(drive, roles.values(), layout, record)
+
+    def _first_record(self, roles: Collection[Holding]) -> HoldingsRecord:
+        """Describes the rows of a drive before level 2. Version 1.0 never deleted those of a set that had left it."""
+        if self.layout is None:
+            first = next((one.set_id for one in roles if one.partition != SYSTEM), 0)
+            return HoldingsRecord(first, 0, {}, frozenset(), frozenset(), {})
+        held = frozenset(self.roles)
+        stale = frozenset({PartitionId(self.first_set), SYSTEM}) - held
+        return HoldingsRecord(self.first_set, self.layout.epoch, {}, held, stale, {})
+
+    def after_cleanup(self, begun: "Holdings", deleted: Collection[PartitionId]) -> "Holdings":
+        """Returns the holdings after a pass that began under `begun` has tagged all rows, and deleted some."""
+        assert self.record is not None
+        gone = {
+            now
+            for was in deleted
+            for now in family_of(
+                was, begun.masks.get(set_of(was), 0), self.masks.get(set_of(was), 0)
+            )
+        }
+        record = replace(self.record, stale=self.stale - gone, tagged=dict(begun.masks))
+        return Holdings(self.drive, self.roles.values(), self.layout, record)
+
+    def tagged_mask(self, set_id: int) -> int:
+        """Returns the finest mask of a set by which the drive's totals tell its partitions apart."""
+        return 0 if self.record is None else self.record.tagged.get(set_id, 0)
+
+    @property
+    def has_old_tags(self) -> bool:
+        """Whether a set has been split since the rows were last tagged."""
+        return self.record is not None and self.record.tagged != self.record.masks
+
+
+def _find_roles(layout: Layout, drive: DriveId) -> Iterator[Holding]:
+    of_system = None
+    for partition, number in layout.positions_of(drive):
+        found = _find_role(layout, partition.positions[number], drive)
+        if found is not None:
+            yield Holding(partition.id, number, *found)
+            if partition.id == layout.system_set:
+                of_system = Holding(SYSTEM, number, *found)
+    if of_system is not None:
+        yield of_system
+    elif any(ref.drive == drive for ref in (*layout.system, *layout.system_previous)):
+        yield Holding(SYSTEM, 0, Role.VOTER)
+    elif any(ref.drive == drive for ref in layout.system_next):
+        yield Holding(SYSTEM, 0, Role.VOTER, layout.system_since)
+
+
+def _find_role(layout: Layout, position: Position, drive: DriveId) -> tuple[Role, int] | None:
+    """Returns a drive's role at a position that names it, and since when it has been there."""
+    if position.drive == drive:
+        counts = position.voting or position.recovery == "refilling"
+        # A forced recovery makes a drive copy again, but needs the rows that it has.
+        was_kept = layout.recovery is not None and position.since == layout.recovery.epoch
+        return Role.VOTER if counts else Role.REBUILDING, 0 if was_kept else position.since
+    if position.previous is not None and position.previous.drive == drive:
+        return Role.FORMER, 0
+    return (Role.LEARNER, position.handover_since) if position.handover == "copying" else None

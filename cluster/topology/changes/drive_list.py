@@ -1,0 +1,90 @@
+"""Layout changes of the list of drives, over which the planner places the partitions (feature level 2)."""
+
+from collections.abc import Collection, Iterable
+from functools import partial
+from typing import Literal
+
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId
+from cluster.layout.document import DriveEntry, Layout
+from cluster.topology.changes.positions import (
+    change_positions,
+    find_positions,
+    next_epoch,
+    placed_drives,
+    replacing,
+)
+from cluster.topology.changes.refusals import NotInLayoutError, WrongStepError
+
+
+def list_drives(
+    layout: Layout, entries: Iterable[DriveEntry], dropped: Collection[DriveId] = ()
+) -> Layout:
+    """Lists new drives, and updates the capacities of listed ones. Raises WrongStepError if that changes nothing.
+
+    A drive in `dropped`, which its node has removed, is retired, and leaves the list once it holds nothing.
+    """
+    members, listed = set(layout.members), dict(layout.entries)
+    for entry in entries:
+        if entry.drive in listed:
+            listed[entry.drive] = replace(listed[entry.drive], capacity=entry.capacity)
+        elif entry.node in members or layout.positions_of(entry.drive):
+            listed[entry.drive] = entry
+    placed = placed_drives(layout)
+    drives = tuple(
+        replace(entry, state="retiring") if entry.drive in dropped else entry
+        for entry in listed.values()
+        if entry.drive not in dropped or entry.drive in placed
+    )
+    if drives == layout.drives:
+        raise WrongStepError("these drives are listed already")
+    return next_epoch(layout, drives=drives)
+
+
+def set_drive_state(
+    layout: Layout, drives: Collection[DriveId], state: Literal["active", "retiring", "failed"]
+) -> Layout:
+    """Changes the state of listed drives. Raises NotInLayoutError, or WrongStepError if they have it already."""
+    for drive in drives:
+        if drive not in layout.entries:
+            raise NotInLayoutError(
+                f"drive {drive.hex()[:8]} is not in the layout yet: try again in a moment"
+            )
+    if all(layout.entries[drive].state == state for drive in drives):
+        raise WrongStepError(f"the drive is {state} already: there is nothing to do")
+    entries = (replace(one, state=state) if one.drive in drives else one for one in layout.drives)
+    return next_epoch(layout, drives=tuple(entries))
+
+
+def replace_everywhere(
+    layout: Layout,
+    old: DriveId,
+    new: DriveEntry,
+    *,
+    accept_data_loss: bool = False,
+    force: bool = False,
+) -> Layout:
+    """Retires a dead drive, lists a new one, and begins to rebuild all positions of the former on the latter.
+
+    Raises the refusal of any one position, as `replacing` does.
+    """
+    step = partial(replacing, new=new.ref, accept_data_loss=accept_data_loss, force=force)
+    positions = {target: step(layout, target) for target in find_positions(layout, old)}
+    if positions:
+        changed = change_positions(layout, dict.fromkeys(positions, lambda _, at: positions[at]))
+    else:
+        changed = next_epoch(layout)
+    entries = dict(layout.entries) | {new.drive: new}
+    for ref in layout.all_drives():
+        if ref.drive == old:
+            entries.setdefault(old, DriveEntry(old, ref.node, new.capacity))
+    if old in entries:
+        entries[old] = replace(entries[old], state="retiring")
+    return replace(changed, drives=tuple(entries.values()))
+
+
+def usable_drives(layout: Layout) -> list[DriveEntry]:
+    """Returns the listed drives that may keep and receive data."""
+    leaving = {one.node for one in layout.nodes if one.state == "draining"}
+    return [one for one in layout.drives if one.state == "active" and one.node not in leaving]

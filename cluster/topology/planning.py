@@ -1,0 +1,110 @@
+"""Translates between the layout and the planner. A plan enters the layout as splits, and as learners of positions."""
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId
+from cluster.layout.document import DriveEntry, DriveRef, Layout, Partition, Position
+from cluster.topology.changes.drive_list import usable_drives
+from cluster.topology.changes.positions import next_epoch
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.planner.model import Disk, KeySpace
+
+# Each set is planned for what it holds, plus an equal part of this fraction of the capacity.
+_EXPECTED_GROWTH = 0.1
+
+
+def disks_of(layout: Layout, entries: Sequence[DriveEntry] | None = None) -> list[Disk]:
+    """Returns drives as the planner sees them, by default the usable ones."""
+    zones = {one.node: one.zone for one in layout.nodes}
+    return [
+        Disk(
+            one.drive,
+            layout.machines[one.node].encode(),
+            zones.get(one.node, ""),
+            max(1, one.capacity),
+        )
+        for one in (usable_drives(layout) if entries is None else entries)
+    ]
+
+
+def key_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> list[KeySpace]:
+    """Returns the sets, in order, as they will be when the handovers that have begun are over.
+
+    `set_bytes` holds the sizes of the objects of each set, as far as they are known.
+    """
+    usable = {one.drive for one in usable_drives(layout)}
+    growth = _EXPECTED_GROWTH * sum(one.capacity for one in layout.drives) / len(layout.by_set) + 1
+
+    def holder(position: Position) -> bytes:
+        coming = position.partner if position.handover == "copying" else None
+        return coming.drive if coming is not None and coming.drive in usable else position.drive
+
+    return [
+        KeySpace(
+            layout.code_of(set_id).k,
+            layout.code_of(set_id).m,
+            set_bytes.get(set_id, 0) + growth,
+            tuple(tuple(map(holder, one.positions)) for one in _in_planner_order(partitions)),
+        )
+        for set_id, partitions in layout.by_set.items()
+    ]
+
+
+def with_plan(layout: Layout, spaces: Sequence[KeySpace]) -> Layout:
+    """Returns the next layout, in which the sets are split as in `spaces`, and each move's drive is a learner.
+
+    Learners of an earlier plan are dropped, unless their handover has begun. Raises WrongStepError if nothing changes.
+    """
+    refs = {one.drive: one.ref for one in layout.drives}
+    partitions = tuple(
+        _planned(old, index, space, refs)
+        for old, space in zip(layout.by_set.values(), spaces, strict=True)
+        for index in range(len(space.partitions))
+    )
+    if partitions == layout.partitions:
+        raise WrongStepError("the layout has this plan already")
+    return next_epoch(layout, partitions=partitions)
+
+
+def as_planned(layout: Layout, spaces: Sequence[KeySpace]) -> tuple[Partition, ...]:
+    """Returns the partitions as they are once a plan is carried out. A new store can begin with them."""
+    refs = {one.drive: one.ref for one in layout.drives}
+    planned = (
+        _planned(old, index, space, refs)
+        for old, space in zip(layout.by_set.values(), spaces, strict=True)
+        for index in range(len(space.partitions))
+    )
+    return tuple(
+        replace(
+            one,
+            positions=tuple(
+                Position(ref.drive, ref.node) for ref in (p.learner or p for p in one.positions)
+            ),
+        )
+        for one in planned
+    )
+
+
+def _planned(
+    old: Sequence[Partition], index: int, space: KeySpace, refs: Mapping[DriveId, DriveRef]
+) -> Partition:
+    bits, parent = len(space.partitions).bit_length() - 1, old[index % len(old)]
+    row = space.partitions[_reverse(index, bits)]
+    positions = tuple(
+        one
+        if one.handover == "copying"
+        else replace(one, learner=None if drive == one.drive else refs[DriveId(drive)])
+        for one, drive in zip(parent.positions, row, strict=True)
+    )
+    return replace(parent, positions=positions, index=index, bits=bits)
+
+
+def _in_planner_order(partitions: Sequence[Partition]) -> list[Partition]:
+    """The planner splits the row i into 2i and 2i + 1, so its row numbers are the indexes with their bits reversed."""
+    return [partitions[_reverse(row, partitions[0].bits)] for row in range(len(partitions))]
+
+
+def _reverse(number: int, bits: int) -> int:
+    return int(f"{number:0{bits}b}"[::-1], 2) if bits else 0

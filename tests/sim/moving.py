@@ -1,0 +1,283 @@
+"""The cluster at feature level 2, while the rebalancer splits, moves and rebuilds its partitions.
+
+An operator only adds, retires and destroys drives and nodes, and changes their mind. Beside the clients' buckets there
+is one that nobody writes to, so its listing, its usage and its objects must be exact at every moment.
+"""
+
+from contextlib import suppress
+from functools import partial
+
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError, NotFoundError
+from cluster.erasure.profile import Profile
+from cluster.layout.document import SYSTEM, NodeEntry
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.quorum import fewest_shards
+from cluster.layout.votes import voters_of
+from cluster.objects.model import VersionPosition
+from cluster.objects.write import sharded_put
+from cluster.topology.changes.drive_list import set_drive_state, usable_drives
+from cluster.topology.changes.members import add_node, raise_feature_level, set_node_state
+from cluster.topology.changes.positions import PositionRef, list_positions
+from cluster.topology.planner import assignment
+from tests.objects.local_store import read_all
+from tests.sim.changing import GUEST, ChangingWorld
+from tests.sim.checkers import ViolationError
+from tests.sim.cluster import LINKS, NODES
+from tests.sim.content import content, put_request
+from tests.sim.mutants import replaced
+from tests.sim.network import LinkSettings
+from tests.sim.partition_oracle import PartitionOracle
+from tests.sim.workload import STILL_BUCKET
+from tests.sim.world import persist
+
+PROFILES = (Profile(4, 2), Profile(4, 2), Profile(2, 1), Profile(1, 0))
+CHANGES = ("add", "add", "retire", "retire", "keep", "keep", "kill", "join", "drain")
+STILL = {b"%d" % number: (number, size) for number, size in enumerate((100, 70_000) * 4)}
+MOST_ADDED = 4  # drives beyond those that the code needs
+REST_SECONDS = 400
+
+
+def upgraded(layout):
+    """Returns the layout after all nodes were upgraded, and then the cluster."""
+    nodes = tuple(replace(one, supported_level=SECOND_LEVEL) for one in layout.nodes)
+    return raise_feature_level(replace(layout, nodes=nodes), SECOND_LEVEL)
+
+
+class MovingWorld(ChangingWorld):
+    """`drives` are all that exist, whether or not they hold anything."""
+
+    make_oracle = PartitionOracle
+    profiles = PROFILES
+    grow_after_seconds = 0.5
+    rebuild_seconds = 5.0  # shorter than some faults last, so that drives fail and return
+
+    def __init__(self, rng, nursery, trace, mutate=None):
+        self.profile = rng.choice(self.profiles)
+        super().__init__(rng, nursery, trace, mutate)
+        self.oracle.layout = lambda: self.newest_layout
+        self.oracle.sets = lambda: [self.oracle.drives]
+        self.clients.habits.pauses = (0, 0.1, 0.5, 1.5, 4)
+        self.still = self._still_usage = None
+
+    def first_node_of(self, drive):
+        return NODES[drive.drive_id[0] % len(NODES)]
+
+    def follow(self):
+        """Returns the newest layout, and notes what the rebalancer is doing in it."""
+        layout = self._newest = self.newest_layout
+        self.drives = list(self.hosted)
+        seen = {one.handover or one.voting or "rebuild" for _, one in list_positions(layout)}
+        seen |= {one.state for one in layout.drives} | {"split" for _ in layout.masks}
+        self.changes += sorted(seen - {True, *self.changes})
+        return layout
+
+    def add_drive(self, node, place=None):
+        drive = super().add_drive(node, place or PositionRef(0, 0))
+        self.follow()
+        return drive
+
+    # -- the store before the faults begin
+
+    async def prepare(self, *, has_two_sets):
+        """Fills the still bucket at level 1, as version 1.0 did, and upgrades the cluster."""
+        self.network.use(LinkSettings())
+        rates = [face.rate for face in self.faces]
+        self.calm()
+        await self.settle()
+        while has_two_sets and len(self.follow().by_set) == 1:
+            await self.pool()
+            await trio.sleep(3)
+        store, sets = self.processes[NODES[0]].store, list(self.follow().by_set)
+        with suppress(ClusterError):
+            await store.create_bucket(STILL_BUCKET, "root", b"")
+        self.still = await persist(partial(store.get_bucket, STILL_BUCKET))
+        with replaced(sharded_put, "body_set", lambda _: lambda *_: self.rng.choice(sets)):
+            for key in STILL:
+                await persist(partial(self._put_still, store, key))
+        await trio.sleep(3)  # until every drive has every row
+        self._still_usage = await persist(partial(store.usage, [self.still]))
+        while self.follow().feature_level < SECOND_LEVEL:
+            await self.change("upgrade", upgraded)
+        for face, rate in zip(self.faces, rates, strict=True):
+            face.rate = rate
+        self.network.use(LINKS[self.links])
+
+    async def _put_still(self, store, key):
+        await store.put(self.still, key, put_request(STILL[key], self.rng))
+
+    async def watch_still(self):
+        while True:
+            await trio.sleep(self.rng.uniform(0.05, 1))
+            self.follow()
+            with suppress(ClusterError), trio.move_on_after(3):
+                await self.check_still(
+                    self.processes[self.pick()].store, [self.rng.choice([*STILL])]
+                )
+
+    async def check_still(self, store, keys):
+        """Checks the listing and the usage of the still bucket, and these objects. Raises ClusterError."""
+        listed, start, limit = [], VersionPosition(b""), self.rng.choice([3, 1000])
+        while start is not None:
+            page = await store.list_versions(
+                self.still, prefix=b"", delimiter=b"", start=start, limit=limit
+            )
+            listed, start = listed + [entry.key for entry in page.entries], page.resume
+        if listed != sorted(STILL):
+            raise ViolationError(f"the listing is not exact: {listed}")
+        if (usage := await store.usage([self.still])) != self._still_usage:
+            raise ViolationError(f"the usage is {usage}, not {self._still_usage}")
+        for key in keys:
+            try:
+                body = await read_all(store, self.still, key)
+            except NotFoundError as error:
+                raise ViolationError(f"{key!r} has vanished") from error
+            if body != content(STILL[key]):
+                raise ViolationError(f"{key!r} has other bytes")
+
+    # -- the operator
+
+    async def operate(self):
+        """Change after change, without waiting for the moves of the last one."""
+        left = []
+        while True:
+            await trio.sleep(self.rng.choice([0.2, 1, 3]))
+            left = left or self.rng.sample(CHANGES, len(CHANGES))
+            await getattr(self, left.pop())(self.follow())
+
+    def _usable(self, layout):
+        hosted = {drive.drive_id for drive in self.hosted}
+        return [one for one in usable_drives(layout) if one.drive in hosted]
+
+    async def add(self, layout):
+        if len(self._usable(layout)) < layout.n + MOST_ADDED:
+            node = self.rng.choice([one.node for one in layout.nodes if one.state == "active"])
+            self.trace.say("add", node, self.add_drive(node).drive_id[-1])
+
+    async def retire(self, layout):
+        if len(usable := self._usable(layout)) > layout.n:
+            await self.set_state(self.rng.choice(usable), "retiring")
+        else:
+            await self.add(layout)
+
+    async def set_state(self, entry, state):
+        await self.change(state, partial(set_drive_state, drives=[entry.drive], state=state))
+
+    async def keep(self, layout):
+        """Cancels a retirement, which reverses its moves."""
+        retiring = [one for one in layout.drives if one.state == "retiring"]
+        draining = [one.node for one in layout.nodes if one.state == "draining"]
+        if draining and self.rng.random() < 0.5:
+            await self.change("keep", partial(set_node_state, node=draining[0], state="active"))
+        elif retiring:
+            await self.set_state(self.rng.choice(retiring), "active")
+
+    async def join(self, layout):
+        if GUEST not in self.processes:
+            self.start(GUEST)
+        if GUEST not in layout.members:
+            entry = NodeEntry(GUEST, "n4", supported_level=SECOND_LEVEL)
+            if await self.change("join", lambda now: add_node(now, entry)):
+                self.nodes = (*NODES, GUEST)
+                self.add_drive(GUEST)
+
+    async def drain(self, layout):
+        node = self.rng.choice(layout.members)
+        is_first = all(one.state == "active" for one in layout.nodes)
+        if is_first and sum(one.node != node for one in self._usable(layout)) >= layout.n:
+            await self.change("drain", partial(set_node_state, node=node, state="draining"))
+
+    async def kill(self, layout):
+        """Destroys a drive, also in the middle of handovers, if the code and the system set are sure to survive that."""
+        hosted = {drive.drive_id for drive in self.hosted}
+        system = voters_of(layout, SYSTEM)
+        is_redundant = (
+            fewest_shards(layout.k, layout.n) > layout.k
+            and all(ref.drive in hosted for ref in layout.all_drives())
+            and all(one.members.bit_count() > one.needed for one in system.electorate.accept)
+            and all(
+                one.is_settled or one.handover or one.was_handed_over
+                for _, one in list_positions(layout)
+            )
+        )
+        if is_redundant:
+            drive = self.rng.choice(self.hosted)
+            self.trace.say("kill", drive.drive_id.hex())
+            self.changes.append("kill")
+            self.discard(drive)
+            self.follow()
+
+    async def finish(self):
+        """The operator sees to it that there are enough drives, and lists new ones, as a store without parity needs."""
+        while True:
+            await trio.sleep(1)
+            layout = self.follow()
+            if any(drive.drive_id not in layout.entries for drive in self._on_active_nodes(layout)):
+                process = self.processes[self.rng.choice(layout.members)]
+                with suppress(ClusterError), trio.move_on_after(5):
+                    if not layout.m and not process.died.is_set():
+                        await process.core.rebalancer.list_drives()
+            elif len(self._usable(layout)) < layout.n:
+                await self.add(layout)
+
+    def _on_active_nodes(self, layout):
+        active = {one.node for one in layout.nodes if one.state == "active"}
+        return [drive for drive in self.hosted if self.node_of(drive) in active]
+
+    # -- the end
+
+    def unfinished(self):
+        """What the rebalancer has yet to do, in words."""
+        layout = self.follow()
+        usable = {one.drive for one in self._usable(layout)}
+        left = [
+            f"{target}: {one}"
+            for target, one in list_positions(layout)
+            if not one.is_settled or one.learner or one.drive not in usable
+        ]
+        if layout.system_next or layout.system_previous:
+            left.append("the system set is changing")
+        if any(ref.drive not in usable for ref in layout.system):
+            left.append("a system drive is leaving")
+        if any(drive.drive_id not in layout.entries for drive in self._on_active_nodes(layout)):
+            left.append("a drive is not listed")
+        return left
+
+    async def until_whole(self):
+        with trio.move_on_after(REST_SECONDS):
+            epoch = 0
+            while self.unfinished() or epoch != self.newest_layout.epoch:
+                epoch = self.newest_layout.epoch
+                await trio.sleep(3)
+                self.oracle.look()
+            return
+        raise ViolationError(f"no rest in epoch {self.newest_layout.epoch}: {self.unfinished()}")
+
+    def check_storage(self):
+        self.oracle.look()
+
+
+async def scenario(rng, trace, *, make_world=MovingWorld):
+    """One seed: clients, faults and an operator together, then calm, then the checks."""
+    async with trio.open_nursery() as nursery:
+        world = make_world(rng, nursery, trace)
+        has_two_sets, positions = rng.random() < 0.3, rng.choice([2, 4, 8])
+        trace.say("code", world.profile, "two sets" if has_two_sets else "one set", world.links)
+        trace.say("nasty", *world.nasty.turned)
+        with world.nasty.applied(), replaced(assignment, "POSITIONS_PER_DISK", lambda _: positions):
+            await world.prepare(has_two_sets=has_two_sets)
+            await world.live_through(
+                world.chaos, world.operate, world.finish, world.collect, world.look, world.pass_days,
+                world.watch_still,
+            )  # fmt: skip
+            async with trio.open_nursery() as watcher:
+                watcher.start_soon(world.watch_still)
+                await world.come_to_rest()
+                watcher.cancel_scope.cancel()
+            store = world.processes[rng.choice(NODES)].store
+            await persist(partial(world.check_still, store, STILL))
+            await world.check(store)
+            nursery.cancel_scope.cancel()
+    return world

@@ -1,0 +1,151 @@
+"""The oracle for a store whose partitions split and move: what a drive must hold depends on the layout, row by row."""
+
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import SYSTEM_BUCKET
+from cluster.layout.document import SYSTEM
+from cluster.layout.votes import voters_of
+from cluster.register.holdings import Role
+from cluster.register.keys import bucket_of, is_part, owner_row
+from cluster.register.messages import CHOSEN
+from cluster.register.partitions import partition_of
+from tests.sim.checkers import ViolationError
+from tests.sim.oracle import Oracle, is_sound
+
+
+def holdings_of(drive):
+    """What the drive believes that it holds."""
+    return drive._registers.holdings
+
+
+def holding_of(drive, head):
+    """The drive's place in the partition of a stored row, or None."""
+    holdings = holdings_of(drive)
+    return holdings.find(holdings.set_of(head.flags), head.row)
+
+
+class PartitionOracle(Oracle):
+    """The world sets `layout` to a function that returns the newest one."""
+
+    def __init__(self):
+        super().__init__()
+        self.layout = None
+        self._owners = {}  # data id: the row by which its shards are placed
+        self._voted = {}  # drive: (epoch, {row: (set, ballot)}) of the rows on which it voted at the last look
+        self._purged = {}  # row: the highest ballot of a tombstone that a voter has purged
+
+    def on_staged(self, drive, header):
+        super().on_staged(drive, header)
+        self._owners[header.data_id] = owner_row(header.owner)
+
+    def look(self):
+        for drive in self.drives:
+            self._check_prints(drive)
+            self._check_rows(drive)
+        self._check_returns()
+        self._check_bodies()
+
+    def _voted_heads(self, drive):
+        for head in drive.disk.index.rows.values():
+            holding = holding_of(drive, head)
+            if holding is not None and holding.role is Role.VOTER:
+                yield head
+
+    def _check_rows(self, drive):
+        """I1: one state for each ballot. I9: while a drive stays in a partition, ballots rise and only tombstones go."""
+        index, holdings = drive.disk.index, holdings_of(drive)
+        for row, head in index.rows.items():
+            self._same_state(row, head.ballot, head.state)
+        epoch, before = self._voted.get(drive.drive_id, (0, {}))
+        for row, (set_id, ballot) in before.items():
+            holding, head = holdings.find(set_id, row), index.rows.get(row)
+            has_left = holding is None or holding.since > epoch
+            if has_left or is_part(row) or bucket_of(row) in index.control().dead:
+                continue
+            if head is not None:
+                if head.ballot < ballot:
+                    raise ViolationError(f"I9: {row!r} went back from {ballot} to {head.ballot}")
+            elif self._buried.get(row, BALLOT_ZERO) < ballot:
+                raise ViolationError(f"I9: {row!r} at {ballot} was purged, and is no tombstone")
+            else:
+                self._purged[row] = max(ballot, self._purged.get(row, BALLOT_ZERO))
+        self._voted[drive.drive_id] = (
+            holdings.layout.epoch if holdings.layout else 0,
+            {one.row: (holdings.set_of(one.flags), one.ballot) for one in self._voted_heads(drive)},
+        )
+
+    def _current_heads(self):
+        """Yields the rows on which drives vote, both in their own opinion and by the newest layout."""
+        layout = self.layout()
+        for drive in self.drives:
+            for head in self._voted_heads(drive):
+                voters = voters_of(layout, self._partition_of(layout, drive, head))
+                if voters.bitmap([drive.drive_id]) & voters.electorate.read.members:
+                    yield drive, head
+
+    @staticmethod
+    def _partition_of(layout, drive, head):
+        if bucket_of(head.row) == SYSTEM_BUCKET:
+            return SYSTEM
+        return partition_of(layout.masks, holdings_of(drive).set_of(head.flags), head.row)
+
+    def _check_returns(self):
+        """I9, I31: no drive votes with a state that is older than a purged tombstone."""
+        dead = self.dead()
+        for _, head in self._current_heads():
+            is_outdated = head.ballot < self._purged.get(head.row, BALLOT_ZERO)
+            if is_outdated and bucket_of(head.row) not in dead:
+                raise ViolationError(f"I31: {head.row!r} has outlived its tombstone")
+
+    def _bodies(self):
+        """Yields the parts of the newest state of each object, if it is known to be chosen."""
+        dead, best = self.dead(), {}
+        for drive, head in self._current_heads():
+            rank = head.ballot, head.flags & CHOSEN
+            if head.row not in best or rank > best[head.row][0]:
+                best[head.row] = rank, head, drive.disk.index
+        for row, (_, head, index) in best.items():
+            if head.flags & CHOSEN and not is_part(row) and bucket_of(row) not in dead:
+                yield from ((row, part) for part in self.parts_of(head, index))
+
+    def _check_bodies(self):
+        """I32: at all times, the drives that the layout names for a body's positions have enough of its shards."""
+        for row, part in self._bodies():
+            held = sum(
+                any(self._holds(ref, part, number) for ref in (position.ref, position.previous))
+                for number, position in enumerate(self._positions_of(part))
+            )
+            if held < part.k:
+                raise ViolationError(f"I32: {row!r} has {held} shards of {part.k}+{part.m}")
+
+    def _positions_of(self, part):
+        layout, owner = self.layout(), self._owners[part.data_id]
+        return layout.partition(partition_of(layout.masks, part.set_id, owner)).positions
+
+    def _holds(self, ref, part, number):
+        drives = (one for one in self.drives if ref is not None and one.drive_id == ref.drive)
+        return any(is_sound(one.disk, part.data_id, number) for one in drives)
+
+    def differences(self):
+        """Rows and shards that are missing from a drive of their partition, or are on another drive, in words."""
+        layout, dead, found = self.layout(), self.dead(), []
+        copies = {}
+        for drive in self.drives:
+            for row, head in drive.disk.index.rows.items():
+                if bucket_of(row) not in dead:
+                    key = row, self._partition_of(layout, drive, head)
+                    copies.setdefault(key, {})[drive.drive_id] = head.ballot
+        there = {drive.drive_id for drive in self.drives}
+        for (row, partition), ballots in copies.items():
+            wanted = {ref.drive for ref in voters_of(layout, partition).refs} & there
+            if ballots.keys() - wanted:
+                found.append(f"{row!r} is left on a drive that gave it up")
+            elif wanted - ballots.keys() or len(set(ballots.values())) > 1:
+                found.append(f"{row!r} differs from drive to drive")
+        for row, part in self._bodies():
+            for number, position in enumerate(self._positions_of(part)):
+                holders = {d.drive_id for d in self.drives if d.disk.holds(part.data_id, number)}
+                if position.drive not in holders:
+                    found.append(f"shard {number} of {row!r} is not in place")
+                elif len(holders) > 1:
+                    found.append(f"shard {number} of {row!r} is left on a drive that gave it up")
+        return found
