@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from cluster.base.wire import MAX_HLC
 from cluster.drives.drive import STAGING
 from cluster.erasure.profile import Profile
-from cluster.layout.document import Code, DriveRef, Pool
+from cluster.layout.document import Code, DriveRef, Partition, Pool, Position
 from cluster.layout.quorum import Quorum
 from cluster.objects.model import PutRequest, Seal
 from cluster.objects.read.get import StoredObject
@@ -27,9 +27,10 @@ from cluster.topology.changes.refusals import (
     ChangeInFlightError,
     DriveInUseError,
     TooFewRemainError,
+    TooManyPositionsError,
     WrongStepError,
 )
-from cluster.topology.formation import TooManyPositionsError, form_pool
+from cluster.topology.formation import interleave
 from tests.sim.mutants import replaced
 
 
@@ -42,12 +43,15 @@ def add_pool(layout, name, drives_of, profile=None):
         for drive in drives:
             refuse_used(layout, DriveRef(drive, node))
     profile = profile or Profile(layout.k, layout.m)
-    new = form_pool(
-        drives_of, profile, machines=layout.machines, first_set=layout.partitions[-1].set_id + 1,
-        since=layout.epoch + 1, force=True,
-    )  # fmt: skip
-    sets = tuple(replace(one, code=Code(profile.k, profile.m)) for one in new)
-    pool = Pool(name, tuple(one.set_id for one in new))
+    refs, epoch = interleave(drives_of, layout.machines), layout.epoch + 1
+    positions = [Position(ref.drive, ref.node, since=epoch, vote_since=epoch) for ref in refs]
+    sets = tuple(
+        Partition(set_id, tuple(positions[start : start + profile.n]), Code(profile.k, profile.m))
+        for set_id, start in enumerate(
+            range(0, len(refs), profile.n), layout.partitions[-1].set_id + 1
+        )
+    )
+    pool = Pool(name, tuple(one.set_id for one in sets))
     return next_epoch(layout, partitions=layout.partitions + sets, pools=(*layout.all_pools, pool))
 
 

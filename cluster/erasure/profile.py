@@ -6,7 +6,7 @@ from cluster.base.errors import ConfigError
 
 MAX_SHARDS = 20
 
-# The default (k, m) for each set size, with about one third parity.
+# The default (k, m) for each number of drives, with about one third parity.
 DEFAULT_CODES: dict[int, tuple[int, int]] = {
     1: (1, 0),
     2: (1, 1),
@@ -21,8 +21,6 @@ DEFAULT_CODES: dict[int, tuple[int, int]] = {
     11: (7, 4),
     12: (8, 4),
 }
-# Set sizes to try, largest first, when there are too many drives for one set.
-_SET_SIZES = range(12, 5, -1)
 
 
 @attrs.frozen
@@ -38,11 +36,11 @@ class Profile:
                 f"{self.k}+{self.m}: more parity than data shards; use at least {self.m}+{self.m}"
             )
         if self.n > MAX_SHARDS:
-            raise ConfigError(f"{self.k}+{self.m}: a set has at most {MAX_SHARDS} drives")
+            raise ConfigError(f"{self.k}+{self.m}: a code has at most {MAX_SHARDS} shards")
 
     @property
     def n(self) -> int:
-        """The number of drives in a set."""
+        """The number of shards, each of which needs its own drive."""
         return self.k + self.m
 
     def __str__(self) -> str:
@@ -60,41 +58,21 @@ def parse_profile(text: str) -> Profile:
 
 
 def default_profile(drives: int) -> Profile:
-    """Returns the default code for a number of drives.
-
-    Up to 12 drives form one set. More drives form equal sets of 6 to 12, as large as possible.
-
-    Raises:
-        ConfigError: The drives cannot be divided in that way. The message suggests the nearest numbers that can.
-    """
-    if drives in DEFAULT_CODES:
-        return Profile(*DEFAULT_CODES[drives])
-    for size in _SET_SIZES:
-        if drives > 0 and drives % size == 0:
-            return Profile(*DEFAULT_CODES[size])
-    raise ConfigError(
-        f"{drives} drives cannot form whole sets of 6 to 12; the nearest numbers that do: {_nearest(drives)}"
-    )
+    """Returns the default code for a number of drives. More than twelve get the code for twelve."""
+    return Profile(*DEFAULT_CODES[min(max(drives, 1), max(DEFAULT_CODES))])
 
 
-def _nearest(drives: int) -> str:
-    works = [
-        n
-        for n in range(1, drives + 13)
-        if n in DEFAULT_CODES or any(n % s == 0 for s in _SET_SIZES)
-    ]
-    below = max((n for n in works if n < drives), default=None)
-    above = min(n for n in works if n > drives)
-    return f"{below} or {above}" if below is not None else str(above)
+def require_drives(drives: int, profile: Profile) -> None:
+    """Raises ConfigError if there are fewer drives than the code has shards."""
+    if drives < profile.n:
+        raise ConfigError(
+            f"the code {profile} needs at least {profile.n} drives, not {drives}: give more drives, or take "
+            f"{default_profile(drives)}"
+        )
 
 
-def whole_sets(drives: int, profile: Profile) -> int:
-    """Returns the number of sets that these drives form. Raises ConfigError if drives would be left over."""
-    sets, rest = divmod(drives, profile.n)
-    if drives and not rest:
-        return sets
-    choices = " or ".join(str(s * profile.n) for s in (sets, sets + 1) if s)
-    raise ConfigError(
-        f"{drives} drives cannot form whole sets of {profile} ({profile.n} drives each): give {choices} drives, "
-        f"or another code"
-    )
+def choose_code(code: str | None, drives: int) -> str:
+    """Returns the code of a new store on one node: `code`, or else the default. Raises ConfigError if it does not fit."""
+    profile = default_profile(drives) if code is None else parse_profile(code)
+    require_drives(drives, profile)
+    return str(profile)

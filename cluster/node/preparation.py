@@ -37,7 +37,6 @@ from cluster.state.config import Config, expand_drives
 from cluster.state.directory import FORK_FILE, NodeRecord, StateDirectory
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation
-from cluster.topology.formation import assign_positions
 
 
 def open_state_directory(path: Path) -> StateDirectory:
@@ -106,7 +105,6 @@ def prepare_drives(
     plan = plan_drives(
         inspected,
         code=config.erasure or None,
-        arrange=partial(assign_positions, config.erasure or None),
         new_id=lambda: runtime.rng.randbytes(16),
         owner=(record.cluster, record.node) if record is not None else None,
         last_paths=record.drives if record is not None else None,

@@ -17,7 +17,6 @@ from cluster.access.directory import Directory
 from cluster.access.keyring import ClusterKeys
 from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
-from cluster.base.ids import PartitionId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import Drive
@@ -64,7 +63,7 @@ from cluster.state.key_shares import KeyShares
 from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import KeyPair, read_root_key_pair
 from cluster.topology import agreement
-from cluster.topology.formation import form_sets
+from cluster.topology.formation import first_layout
 from cluster.transport.base import NoTransport
 from storectl import __version__
 
@@ -300,7 +299,9 @@ async def open_node(
             open_slots(plan, runtime, settings=settings, files=files, state=state.path)
         )
         await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
-        layout = _find_layout(plan, slots, admission, config.node_name)
+        layout = await runtime.offload(
+            partial(_find_layout, plan, slots, admission, config.node_name)
+        )
         addresses = AddressBook(plan.node, lambda: layout, options.seeds)
         peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
         port = await stack.enter_async_context(
@@ -510,36 +511,16 @@ def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, nam
         return inherit_layout(newest, plan.cluster, plan.ancestors)
     if admission is not None:
         return admission.layout
-    if (
-        len({(slot.member.set_id, slot.member.position) for slot in plan.slots})
-        % parse_profile(plan.code).n
-    ):
+    if not plan.forming:
         raise ConfigError(
             "cannot start, because none of the drives that are open holds the cluster's layout: mount the other drives "
             "of this node, or run `storectl drive readmit --all` to see why they are out"
         )
-    return _first_layout(plan, name)
-
-
-def _first_layout(plan: Plan, name: str) -> Layout:
-    profile = parse_profile(plan.code)
-    members = [slot.member for slot in plan.slots]
     entry = LayoutNode(
         node=plan.node, address="", name=name, version=__version__, supported_level=SUPPORTED_LEVEL
     )
-    return Layout(
-        epoch=1,
-        cluster=plan.cluster,
-        nodes=(entry,),
-        partitions=form_sets(
-            [(m.drive, plan.node, m.set_id, m.position) for m in members], profile
-        ),
-        system_set=PartitionId(0),
-        k=profile.k,
-        m=profile.m,
-        codec=CODEC,
-        feature_level=SUPPORTED_LEVEL,
-    )
+    drives = [slot.member.drive for slot in plan.slots]
+    return first_layout(plan.cluster, {entry: drives}, parse_profile(plan.code))
 
 
 async def _agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:

@@ -24,13 +24,15 @@ from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import PeerSettings
 from cluster.erasure.profile import Profile
 from cluster.layout.document import NodeEntry, encode_layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
-from cluster.node.join.bootstrap import first_layout
 from cluster.node.join.server import BootstrapNode
 from cluster.topology.changes.members import set_node_state
+from cluster.topology.formation import first_layout
 from cluster.topology.remaining import remaining_tolerance
 from cluster.transport.tls.identity import make_authority
+from storectl import __version__
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import put_request
 from tests.transport.networks import CLUSTER, Cluster, issue
@@ -68,15 +70,18 @@ def plan(count):
                 f"rack{n // PER_RACK}" if count >= 3 * PER_RACK else "",
                 f"store{n}",
                 bytes(32),
-                "1.0.0",
+                __version__,
+                SUPPORTED_LEVEL,
             ),
             tuple(DriveId(rng.randbytes(16)) for _ in range(DRIVES)),
         )
         for n in range(count)
     ]
     with timed("planning the first layout"):
-        layout = first_layout(CLUSTER, nodes, CODE)
-    print(f"the layout has {len(layout.partitions)} sets and {len(encode_layout(layout)):,} bytes")
+        layout = first_layout(CLUSTER, {node.entry: node.drives for node in nodes}, CODE)
+    print(
+        f"the layout has {len(layout.partitions)} partitions and {len(encode_layout(layout)):,} bytes"
+    )
     return layout
 
 

@@ -1,6 +1,5 @@
 """Settings, set formation and what a layout tolerates; quorum arithmetic against the table that it must give."""
 
-import itertools
 import random
 
 import pytest
@@ -11,15 +10,14 @@ from cli import exits
 from cli.main import main
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.erasure.profile import Profile
 from cluster.layout.document import Layout
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
 from cluster.state import secrets
 from cluster.state.config import Config, describe_settings, expand_drives, load_config
 from cluster.state.directory import StateDirectory
-from cluster.topology.formation import assign_positions, form_sets
 from cluster.topology.tolerance import tolerates
+from tests.topology.layouts import one_set
 
 
 def layout_of(sets, k, m):
@@ -52,7 +50,7 @@ def test_what_each_code_survives(code, accept, read, durable, writes, reads):
     k, m = code
     quorum = Quorum(k + m)
     assert (quorum.accept, quorum.read, durable_shards(k, k + m)) == (accept, read, durable)
-    sets = form_sets([(DriveId(bytes([i])), NodeId(1), 0, i) for i in range(k + m)], Profile(k, m))
+    sets = one_set((DriveId(bytes([i])), NodeId(1)) for i in range(k + m))
     tolerance = tolerates(layout_of(sets, k, m))
     assert (tolerance.write_drives, tolerance.read_drives) == (writes, reads)
 
@@ -70,9 +68,7 @@ def test_what_each_code_survives(code, accept, read, durable, writes, reads):
 )
 def test_what_each_code_survives_in_whole_nodes(code, nodes, writes, reads):
     k, m = code
-    sets = form_sets(
-        [(DriveId(bytes([i])), NodeId(i % nodes), 0, i) for i in range(k + m)], Profile(k, m)
-    )
+    sets = one_set((DriveId(bytes([i])), NodeId(i % nodes)) for i in range(k + m))
     tolerance = tolerates(layout_of(sets, k, m))
     assert (tolerance.write_nodes, tolerance.read_nodes) == (writes, reads)
 
@@ -90,15 +86,6 @@ def test_the_adaptive_code_leaves_one_more_shard_than_it_needs(k, m, live):
     if adapted is not None:
         assert 1 <= adapted <= k
         assert min(live, k + m) >= durable_shards(adapted, k + m)
-
-
-def test_drives_are_spread_over_equal_sets():
-    code, places = assign_positions(None, 12)
-    assert code == "8+4"
-    code, places = assign_positions("4+2", 12)
-    assert sorted(places) == sorted(itertools.product(range(2), range(6)))
-    with pytest.raises(ConfigError, match="6 or 12"):
-        assign_positions("4+2", 7)
 
 
 def test_keys_spread_over_the_sets_of_a_generation():

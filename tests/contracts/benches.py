@@ -90,7 +90,6 @@ class LocalBench:
         self.plan = plan_drives(
             [inspect_directory(self.root)],
             code=None,
-            arrange=lambda _: ("1+0", [(0, 0)]),
             new_id=lambda: random.randbytes(16),
         )
         format_drives(self.plan, FileOps())

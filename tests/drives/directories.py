@@ -8,7 +8,6 @@ from cluster.drives.slots.start_plan import (
     mark_formed,
     plan_drives,
 )
-from cluster.topology.formation import assign_positions
 
 FILES = FileOps()
 
@@ -18,7 +17,6 @@ def plan_for(paths, ids, code=None, **remembered):
     return plan_drives(
         inspect_directories(paths),
         code=code,
-        arrange=lambda n: assign_positions(code, n),
         new_id=ids,
         **remembered,
     )

@@ -64,11 +64,11 @@ def test_a_foreign_directory_is_never_formatted(tmp_path):
     assert not any(node.drive(1).iterdir())
 
 
-def test_a_number_of_directories_that_makes_no_whole_sets_is_refused_with_the_nearest(tmp_path):
-    node = NodeProcess(tmp_path, 7, "AKSOME", "some-secret-key", ("--erasure", "4+2"))
+def test_too_few_directories_for_the_code_are_refused(tmp_path):
+    node = NodeProcess(tmp_path, 5, "AKSOME", "some-secret-key", ("--erasure", "4+2"))
     status, log = refused(node)
     assert status == exits.CONFIG
-    assert "6 or 12" in log
+    assert "at least 6 drives, not 5" in log
 
 
 def test_a_second_process_on_the_same_drives_is_refused(tmp_path):

@@ -13,10 +13,9 @@ from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.profile import (
     DEFAULT_CODES,
-    Profile,
+    choose_code,
     default_profile,
     parse_profile,
-    whole_sets,
 )
 from cluster.erasure.shard_format import (
     ShardFormatError,
@@ -194,18 +193,16 @@ def test_a_bad_code_is_refused(text):
 
 @pytest.mark.parametrize(
     ("drives", "code"),
-    [(1, "1+0"), (3, "2+1"), (4, "2+2"), (6, "4+2"), (12, "8+4"), (24, "8+4"), (18, "6+3")],
+    [(1, "1+0"), (3, "2+1"), (4, "2+2"), (6, "4+2"), (12, "8+4"), (24, "8+4"), (13, "8+4")],
 )
 def test_the_default_code_follows_from_the_number_of_drives(drives, code):
     assert str(default_profile(drives)) == code
-    assert whole_sets(drives, default_profile(drives)) * default_profile(drives).n == drives
     assert set(DEFAULT_CODES) == set(range(1, 13))
 
 
-def test_numbers_that_make_no_whole_sets_name_the_nearest_that_do():
-    with pytest.raises(ConfigError, match="12 or 14"):
-        default_profile(13)
-    with pytest.raises(ConfigError, match="6 or 12"):
-        whole_sets(7, Profile(4, 2))
+def test_a_code_needs_a_drive_for_each_shard():
+    assert choose_code("4+2", 7) == "4+2"
+    with pytest.raises(ConfigError, match=r"at least 6 drives, not 5.*3\+2"):
+        choose_code("4+2", 5)
     with pytest.raises(ConfigError):
-        default_profile(0)
+        choose_code(None, 0)

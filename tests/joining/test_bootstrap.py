@@ -86,7 +86,7 @@ def test_nodes_of_one_machine_count_as_one_and_may_be_all_there_are():
             nodes.add(replace(there, entry=replace(there.entry, machine=machine)))
         return nodes
 
-    with pytest.raises(ConfigError, match="4 of its 6 drives on machine a"):
+    with pytest.raises(ConfigError, match="the loss of machine a"):
         on("a", "a").layout()
     alone = BootstrapNode(replace(entry(1), machine="a"), drives(1, 2))
     nodes = ClusterBootstrap(CLUSTER, alone, 2, "3+1")

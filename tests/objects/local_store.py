@@ -99,8 +99,7 @@ async def open_store(
     paths = [root / f"d{index}" for index in range(DRIVES)]
     plan = plan_drives(
         [inspect_directory(path) for path in paths],
-        code=None,
-        arrange=lambda count: (f"{DATA}+{PARITY}", [(0, index) for index in range(count)]),
+        code=f"{DATA}+{PARITY}",
         new_id=lambda: os.urandom(16),
     )
     format_drives(plan, FileOps())

@@ -194,7 +194,6 @@ def format_drive(root):
     plan = plan_drives(
         [drive_format.inspect_directory(root)],
         code=None,
-        arrange=lambda n: ("1+0", [(0, 0)]),
         new_id=lambda: Random(1).randbytes(16),
     )
     format_drives(plan, FileOps())

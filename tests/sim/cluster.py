@@ -11,7 +11,6 @@ from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.layout.document import Layout, NodeEntry
 from cluster.node.core import Core
-from cluster.topology.formation import form_sets
 from cluster.transport.base import PeerDownError, Traffic
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.nasty import LossyFace, Nasty
@@ -20,6 +19,7 @@ from tests.sim.oracle import Oracle
 from tests.sim.run import Calendar, SimRuntime
 from tests.sim.workload import Habits
 from tests.sim.world import World, is_harmed
+from tests.topology.layouts import one_set
 
 PROFILE = Profile(4, 2)
 NODES = tuple(NodeId(number) for number in (1, 2, 3))
@@ -184,9 +184,7 @@ class ClusterWorld(World):
         ]
         self.faces = [LossyFace(drive, rng, self.nasty.drop_replies) for drive in watched]
         self.hosted = list(self.faces)  # also those that have no place in the layout
-        sets = form_sets(
-            [(d.drive_id, self.node_of(d), 0, i) for i, d in enumerate(self.drives)], self.profile
-        )
+        sets = one_set((d.drive_id, self.node_of(d)) for d in self.drives)
         self.layout = Layout(
             epoch=1, cluster=CLUSTER, nodes=tuple(NodeEntry(node, f"n{node}") for node in self.nodes), partitions=sets,
             system_set=0, k=self.profile.k, m=self.profile.m, codec=CODEC, block=self.nasty.block, chunk=self.nasty.chunk,

@@ -14,13 +14,13 @@ from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
-from cluster.topology.formation import form_sets
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.nasty import LossyFace, Nasty
 from tests.sim.oracle import Oracle
 from tests.sim.run import Calendar, SimRuntime
 from tests.sim.workload import Habits
 from tests.sim.world import World, is_hurt
+from tests.topology.layouts import one_set
 
 FAULTS = (
     "crash", "crash", "slow", "hung", "fsync", "eio", "rot", "misdirect", "full", "row", "clock",
@@ -58,9 +58,7 @@ class SingleNode(World):
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
         self.faces = [LossyFace(drive, rng, self.nasty.drop_replies) for drive in watched]
-        sets = form_sets(
-            [(d.drive_id, NodeId(1), 0, i) for i, d in enumerate(self.drives)], profile
-        )
+        sets = one_set((d.drive_id, NodeId(1)) for d in self.drives)
         self.layout = Layout(
             epoch=1, cluster=ClusterId(b"c" * 16), nodes=(), partitions=sets, system_set=0, k=profile.k, m=profile.m, codec=CODEC,
             block=self.nasty.block, chunk=self.nasty.chunk,

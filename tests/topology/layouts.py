@@ -56,3 +56,8 @@ def activate(layout, target, evidence):
 def complete_data(layout, target):
     """Returns the next layout, in which one position has all its shards."""
     return change_positions(layout, {target: completed})
+
+
+def one_set(refs) -> tuple[Partition, ...]:
+    """Returns the partitions of a store whose only set has these drives, each given as its id and its node."""
+    return (Partition(0, tuple(Position(*ref) for ref in refs)),)

@@ -18,6 +18,7 @@ from cluster.topology.changes.refusals import (
     StillInUseError,
     SystemMemberError,
     TooFewRemainError,
+    TooManyPositionsError,
     WrongStepError,
 )
 from cluster.topology.changes.system_set import (
@@ -27,7 +28,6 @@ from cluster.topology.changes.system_set import (
     finish_system_change,
     switch_system_set,
 )
-from cluster.topology.formation import TooManyPositionsError
 from tests.topology.layouts import (
     activate,
     complete_data,

@@ -4,11 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.erasure.profile import Profile
-from cluster.layout.document import NodeEntry
 from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.refusals import TooManyPositionsError
 from cluster.topology.changes.system_set import choose_system_drives
-from cluster.topology.formation import TooManyPositionsError, form_pool
 from cluster.topology.tolerance import tolerates
 from tests.topology.layouts import drive_ref, make_layout
 
@@ -36,23 +34,3 @@ def test_a_drive_of_a_crowded_machine_is_refused_whatever_its_node():
 def test_system_drives_are_spread_over_machines():
     layout = on_machines(make_layout(5, 1, 3, 2), "a", "a", "a", "b", "c")
     assert {s.node for s in choose_system_drives(layout, 3)} == {NodeId(1), NodeId(4), NodeId(5)}
-
-
-def racks(count):
-    """Returns a layout of one set per drive of a node, whose nodes are in racks of three."""
-    layout = make_layout(3 * count, 3, 8, 4, sets=3)
-    return on_machines(layout, *(f"rack{number // 3}" for number in range(3 * count)))
-
-
-def drives_of(*nodes):
-    return {NodeId(node): [drive_ref(node, index).drive for index in range(3)] for node in nodes}
-
-
-def test_a_set_is_spread_over_the_nodes_of_each_machine():
-    sets = form_pool(drives_of(*range(1, 13)), Profile(8, 4), machines=racks(4).machines)
-    assert [len({position.node for position in one.positions}) for one in sets] == [12, 12, 12]
-
-
-def with_new_rack(layout):
-    entries = tuple(NodeEntry(NodeId(node), "", machine="new") for node in (13, 14, 15))
-    return replace(layout, nodes=layout.nodes + entries)

@@ -29,6 +29,7 @@ from cluster.drives.local.format import (
     write_format,
 )
 from cluster.drives.local.shards.files import make_directories
+from cluster.erasure.profile import choose_code
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation, parse_location
 
@@ -104,7 +105,6 @@ def plan_drives(
     founds: Sequence[FoundDirectory],
     *,
     code: str | None,
-    arrange: Callable[[int], tuple[str, Sequence[tuple[int, int]]]],
     new_id: Callable[[], bytes],
     owner: Owner | None = None,
     last_paths: Mapping[DriveId, DriveLocation] | None = None,
@@ -115,7 +115,6 @@ def plan_drives(
     Args:
         founds: The result of `inspect_directories` for the configured directories.
         code: The erasure code that the operator requested, if any.
-        arrange: Given a number of new drives, returns their erasure code and the (set, position) of each.
         new_id: Returns 16 random bytes.
         owner: The cluster and node that the drives should belong to, according to the state directory.
         last_paths: The last known path of each drive, according to the state directory.
@@ -126,10 +125,9 @@ def plan_drives(
     """
     if not any(found.format for found in founds):
         refuse_used_directories(founds)
-        if names is not None:  # the layout assigns the real positions later
-            return _plan_first_start(founds, names, [(0, index) for index in range(len(founds))])
-        code, arranged = arrange(len(founds))
-        return _plan_first_start(founds, _generate_ids(code, len(founds), new_id), arranged)
+        if names is None:
+            names = _generate_ids(choose_code(code, len(founds)), len(founds), new_id)
+        return _plan_first_start(founds, names)
     return plan_known_drives(founds, code=code, owner=owner, last_paths=last_paths)
 
 
@@ -334,17 +332,15 @@ def refuse_used_directories(founds: Sequence[FoundDirectory]) -> None:
             )
 
 
-def _plan_first_start(
-    founds: Sequence[FoundDirectory], names: AssignedNames, positions: Sequence[tuple[int, int]]
-) -> Plan:
+def _plan_first_start(founds: Sequence[FoundDirectory], names: AssignedNames) -> Plan:
     if len(founds) != len(names.drives):
         raise ConfigError(
             f"this node's first start began with {len(names.drives)} drives, and {len(founds)} are named now: "
             "name the same ones. `storectl drive add` adds others later"
         )
     members = tuple(
-        NodeDrive(drive=drive, path=str(found.path), set_id=set_id, position=position)
-        for found, drive, (set_id, position) in zip(founds, names.drives, positions, strict=True)
+        NodeDrive(drive=drive, path=str(found.path), set_id=0, position=number)
+        for number, (found, drive) in enumerate(zip(founds, names.drives, strict=True))
     )
     return Plan(
         cluster=names.cluster,

@@ -1,14 +1,13 @@
 """Bootstraps a cluster: collects its first nodes until enough have joined, and makes the first layout. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
-from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
-from cluster.erasure.codec import CODEC
-from cluster.erasure.profile import Profile, default_profile, parse_profile
-from cluster.layout.document import NOT_A_MEMBER, Layout, Machines, machines_of
+from cluster.base.ids import ClusterId, NodeId
+from cluster.erasure.profile import parse_profile
+from cluster.layout.document import NOT_A_MEMBER, Layout
 from cluster.node.join.server import BootstrapNode, JoiningNode, JoinPendingError
 from cluster.node.join.tokens import TokenUse, use_for
-from cluster.topology.formation import form_pool, interleave, workable_codes
+from cluster.topology.formation import first_layout
 
 
 class NoMembers:
@@ -74,31 +73,5 @@ class ClusterBootstrap:
         """Makes the first layout. Raises ConfigError if the drives cannot be spread well enough."""
         assert self.present == self.wanted
         nodes = [self._first, *self._others.values()]
-        return first_layout(self._cluster, nodes, self._profile)
-
-
-def first_layout(
-    cluster: ClusterId, nodes: Sequence[BootstrapNode], profile: Profile | None
-) -> Layout:
-    """Returns the layout of a new cluster. If `profile` is None, the default erasure code is used.
-
-    Raises ConfigError if the drives cannot be spread well enough.
-    """
-    drives_of = {node.entry.node: node.drives for node in nodes}
-    entries = tuple(node.entry for node in nodes)
-    machines = machines_of(entries)
-    profile = profile or _default(drives_of, machines)
-    is_one_machine = len({machines[entry.node] for entry in entries}) == 1
-    sets = form_pool(drives_of, profile, machines=machines, force=is_one_machine)
-    return Layout(
-        epoch=1, cluster=cluster, nodes=entries, partitions=sets, system_set=PartitionId(0), k=profile.k, m=profile.m,
-        codec=CODEC, feature_level=min(entry.supported_level for entry in entries),
-    )  # fmt: skip
-
-
-def _default(drives_of: Mapping[NodeId, Sequence[DriveId]], machines: Machines) -> Profile:
-    """Chooses the usual erasure code for this many drives, or the nearest one that survives the loss of a machine."""
-    order = interleave(drives_of, machines)
-    default = default_profile(len(order))
-    workable = workable_codes(order, default, machines)
-    return workable[0] if workable else default
+        drives = {node.entry: node.drives for node in nodes}
+        return first_layout(self._cluster, drives, self._profile)

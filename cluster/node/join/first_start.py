@@ -220,7 +220,7 @@ async def bootstrap_cluster(
             if wanted > 1:
                 await complete.wait()
             nursery.cancel_scope.cancel()
-    layout = bootstrap.layout()
+    layout = await runtime.offload(bootstrap.layout)
     admission = Admission(name.node, drives, encode_layout(layout), bootstrap.uses)
     return await runtime.offload(partial(keep_admission, state, admission))
 

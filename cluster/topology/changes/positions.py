@@ -56,9 +56,9 @@ from cluster.topology.changes.refusals import (
     NotSyncedError,
     SystemMemberError,
     TooFewRemainError,
+    TooManyPositionsError,
     WrongStepError,
 )
-from cluster.topology.formation import TooManyPositionsError
 
 
 class PositionRef(msgspec.Struct, frozen=True):

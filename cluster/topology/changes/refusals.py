@@ -17,7 +17,7 @@ class NotInLayoutError(LayoutRefusedError):
 
 
 class DriveInUseError(LayoutRefusedError):
-    """The drive, node id or pool name is already in the layout."""
+    """The drive or the node id is already in the layout."""
 
 
 class ChangeInFlightError(LayoutRefusedError):
@@ -30,6 +30,10 @@ class WrongStepError(LayoutRefusedError):
 
 class TooFewRemainError(LayoutRefusedError):
     """Too few voting drives of the set would remain."""
+
+
+class TooManyPositionsError(LayoutRefusedError):
+    """A machine would hold more than m drives of a partition."""
 
 
 class DataLossError(LayoutRefusedError):

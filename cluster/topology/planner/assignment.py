@@ -14,7 +14,6 @@ from cluster.topology.planner.quotas import (
     Quotas,
     balanced_quotas,
     ideal_peak,
-    repair_quotas,
 )
 from cluster.topology.planner.water_filling import ideal_shares, shard_bytes
 
@@ -24,9 +23,7 @@ LOAD_UNIT = 2**60  # the load of all user data; it is so large that rounding to 
 PASSES = 8  # a bound on replanning; the second pass nearly always finds nothing to do
 
 
-def assign(
-    disks: Sequence[Disk], spaces: Sequence[KeySpace], *, repair_only: bool = False
-) -> tuple[KeySpace, ...]:
+def assign(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> tuple[KeySpace, ...]:
     """Returns the key spaces, in the same order, with their partitions on these disks.
 
     The aims are, in this order: the failure-domain rule (`Domains.rule`), the most usable space, the fewest moves, and
@@ -40,7 +37,6 @@ def assign(
     Args:
         disks: All drives that may hold shards, in any order.
         spaces: The present assignment.
-        repair_only: Replace only the drives that have left, by the emptiest lawful ones.
 
     Raises:
         ShortageError: A code has more shards than there are disks.
@@ -52,9 +48,8 @@ def assign(
     groups = [[_group(domains, row) for row in space.partitions] for space in spaces]
     # Planning until nothing changes makes the function idempotent, also where it approximates.
     for _ in range(PASSES):
-        demands = _demands(domains, spaces, groups)
-        quotas = _repair(domains, demands) if repair_only else _balance(domains, demands, shares)
-        before, groups = groups, _place_all(quotas, groups, repair_only=repair_only)
+        quotas = _balance(domains, _demands(domains, spaces, groups), shares)
+        before, groups = groups, _place_all(quotas, groups)
         if groups == before:
             break
     return tuple(_seat_all(domains, *pair) for pair in zip(spaces, groups, strict=True))
@@ -110,19 +105,7 @@ def _balance(domains: Domains, demands: Sequence[Demand], shares: Sequence[float
     return min(good, key=lambda option: option.load.count(0))
 
 
-def _repair(domains: Domains, demands: Sequence[Demand]) -> Quotas:
-    """Returns the quotas of the coarsest split that fills the receiving disks nearly as little as any."""
-    options = [repair_quotas(domains, demands)]
-    if all(sum(demand.held.values()) == demand.n * demand.partitions for demand in demands):
-        return options[0]
-    options += [repair_quotas(domains, finer) for finer in _splits(domains, demands)]
-    lowest = min(option.receivers_peak() for option in options)
-    return next(option for option in options if option.receivers_peak() <= lowest * MIN_SPLIT_GAIN)
-
-
-def _place_all(
-    quotas: Quotas, groups: Sequence[Sequence[Group]], *, repair_only: bool
-) -> list[list[Group]]:
+def _place_all(quotas: Quotas, groups: Sequence[Sequence[Group]]) -> list[list[Group]]:
     """Splits and places one key space after the other. Each may use the room that the others leave below the peak."""
     level, placed = quotas.peak(), []
     for space, (demand, rows) in enumerate(zip(quotas.demands, groups, strict=True)):
@@ -136,9 +119,7 @@ def _place_all(
             for disk, target in enumerate(targets)
         ]
         split = [group for group in rows for _ in range(demand.partitions // len(rows))]
-        placed.append(
-            place(quotas.domains, demand.rule, demand.n, split, bounds, repair_only=repair_only)
-        )
+        placed.append(place(quotas.domains, demand.rule, demand.n, split, bounds))
         counts = Counter(disk for group in placed[-1] for disk in group)
         for disk, target in enumerate(targets):
             if counts[disk] != target:

@@ -31,11 +31,9 @@ def place(
     n: int,
     groups: Sequence[Group],
     quotas: Sequence[Quota],
-    *,
-    repair_only: bool,
 ) -> list[Group]:
-    """Returns n disks for each partition. With `repair_only`, no disk leaves a group that it is in."""
-    board = _Board(domains, rule, groups, repair_only=repair_only)
+    """Returns n disks for each partition."""
+    board = _Board(domains, rule, groups)
     _Greedy(board, n, quotas).run()
     held = board.held
     while sources := [disk for disk, quota in enumerate(quotas) if len(held[disk]) > quota.most]:
@@ -54,10 +52,8 @@ def place(
 class _Board:
     """The disks of each partition, and the partitions of each disk."""
 
-    def __init__(
-        self, domains: Domains, rule: Rule, groups: Sequence[Group], *, repair_only: bool
-    ) -> None:
-        self.domains, self.rule, self.repair_only = domains, rule, repair_only
+    def __init__(self, domains: Domains, rule: Rule, groups: Sequence[Group]) -> None:
+        self.domains, self.rule = domains, rule
         self.origin, self.groups = groups, list(groups)
         self.held: list[dict[int, None]] = [{} for _ in domains.disks]  # ordered sets
         for partition, group in enumerate(groups):
@@ -137,8 +133,6 @@ class _Greedy:
 
     def _lawful_part(self, group: Group) -> Group:
         """Returns the group without the disks that break the rule. Those with the largest surplus go."""
-        if self._board.repair_only:
-            return group
         kept = Group()
         for disk in sorted(group, key=self._rank):
             if self._board.admits(kept, disk):
@@ -210,8 +204,7 @@ class _Search:
     def _reach(self, path: _Path) -> None:
         self._cost[path.disk] = path.cost
         heapq.heappush(self._queue, (path.cost, next(self._order), True, path))
-        if not self._board.repair_only:
-            heapq.heappush(self._queue, (path.cost + 1, next(self._order), False, path))
+        heapq.heappush(self._queue, (path.cost + 1, next(self._order), False, path))
 
     def _extend(self, path: _Path, *, moved: bool) -> Iterator[_Path]:
         """Yields the paths that pass on a position of the last disk, which has `moved` there or has not."""

@@ -67,10 +67,6 @@ class Quotas:
         """Returns the fill of the fullest disk."""
         return max(map(self.fill, range(len(self.load))))
 
-    def receivers_peak(self) -> float:
-        """Returns the fill of the fullest disk that has received a position."""
-        return max(map(self.fill, self._last_received))
-
     def overflow(self, level: float) -> float:
         """Returns the total load above a fill level."""
         pairs = zip(self.load, self.domains.capacity, strict=True)
@@ -190,13 +186,6 @@ class Quotas:
             and on_machine < rule.per_machine * partitions
             and in_zone < rule.per_zone * partitions
         )
-
-
-def repair_quotas(domains: Domains, demands: Sequence[Demand]) -> Quotas:
-    """Returns the present counts, plus the positions of the drives that have left."""
-    quotas = Quotas(domains, demands)
-    quotas.refill()
-    return quotas
 
 
 def balanced_quotas(domains: Domains, demands: Sequence[Demand], shares: Sequence[float]) -> Quotas:

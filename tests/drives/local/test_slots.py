@@ -50,7 +50,6 @@ class Machine:
         plan = plan_drives(
             [inspect_directory(self.directory(index)) for index in range(3)],
             code=None,
-            arrange=lambda count: ("2+1", [(0, index) for index in range(count)]),
             new_id=lambda: rng.randbytes(16),
         )
         format_drives(plan, FileOps())

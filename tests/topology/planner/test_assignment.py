@@ -1,6 +1,5 @@
 """The planner meets its aims: the failure-domain rule, usable space, few moves and few groups."""
 
-import itertools
 import time
 from collections import Counter
 from random import Random
@@ -149,7 +148,7 @@ def test_a_half_finished_change_goes_on_with_the_remaining_moves():
 
 def test_a_repair_spreads_over_all_machines():
     before, disks = planned(SIX_BY_FOUR), SIX_BY_FOUR[1:]
-    after = assign(disks, before, repair_only=True)
+    after = assign(disks, before)
     assert len({new[:1] for _, new in moves(before, after)}) == 6
     assert usable_bytes(disks, after) > 120 * TB
 
@@ -157,7 +156,7 @@ def test_a_repair_spreads_over_all_machines():
 def test_a_repair_prefers_an_empty_disk_and_does_not_split_for_it():
     disks = machines(*[[8] * 4] * 6, [8])[1:]
     before = planned(SIX_BY_FOUR)
-    assert list(moves(before, assign(disks, before, repair_only=True))) == [(b"0.0", b"6.0")]
+    assert list(moves(before, assign(disks, before))) == [(b"0.0", b"6.0")]
 
 
 def test_too_few_disks_are_refused():
@@ -221,15 +220,6 @@ def test_any_assignment_becomes_lawful_balanced_and_stable(change):
     assert assign(disks[::-1], before) == after
 
 
-@given(changes())
-def test_a_repair_replaces_only_the_drives_that_have_left(change):
-    disks, before = change
-    after = assign(disks, before, repair_only=True)
-    assert_well_formed(disks, before, after)
-    assert {old for old, _ in moves(before, after)} <= {b"gone", b"dead"}
-    assert assign(disks, after, repair_only=True) == after
-
-
 @settings(max_examples=40)
 @given(changes(), st.integers(0, 1000))
 def test_the_rule_holds_after_any_subset_of_the_moves(change, seed):
@@ -239,18 +229,6 @@ def test_the_rule_holds_after_any_subset_of_the_moves(change, seed):
     resized = [attrs.evolve(disk, capacity=random.randint(1, 8) * TB) for disk in disks]
     half = partly_moved(before, assign(resized, before), random)
     assert all(obeys_the_rule(disks, space) for space in half)
-
-
-@settings(max_examples=40)
-@given(changes())
-def test_a_repair_keeps_the_rule(change):
-    disks, spaces = change
-    before = assign(disks, spaces)
-    for left in itertools.islice(itertools.combinations(disks, len(disks) - 1), 2):
-        if len(left) >= max(space.n for space in spaces):
-            for space in assign(left, before, repair_only=True):
-                old, new = (Domains(some).rule(space.k, space.m) for some in (disks, left))
-                assert old != new or obeys_the_rule(left, space)
 
 
 @pytest.mark.slow
