@@ -359,7 +359,9 @@ async def open_node(
                 "refusal as a copy": node.stop_while_refused,
             }
         else:
-            services["own entry"] = partial(keep_own_entry, core, name=config.node_name)
+            services["own entry"] = partial(
+                keep_own_entry, core, name=config.node_name, zone=config.zone
+            )
         # Wait for the peers before listening. Clients then go to other nodes, which is better than a 503 from this one.
         await core.wait_quorum(PEERS_SECONDS)
         try:

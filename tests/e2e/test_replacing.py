@@ -230,7 +230,7 @@ def operate_on_another_node(asked, owner):
     assert send_request(asked.state, SetMaintenance("on", force=True, node=name)).ok
     assert not is_ready(owner)
     assert send_request(asked.state, SetMaintenance("off", node=name)).maintenance == "off"
-    owner.wait_logged(f'action=admin:RetireDrive caller="local:uid={os.geteuid()}" via=')
+    owner.wait_logged(f'action=admin:AddDrive caller="local:uid={os.geteuid()}" via=')
 
 
 def operate_on_a_node_that_is_down(asked, drive):

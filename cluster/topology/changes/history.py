@@ -85,6 +85,8 @@ def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
         yield f"is in zone {new.zone}" if new.zone else "is in no zone"
     if (new.version, new.supported_level) != (old.version, old.supported_level):
         yield f"runs storectl {new.version}"
+    if new.in_maintenance != old.in_maintenance:
+        yield "is in maintenance" if new.in_maintenance else "is no longer in maintenance"
     if new.state != old.state:
         yield "is being retired" if new.state == "draining" else "is no longer being retired"
 
