@@ -96,10 +96,10 @@ class Holdings:
             and self.stale <= {SYSTEM}
             and all(one.role is Role.VOTER for one in data)
         )
-        # The numbers of its positions, including those for which it has only been designated.
-        self.positions = {one.position for one in data} | {
-            number for _, number in (layout.positions_of(drive) if layout is not None else ())
-        }
+        # Its positions and their numbers, including those for which it has only been designated.
+        named = layout.positions_of(drive) if layout is not None else ()
+        self._places = {(partition.id, number) for partition, number in named}
+        self.positions = {one.position for one in data} | {number for _, number in named}
         # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
         is_idle = not roles and layout is not None and drive in layout.entries
         self.votes = is_idle or any(one.role is not Role.REBUILDING for one in roles)
@@ -165,11 +165,8 @@ class Holdings:
         """Returns the sets in which the layout puts this position of a key's bodies on the drive, now or soon."""
         if self.layout is None:
             return [self.first_set] if position in self.positions else []
-        return [
-            partition.set_id
-            for partition, number in self.layout.positions_of(self.drive)
-            if number == position and self.locate(partition.set_id, owner) == partition.id
-        ]
+        places = ((self.locate(set_id, owner), position) for set_id in self.layout.by_set)
+        return [set_of(place[0]) for place in places if place in self._places]
 
     # -- changes
 
