@@ -9,6 +9,7 @@ from cluster.drives.index.incarnations import Incarnations
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
+from cluster.drives.rows.scan_cursors import ScanCursors
 from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
 
 
@@ -33,6 +34,11 @@ class HostedDrive(Drive, Protocol):
     @property
     def sync_checkpoints(self) -> SyncCheckpoints | None:
         """The saved progress of the drive's rebuild."""
+        ...
+
+    @property
+    def scan_cursors(self) -> ScanCursors | None:
+        """Where the background scans of the drive's rows go on."""
         ...
 
     @property

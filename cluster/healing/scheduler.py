@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId, RowKey
 from cluster.base.supervision import keep_all_running
-from cluster.drives.drive import VOTING, Drive
+from cluster.drives.drive import VOTING, Drive, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.throttle import Priority, Throttle
@@ -201,9 +201,10 @@ class Healing:
                 for one in copier.partitions_of(drive.drive_id)
                 if self._first_of(voters_of(layout, one).refs) == drive.drive_id
             }
-            pauses.append(
-                await scan.step(copier, drive, layout, self._settings.purge_after_ms, leads)
-            )
+            with suppress(DriveError):  # the other drives go on
+                pauses.append(
+                    await scan.step(copier, drive, layout, self._settings.purge_after_ms, leads)
+                )
         return min(pauses, default=None)
 
     async def _maintain_fences(self) -> None:
@@ -267,7 +268,7 @@ class Healing:
         """Returns the first of these drives whose node is reachable."""
         return next((ref.drive for ref in refs if self._is_routable(ref.node)), None)
 
-    def _sets(self) -> list[tuple[int, Drive]]:
+    def _sets(self) -> list[tuple[int, HostedDrive]]:
         layout = self._agreement.current
         return [
             (set_id, drive)

@@ -2,9 +2,11 @@
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.healing.anti_entropy.scan import AntiEntropyScan
 from cluster.healing.anti_entropy.schedule import ScanSchedule
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from tests.healing.world import world
 
 DAY, PAGE = 86_400.0, 0.01
@@ -51,3 +53,23 @@ async def test_trouble_makes_the_walk_hurry(autojump_clock, trouble):
         assert (await rows.step(w.copier, w.drives[0], w.layout, 10**6, {0}) > 50) == (
             trouble == "none"
         )
+
+
+@pytest.mark.parametrize(("level", "next_key"), [(FIRST_LEVEL, b"0"), (SECOND_LEVEL, b"2")])
+async def test_the_walk_goes_on_after_a_restart(autojump_clock, level, next_key):
+    async with world(rows=2) as w:
+        await w.adopt(replace(w.layout, epoch=2, feature_level=level))
+        with w.hung(3):
+            for number in range(6):
+                await w.put(b"%d" % number)
+        await AntiEntropyScan(bytes(16), 60.0, lambda: 0).step(
+            w.copier, w.drives[0], w.layout, 10**6, {0}
+        )
+        await trio.sleep(1)
+        for drive in w.drives:
+            drive.crash()
+        await trio.sleep(1)
+        await AntiEntropyScan(bytes(16), 60.0, lambda: 0).step(
+            w.copier, w.drives[0], w.layout, 10**6, {0}
+        )
+        assert (await w.copier.missing_rows(w.drives[3], 9)).rows[0].row == w.ref(next_key).row

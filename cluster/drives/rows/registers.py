@@ -20,6 +20,7 @@ from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.listing_pages import ListingPages
 from cluster.drives.rows.queues.repair_queue import RepairQueue
 from cluster.drives.rows.register_rows import LOST, RegisterRows
+from cluster.drives.rows.scan_cursors import ScanCursors
 from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
 from cluster.register.acceptor import (
     CORRUPT,
@@ -106,6 +107,7 @@ class Registers:
         self._on_layout = on_layout
         self.layout = LayoutCopy(drive, acceptor, commits, self._follow_layout)
         self.sync_checkpoints = SyncCheckpoints(commits, reads)
+        self.scan_cursors = ScanCursors(acceptor, commits, reads)
         self._listings = ListingPages(acceptor, reads, self.rows)
         self._deleted_buckets = DeletedBuckets(acceptor, commits, reads, self.rows)
         self.repair_queue = RepairQueue(acceptor, commits, reads, self.rows.reply_when_durable)
@@ -165,7 +167,7 @@ class Registers:
         """
         self.rows.chosen_flags.write()
         is_more = not self.is_gc_paused and await self._deleted_buckets.sweep()
-        await self._comparison.find_undecided()
+        await self._comparison.find_undecided(self.scan_cursors)
         return is_more
 
     def drop_caches(self) -> None:

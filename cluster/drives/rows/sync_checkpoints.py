@@ -17,9 +17,8 @@ class SyncCheckpoint(msgspec.Struct, frozen=True, array_like=True):
     since: int  # the epoch in which the drive got its position
     cursors: dict[DriveId, RowKey] = {}  # by source: start of the next page
     synced: tuple[DriveId, ...] = ()  # sources that have been copied completely
-    voted: dict[
-        DriveId, int
-    ] = {}  # by source: the last epoch in which it began to vote on rows that are copied
+    # By source: the last epoch in which it began to vote on rows that are copied.
+    voted: dict[DriveId, int] = {}
 
 
 _decoder = msgspec.msgpack.Decoder(dict[tuple[int, int], SyncCheckpoint])

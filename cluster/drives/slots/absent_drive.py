@@ -21,6 +21,7 @@ class AbsentDrive:
     reference_checks = None
     outbox = None
     sync_checkpoints = None
+    scan_cursors = None
     incarnations = None
     is_in_sync = False
     fenced = BALLOT_ZERO

@@ -42,9 +42,8 @@ class SyncProgress:
     cursors: dict[DriveId, RowKey] = attrs.field(factory=dict)  # by source: start of the next page
     synced: set[DriveId] = attrs.field(factory=set)  # sources that have been copied completely
     voted: dict[DriveId, int] = attrs.field(factory=dict)  # see `request_from`
-    partitions: dict[DriveId, tuple[int, ...]] = attrs.field(
-        factory=dict
-    )  # by source; by default all that it has
+    # By source. The default is all that it has.
+    partitions: dict[DriveId, tuple[int, ...]] = attrs.field(factory=dict)
     masks: Mapping[int, int] | None = None  # those of the layout in which `partitions` were named
     floor: Ballot = BALLOT_ZERO  # the highest floor given to the drive
     pages: int = 0  # copied by this process

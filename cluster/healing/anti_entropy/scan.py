@@ -7,7 +7,8 @@ One pass serves all partitions of a set. It handles three kinds of rows:
 - Parts of closed uploads, which are dropped.
 
 The scan speeds up when it finds work (see schedule.py). A row can be missed without a hint only if a process died or
-was unreachable, so the scan also speeds up after each outage and while a drive of the set is out of service.
+was unreachable, so the scan also speeds up after each outage and while a drive of the set is out of service. It
+goes on where it was after a restart.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -21,7 +22,8 @@ import trio
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, PartitionId, RowKey
-from cluster.drives.drive import ANSWERING, VOTING, Drive
+from cluster.drives.drive import ANSWERING, VOTING, Drive, DriveError
+from cluster.drives.hosted_drive import HostedDrive
 from cluster.healing.anti_entropy.schedule import ScanSchedule
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref, is_settled, span_of
@@ -72,12 +74,11 @@ class AntiEntropyScan:
             kind: ScanSchedule(n * pause, pause, now, phase) for kind, n in _PERIODS.items()
         }
         self._count_outages, self._outages = count_outages, 0
-        self._cursors: dict[RowKind, RowKey | None] = {}
 
     async def step(
         self,
         copier: Copier,
-        drive: Drive,
+        drive: HostedDrive,
         layout: Layout,
         purge_after_ms: int,
         leads: Collection[PartitionId],
@@ -85,7 +86,7 @@ class AntiEntropyScan:
         """Scans one page of each kind of row that is due. Returns the seconds until the next page is due.
 
         The drive purges the tombstones of the partitions in `leads`. In the others it waits twice as long, and so only
-        finishes purges that did not reach every drive.
+        finishes purges that did not reach every drive. Raises DriveError.
         """
 
         async def work(kind: RowKind, start: RowKey | None) -> ScannedPage:
@@ -99,20 +100,25 @@ class AntiEntropyScan:
                 )
             return await drop_closed_parts(copier, drive, start)
 
+        cursors = drive.scan_cursors
+        if cursors is None:
+            raise DriveError("the drive is out of service")
         before, self._outages = self._outages, self._count_outages()
         members = copier.peers_of(drive.drive_id)
         if self._outages != before or any(one.state not in VOTING for one in members):
             for schedule in self._schedules.values():
                 schedule.hurry()
         for kind, schedule in self._schedules.items():
-            begun, start = trio.current_time(), self._cursors.get(kind)
+            begun, name = trio.current_time(), f"{copier.set_id}/{kind.name.lower()}"
             if begun < schedule.due:
                 continue
+            start = await cursors.load(name)
             done = ScannedPage(next=start)
             if copier.set_id != SYSTEM or kind is not RowKind.STRAY_PART:  # SYSTEM has no uploads
                 with suppress(ClusterError):  # no quorum now
                     done = await work(kind, start)
-            now, self._cursors[kind] = trio.current_time(), done.next
+            cursors.note(name, done.next)
+            now = trio.current_time()
             if start is not None and done.next == start:
                 schedule.note_failure(now)
             else:

@@ -43,6 +43,7 @@ from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.queues.repair_queue import measure_backlog
 from cluster.drives.rows.registers import Registers
+from cluster.drives.rows.scan_cursors import ScanCursors
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
 from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
 from cluster.erasure.shard_format import ShardHeader, block_crc
@@ -285,6 +286,11 @@ class MemoryDrive:
     def sync_checkpoints(self) -> SyncCheckpoints:
         """See HostedDrive."""
         return self._registers.sync_checkpoints
+
+    @property
+    def scan_cursors(self) -> ScanCursors:
+        """See HostedDrive."""
+        return self._registers.scan_cursors
 
     @property
     def is_in_sync(self) -> bool:

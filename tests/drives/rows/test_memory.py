@@ -1,10 +1,14 @@
 """A drive keeps the rows of clients in memory, and reads its index only where it has a reason."""
 
 import trio
+from msgspec.structs import replace
 
+from cluster.base.ids import NodeId
 from cluster.drives.index.rows import Batch, HeadRow
 from cluster.drives.rows.queues import undecided_rows
 from cluster.drives.rows.queues.undecided_rows import UNDECIDED_SECONDS
+from cluster.layout.document import Partition, Position, encode_layout
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.anti_entropy import GetBallots, HeldBallots, ListMissing, MissingRows, RowAt
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, Accepted, Done, Value
@@ -21,6 +25,7 @@ from tests.contracts.benches import (
     query,
     tombstone,
 )
+from tests.topology.layouts import make_layout
 
 OTHER = object_row(BUCKET, b"other")
 
@@ -97,6 +102,34 @@ async def test_the_search_for_undecided_rows_passes_thousands_of_rows_in_a_sweep
         await trio.sleep(2 * UNDECIDED_SECONDS)
         listed = await expect(drive, ListMissing(limit=10, epoch=1), MissingRows)
         assert [item.row for item in listed.rows] == [last]
+
+
+async def test_the_search_for_undecided_rows_goes_on_after_a_restart_and_then_starts_over(
+    autojump_clock,
+):
+    bench = MemoryBench()
+    ballot, first, last = at(bench, 1), object_row(BUCKET, b"!"), object_row(BUCKET, b"last")
+
+    async def find_next():
+        await drive.collect()
+        await trio.sleep(2 * UNDECIDED_SECONDS)
+        listed = await expect(drive, ListMissing(limit=10, epoch=2), MissingRows)
+        return {item.row for item in listed.rows}
+
+    async with bench.open() as drive:
+        only = Partition(0, (Position(drive.drive_id, NodeId(1)),))
+        layout = replace(
+            make_layout(1, 1, 1, 0), epoch=2, partitions=(only,), feature_level=SECOND_LEVEL
+        )
+        await drive.layout.keep(2, encode_layout(layout))
+        rows = {object_row(BUCKET, b"%d" % n): CHOSEN for n in range(8000)} | {first: 0, last: 0}
+        drive.disk.index.apply(
+            Batch(heads={row: HeadRow(row, ballot, flags, b"", b"") for row, flags in rows.items()})
+        )
+        assert await find_next() == {first}
+        drive.crash()
+        assert await find_next() == {last}
+        assert await find_next() == {first, last}
 
 
 async def test_a_message_that_waits_for_a_compared_row_changes_the_cached_one(autojump_clock):

@@ -49,6 +49,7 @@ from cluster.drives.rows.layout_copy import (
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
+from cluster.drives.rows.scan_cursors import ScanCursors
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
 from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
 from cluster.drives.running import InjectedDiskFault, inject_disk_fault
@@ -284,6 +285,11 @@ class IndexedDrive(ABC):
     def sync_checkpoints(self) -> SyncCheckpoints:
         """See HostedDrive."""
         return self._registers.sync_checkpoints
+
+    @property
+    def scan_cursors(self) -> ScanCursors:
+        """See HostedDrive."""
+        return self._registers.scan_cursors
 
     @property
     def is_in_sync(self) -> bool:
