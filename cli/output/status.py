@@ -6,7 +6,13 @@ from cli.output.healing import describe_scrub_age, format_tier_scrub
 from cli.output.text import format_count, format_duration, format_size, plural
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
-from cluster.admin.api.status import ClusterStatus, FaultTolerance, ObjectPlacement, SetHealth
+from cluster.admin.api.status import (
+    ClusterStatus,
+    FaultTolerance,
+    MoveInfo,
+    ObjectPlacement,
+    SetHealth,
+)
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
 _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive
@@ -39,6 +45,8 @@ def print_cluster_status(status: ClusterStatus) -> None:
         print_nodes(status.nodes)
         print()
     paragraph(f"repair queue: {_describe_repairs(status.missing_shards)}")
+    if status.moves is not None:
+        paragraph(f"moving data: {_describe_moves(status.moves)}")
     if status.catching_up:
         paragraph(
             f"catching up: about {plural(status.catching_up, 'recent write')} on the way to a slow drive, with less "
@@ -112,8 +120,7 @@ def _describe_reads(status: ClusterStatus) -> str:
 
 
 def _describe_writes(status: ClusterStatus) -> str:
-    # An object that does not fit into its own set goes to the one with the most free space.
-    counts, largest = status.tolerates, max(row.largest_object_bytes for row in status.sets)
+    counts, largest = status.tolerates, min(row.largest_object_bytes for row in status.sets)
     answer = min(map(_writes, status.sets))  # capitals sort before "yes"
     if answer == "yes" and largest < _LARGEST_PUT:
         answer = f"limited by free space, the largest object that fits is {format_size(largest)}"
@@ -128,6 +135,18 @@ def _describe_tolerance(status: ClusterStatus, drives: int, nodes: int | None) -
     domain = "machine" if names_machines(status.nodes) else "node"
     or_nodes = f" or {plural(nodes, domain)}" if nodes else ""
     return f"; can tolerate the loss of {plural(drives, 'more drive')}{or_nodes}"
+
+
+def _describe_moves(moves: MoveInfo) -> str:
+    if moves.moved_bytes is None or moves.left_bytes is None:
+        return "not measured yet"
+    total = moves.moved_bytes + moves.left_bytes
+    done = f"{100 * moves.moved_bytes // max(1, total)}% of about {format_size(total)}"
+    if moves.waits_because:
+        return f"{done}; it waits, because {moves.waits_because}"
+    if moves.seconds_left is None:
+        return done
+    return f"{done}, done in about {format_duration(moves.seconds_left)}"
 
 
 def _describe_repairs(shards: int | None) -> str:

@@ -9,7 +9,9 @@ from cluster.admin.api.status import QueueReport, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.known_drives import list_named_drives
+from cluster.admin.moves import OBSTACLES
 from cluster.drives.drive import FULL, DriveState, DriveStatus
+from cluster.healing.rebalance.progress import MoveProgress, has_moves
 from cluster.layout.document import EXCLUDED, REMOVED
 from cluster.layout.names import node_names
 from cluster.node.core import Core
@@ -24,6 +26,7 @@ def list_warnings(
     sets: Sequence[SetHealth],
     queues: QueueReport | None,
     tiers: Sequence[TierScrub],
+    moves: MoveProgress,
 ) -> list[str]:
     """Returns everything that needs an operator's attention, as seen by this node."""
     core, layout = node.core, node.layout
@@ -41,11 +44,10 @@ def list_warnings(
         for one in sets
         if one.is_full
     ]
-    if (refused := core.rebalancer.refusal) is not None:
-        ids = ", ".join(drive.hex()[:8] for drive in refused.drives)
-        warnings.append(
-            f"the data of these drives cannot be rebuilt on the others: {ids}. {refused.reason}"
-        )
+    if moves.refusal:
+        warnings.append(moves.refusal)
+    if moves.obstacle and has_moves(layout):
+        warnings.append(f"data cannot move, because {OBSTACLES[moves.obstacle]}")
     if layout.turned_off:
         warnings.append(
             f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "

@@ -23,6 +23,7 @@ from cluster.drives.throttle import BackgroundSwitch
 from cluster.feed.service import ChangeFeed
 from cluster.healing.background_settings import BackgroundControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
+from cluster.healing.rebalance.progress import MoveRecorder
 from cluster.healing.rebalance.rebalancer import Rebalancer
 from cluster.healing.repair.completion import Completion
 from cluster.healing.repair.shards import ShardRepair
@@ -280,6 +281,7 @@ class Core(Coordinator):
                 "healing": self.healing.run,
                 "repair": partial(self.repair.run, self.agreement.wait_changed),
                 "rebalancer": self.rebalancer.run,
+                "progress of moves": MoveRecorder(self.rebalancer, self.table, self.runtime).run,
                 "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
                 "settings of background work": self.background.run,

@@ -231,6 +231,7 @@ class HoldingsReport(msgspec.Struct, frozen=True):
     # For each of the `sets`, the bytes of the objects whose records it has, before erasure coding.
     sets: Sequence[int] = ()
     set_bytes: Sequence[int] = ()
+    versions: int = 0  # in all sets, with delete markers and uploads
 
 
 class HeldBallots(msgspec.Struct, frozen=True):

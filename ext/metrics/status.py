@@ -11,7 +11,7 @@ from cryptography import x509
 
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.nodes import NodeInfo
-from cluster.admin.api.status import ClusterStatus, SetHealth
+from cluster.admin.api.status import ClusterStatus, MoveInfo, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
 from cluster.drives.drive import ANSWERING, DriveState
@@ -102,6 +102,23 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
         "The fraction of their limit that the queues of the fullest erasure set use.",
     ): lambda status: None if status.queues is None else status.queues.limit_ratio,
 }
+_OF_MOVES: Measures[MoveInfo] = {
+    GaugeMeter(
+        "move_done_bytes", "About how much the present moves between drives have copied or rebuilt."
+    ): lambda moves: moves.moved_bytes,
+    GaugeMeter(
+        "move_left_bytes",
+        "About how much has yet to move to other drives. It is 0 if nothing does.",
+    ): lambda moves: moves.left_bytes,
+    GaugeMeter(
+        "move_left_seconds",
+        "The time that the moves still need, at the rate of the last ten minutes.",
+    ): lambda moves: moves.seconds_left,
+    GaugeMeter(
+        "move_waiting", "Whether the moves are paused, or wait for a drive or for free space."
+    ): lambda moves: bool(moves.waits_because),
+}
+_NO_MOVES = MoveInfo(moved_bytes=0, left_bytes=0, seconds_left=0, waits_because="")
 _OF_SET: Measures[SetHealth] = {
     GaugeMeter(
         "set_voting_drives", "The drives of an erasure set that count toward its quorums.", "set"
@@ -225,6 +242,7 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     """Yields the gauges of the cluster, its sets, the other nodes, and this node's drives."""
     yield _BUILD, (__version__, platform.python_version(), status.cluster), 1
     yield from measure(_OF_CLUSTER, status)
+    yield from measure(_OF_MOVES, status.moves or _NO_MOVES)
     yield from measure(_OF_NODE, node)
     if status.fork is not None:
         for work in OUTBOUND_WORK:

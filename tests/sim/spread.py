@@ -5,6 +5,7 @@ from random import Random
 
 import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
@@ -13,11 +14,13 @@ from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Code, Layout, NodeEntry, Partition, Position
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.commit import TableSettings
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
+from cluster.topology.formation import first_layout
 from cluster.transport.base import PeerDownError, Traffic
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.network import LinkSettings, SimNetwork
@@ -36,6 +39,9 @@ class Plan:
     machines: tuple[str, ...] = ()  # of the nodes; none: each has one for itself
     sets: int = 1
     later_profile: Profile | None = None  # of all sets but the first
+    # If set, the store has feature level 2 and one set over this many drives. `sets` then only bounds their number.
+    first_drives: int = 0
+    new_drives: int = 0  # further drives of such a store, which the layout does not name
     links: LinkSettings = attrs.field(factory=LinkSettings)
     objects: ObjectSettings = attrs.field(factory=ObjectSettings)
     table: TableSettings = attrs.field(factory=TableSettings)
@@ -64,10 +70,23 @@ class Spread:
             partitions=tuple(map(self._set, range(plan.sets))), system_set=0, k=plan.profile.k, m=plan.profile.m,
             codec=CODEC,
         )  # fmt: skip
+        if plan.first_drives:
+            self._form_one_set()
         self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, say)
         self.lives: dict[NodeId, Life] = {}
         for node in self.nodes:
             self.start(node)
+
+    def _form_one_set(self) -> None:
+        drives, count = [one for some in self.bare for one in some], self.plan.first_drives
+        self.bare = [drives[: count + self.plan.new_drives]]
+        nodes = {
+            replace(entry, supported_level=SECOND_LEVEL): [
+                one.drive_id for one in drives[:count] if self.node_of(one.drive_id) == entry.node
+            ]
+            for entry in self.layout.nodes
+        }
+        self.layout = first_layout(CLUSTER, nodes, self.plan.profile)
 
     def _set(self, set_id: int) -> Partition:
         positions = tuple(Position(d.drive_id, self.node_of(d.drive_id)) for d in self.bare[set_id])

@@ -69,6 +69,15 @@ class QueueReport(AdminResponse, frozen=True, kw_only=True):
     unlisted: int
 
 
+class MoveInfo(AdminResponse, frozen=True, kw_only=True):
+    """The progress of the data that is moving to other drives, or being rebuilt on them. The sizes are estimates."""
+
+    moved_bytes: int | None  # with parity; null until the first measurement
+    left_bytes: int | None
+    seconds_left: float | None  # at the rate of the last ten minutes; null if there is none
+    waits_because: str  # empty unless the moves stand still
+
+
 class ClusterStatus(AdminResponse, frozen=True):
     """The health of the cluster, as seen by the node that answers."""
 
@@ -96,6 +105,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     fork: ForkState | None = None  # null unless the store began as a copy of another one
     queues: QueueReport | None = None  # null if they cannot be measured now
     tiers: Sequence[TierScrub] | None = ()  # null if they cannot be read now
+    moves: MoveInfo | None = None  # null if there are none
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

@@ -8,6 +8,7 @@ from cluster.admin.api.layout_plan import LayoutPlan, PlanLayout
 from cluster.admin.known_drives import find_known_drive, known_drives
 from cluster.admin.layout_plan import plan_layout
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.healing.rebalance.progress import is_moving
 from cluster.layout.document import DriveRef, Layout, Position
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import NodeNames, node_names
@@ -55,7 +56,7 @@ def _describe_set(layout: Layout, set_id: int, names: NodeNames) -> api.SetInfo:
             )
             for ref, some in held.items()
         ],
-        moves=sum(one.learner is not None or not one.is_settled for one in positions),
+        moves=sum(map(is_moving, positions)),
     )
 
 

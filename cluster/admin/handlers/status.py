@@ -13,6 +13,7 @@ from cluster.admin.handlers.healing import describe_background, find_unreadable,
 from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
 from cluster.admin.known_drives import describe_drives
+from cluster.admin.moves import describe_moves, read_move_progress
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
@@ -20,6 +21,7 @@ from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
 from cluster.drives.shared_space import divide_shared_space
+from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import Code, Layout, Partition
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import data_shards
@@ -55,7 +57,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     remaining = remaining_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
-    unreadable, queues, tiers = await _read_registers(node, statuses, remaining)
+    unreadable, queues, tiers, moves = await _read_registers(node, statuses, remaining)
     return api.ClusterStatus(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
@@ -75,10 +77,11 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         catching_up=catching_up,
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
         background=describe_background(node.core.background.switch.settings),
-        warnings=list_warnings(node, statuses, sets, queues, tiers or ()),
+        warnings=list_warnings(node, statuses, sets, queues, tiers or (), moves),
         fork=describe_fork(layout),
         queues=queues,
         tiers=tiers,
+        moves=describe_moves(node.core, moves),
     )
 
 
@@ -93,9 +96,10 @@ def _find_receiving(layout: Layout) -> set[DriveId]:
 
 async def _read_registers(
     node: Node, statuses: Sequence[DriveStatus], remaining: RemainingTolerance
-) -> tuple[api.UnreadableCount, api.QueueReport | None, list[TierScrub] | None]:
+) -> tuple[api.UnreadableCount, api.QueueReport | None, list[TierScrub] | None, MoveProgress]:
     """Finds the parts of the status that need a quorum. They run concurrently, and each has its own time limit."""
     unreadable, queues, tiers = api.UnreadableCount(0, may_be_more=True), None, None
+    moves = MoveProgress()
 
     async def count_unreadable() -> None:
         nonlocal unreadable
@@ -109,8 +113,12 @@ async def _read_registers(
         nonlocal tiers
         tiers = await describe_tier_scrubs(node.core)
 
-    await run_together(count_unreadable, measure_queues, read_tiers)
-    return unreadable, queues, tiers
+    async def read_moves() -> None:
+        nonlocal moves
+        moves = await read_move_progress(node.core)
+
+    await run_together(count_unreadable, measure_queues, read_tiers, read_moves)
+    return unreadable, queues, tiers, moves
 
 
 async def _count_unreadable(node: Node, remaining: RemainingTolerance) -> api.UnreadableCount:

@@ -214,10 +214,13 @@ class SqlIndex(ABC, Generic[_Db]):
         sql = "SELECT row FROM upload WHERE row >= ? AND row < ? ORDER BY row LIMIT ?"
         return [RowKey(row) for (row,) in self._db.execute(sql, (start, stop, limit))]
 
-    def bytes_by_tag(self) -> dict[int, int]:
+    def sizes_by_tag(self) -> dict[int, tuple[int, int]]:
         """See IndexReads."""
-        sql = "SELECT substr(bucket, 17), sum(quota_bytes - tiered_bytes) FROM usage GROUP BY 1"
-        return {int(tag or 0) << TAG_SHIFT: int(size) for tag, size in self._db.execute(sql)}
+        rows = self._db.execute(
+            "SELECT substr(bucket, 17), sum(quota_bytes - tiered_bytes), "
+            "sum(versions + delete_markers + uploads) FROM usage GROUP BY 1"
+        )
+        return {int(tag or 0) << TAG_SHIFT: (int(size), int(count)) for tag, size, count in rows}
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
         """See IndexReads."""

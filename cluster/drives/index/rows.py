@@ -210,8 +210,11 @@ class IndexReads(Protocol):
         """Returns the sum of the counts of each bucket's rows with these tags, in order. It does not read the rows."""
         ...
 
-    def bytes_by_tag(self) -> dict[int, int]:
-        """Returns the bytes that count towards quotas and are not on a tier, for each tag. It reads all totals."""
+    def sizes_by_tag(self) -> dict[int, tuple[int, int]]:
+        """Returns for each tag the bytes that count towards quotas and are not on a tier, and the number of versions.
+
+        Delete markers and uploads count as versions. It reads all totals.
+        """
         ...
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:

@@ -20,6 +20,7 @@ from cluster.drives.index.row_cache import Row
 from cluster.drives.index.rows import ROWS_PASSED, HeadRow, IndexReads, unpack_bodies
 from cluster.drives.rows.deleted_buckets import DeletedBuckets
 from cluster.drives.rows.register_rows import RegisterRows
+from cluster.drives.rows.scan_cursors import ScanCursors
 from cluster.layout.document import set_of
 from cluster.register.acceptor import CORRUPT, REBUILDING, Acceptor, MarkChosen, WriteRow
 from cluster.register.anti_entropy import (
@@ -53,6 +54,7 @@ from cluster.register.records import BOTTOM, BodyId
 _PURGED_BUDGET = 16 << 20  # bytes for tracking purged rows; older purges share one batch number
 _PURGE_BYTES = 200  # memory per tracked row, without its key
 _ROWS_AT_A_TIME = 64
+_UNDECIDED_SCAN = "undecided"
 _SEARCHED_ROWS = 4096  # for undecided rows at a time; about 1 MiB of the index
 
 
@@ -84,7 +86,6 @@ class RowComparison:
         self._commits, self._reads = commits, reads
         self._pages = IndexPages(acceptor.control, reads)
         self._searched_for: int | None = None  # `undecided.left_out` when the last search began
-        self._next_row = FIRST_ROW  # cursor of the search for undecided rows
         self._purged: OrderedDict[RowKey, int] = OrderedDict()  # row -> batch that purged it
         self._purged_bytes = 0
         self._last_other_purge = commits.durable  # no row outside `_purged` was deleted later
@@ -144,15 +145,18 @@ class RowComparison:
             self._acceptor.fenced.hlc, sorted(holdings.stale), holdings.has_old_tags
         )
 
-        def on_read(by_tag: dict[int, int] | None, error: str) -> None:
-            sizes = Counter[int]()
-            for tag, size in (by_tag or {}).items():
+        def on_read(by_tag: dict[int, tuple[int, int]] | None, error: str) -> None:
+            sizes, versions = Counter[int](), 0
+            for tag, (size, count) in (by_tag or {}).items():
                 sizes[holdings.set_of(tag)] += size
-            sized = replace(report, sets=list(sizes), set_bytes=list(sizes.values()))
+                versions += count
+            sized = replace(
+                report, sets=list(sizes), set_bytes=list(sizes.values()), versions=versions
+            )
             reply(Failed(error) if error else sized)
 
         if request.sizes:
-            self._reads.submit(lambda index: index.bytes_by_tag(), on_read)
+            self._reads.submit(lambda index: index.sizes_by_tag(), on_read)
         else:
             reply(report)
 
@@ -184,12 +188,14 @@ class RowComparison:
                 found.append(item)
         return found
 
-    async def find_undecided(self) -> None:
+    async def find_undecided(self, cursors: ScanCursors) -> None:
         """Searches the next page of stored rows for rows that are not marked as chosen. Raises DriveError.
 
-        A full pass runs after the drive is opened, and again whenever the in-memory list has overflowed.
+        A full pass runs after the drive is opened, and again whenever the in-memory list has overflowed. A pass that a
+        restart has interrupted is finished first.
         """
-        start, left_out = self._next_row, self._rows.undecided.left_out
+        start = await cursors.load(_UNDECIDED_SCAN) or FIRST_ROW
+        left_out = self._rows.undecided.left_out
         if start == FIRST_ROW:
             if self._searched_for == left_out:
                 return
@@ -199,7 +205,7 @@ class RowComparison:
             self._searched_for = left_out
         for row in rows:
             self._note_undecided(row, flags.get(row.row, 0))
-        self._next_row = following or FIRST_ROW
+        cursors.note(_UNDECIDED_SCAN, following)
 
     def _note_undecided(self, stored: RowAt, flags: int) -> None:
         """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""

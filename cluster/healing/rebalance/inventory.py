@@ -1,6 +1,6 @@
 """Measures the drives of the cluster, for the planner and for the moves that it has planned."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
 from cluster.base.supervision import run_together
-from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveStatus, DriveUsage
+from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveState, DriveStatus, DriveUsage
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.shared_space import divide_shared_space
 from cluster.layout.document import DriveEntry, DriveRef, Layout, Partition
@@ -22,6 +22,7 @@ from cluster.topology.changes.positions import find_positions
 
 _STATUS_SECONDS = 5.0
 _DEFAULT_CAPACITY = 1 << 40  # if no drive reports a size, as those in a database do not
+_VERSION_BYTES = 6 << 10  # for a row, and for inline data or the rounding of a shard file to blocks
 _RESIZED = 0.05  # a smaller change of a drive's size is ignored
 
 
@@ -31,29 +32,45 @@ class Inventory:
 
     layout: Layout
     refs: Sequence[DriveRef]  # all that were asked
-    usage: Mapping[DriveId, DriveUsage]
+    statuses: Mapping[DriveId, DriveStatus]
     reports: Mapping[DriveId, HoldingsReport]
 
-    def stored_bytes(self, drive: DriveId) -> int:
-        """Returns about how much a drive stores, and rather too much.
+    @cached_property
+    def usage(self) -> Mapping[DriveId, DriveUsage]:
+        """The space of the drives that know it."""
+        return {key: one.usage for key, one in self.statuses.items() if one.usage is not None}
 
-        Its file system may hold other data too, and its objects need less than their size if they are erasure-coded.
+    def state_of(self, drive: DriveId) -> DriveState:
+        """Returns the state of a drive, which is MISSING if it has not responded."""
+        return self.statuses[drive].state if drive in self.statuses else DriveState.MISSING
+
+    def stored_bytes(self, drive: DriveId) -> int:
+        """Returns about how much a drive stores.
+
+        Its file system may hold other data too, so that is limited by what the totals of its rows can explain.
         """
         usage, report = self.usage.get(drive), self.reports.get(drive)
         bounds = [usage.total - usage.free] if usage is not None and usage.total else []
-        return min(bounds + ([sum(report.set_bytes)] if report is not None else []), default=0)
+        if report is not None:
+            sizes = zip(report.sets, report.set_bytes, strict=True)
+            known = ((key, size) for key, size in sizes if key in self.layout.by_set)
+            shards = sum(size // self.layout.code_of(key).k for key, size in known)
+            bounds.append(shards + report.versions * _VERSION_BYTES)
+        return min(bounds, default=0)
 
     def position_bytes(self, partition: Partition) -> int:
         """Returns about how much one position of a partition stores."""
-        sizes = [0.0]
-        for position in partition.positions:
-            places = (
-                self.layout.partition(one.partition)
-                for one in find_positions(self.layout, position.drive)
-            )
-            share = sum(self._weight(one) for one in places)
-            sizes.append(self.stored_bytes(position.drive) * self._weight(partition) / share)
-        return round(max(sizes))
+        density = max(self._densities[position.drive] for position in partition.positions)
+        return round(density * self._weight(partition))
+
+    @cached_property
+    def _densities(self) -> Mapping[DriveId, float]:
+        """For each drive with positions, the bytes that it stores for each unit of their weights."""
+        weights = defaultdict[DriveId, float](float)
+        for drive in {one.drive for part in self.layout.partitions for one in part.positions}:
+            for target in find_positions(self.layout, drive):
+                weights[drive] += self._weight(self.layout.partition(target.partition))
+        return {drive: self.stored_bytes(drive) / weight for drive, weight in weights.items()}
 
     def _weight(self, partition: Partition) -> float:
         size = self.set_bytes.get(partition.set_id, 0) + 1
@@ -120,8 +137,8 @@ async def take_inventory(
 
     await run_together(*(partial(measure, drive) for drive in answering))
     reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
-    usage = {one.drive: one.usage for one in divide_shared_space(statuses) if one.usage is not None}
-    return Inventory(layout, list(refs), usage, reports)
+    divided = {one.drive: one for one in divide_shared_space(statuses)}
+    return Inventory(layout, list(refs), divided, reports)
 
 
 async def ask_holdings(

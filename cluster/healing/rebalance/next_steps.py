@@ -30,9 +30,8 @@ from cluster.topology.changes.system_set import (
     list_system_drives,
 )
 
-_MARGIN = (
-    0.02  # the fraction of its size that a drive must have left after a wave, beyond its reserve
-)
+# The fraction of its size that a drive must have left after a wave, beyond its reserve.
+_MARGIN = 0.02
 
 
 def plan_endings(

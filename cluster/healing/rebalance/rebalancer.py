@@ -91,21 +91,34 @@ class Rebalancer:
         while True:
             layout = self._agreement.current
             if layout.feature_level >= SECOND_LEVEL:
-                with suppress(
-                    ClusterError
-                ):  # no quorum, or another change: the next check tries again
+                # Without a quorum, or after another change, the next check tries again.
+                with suppress(ClusterError):
                     await self._step(layout)
             with trio.move_on_after(_CHECK_SECONDS):
                 if self._agreement.current is layout:
                     await self._agreement.wait_changed()
-            await trio.sleep(
-                _CHECK_SECONDS / 10
-            )  # requests that an epoch has interrupted can finish
+            # The requests that an epoch has interrupted can finish meanwhile.
+            await trio.sleep(_CHECK_SECONDS / 10)
 
     @property
-    def refusal(self) -> RebuildRefused | None:
-        """Why overdue drives are not being rebuilt. Only the node that acts knows it."""
-        return self._refusal
+    def is_acting(self) -> bool:
+        """Whether the feature level allows moves, and this node is the first that is reachable."""
+        layout = self._agreement.current
+        first = next((node for node in layout.members if self._is_routable(node)), self._me)
+        return layout.feature_level >= SECOND_LEVEL and first == self._me
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether background work is paused, or its settings are not known yet."""
+        return self._switch.settings is None or self._switch.settings.is_paused
+
+    @property
+    def refusal(self) -> str:
+        """Why overdue drives are not being rebuilt, or an empty string. Only the node that acts knows it."""
+        if self._refusal is None:
+            return ""
+        ids = ", ".join(drive.hex()[:8] for drive in self._refusal.drives)
+        return f"the data of these drives cannot be rebuilt on the others: {ids}. {self._refusal.reason}"
 
     def known_drives(self) -> list[DriveRef]:
         """Returns the drives of the layout, followed by those that nodes have reported and it does not list yet."""
@@ -128,7 +141,7 @@ class Rebalancer:
         states = {ref.drive: self._drives.drive(ref).state for ref in self.known_drives()}
         down = {drive for drive, state in states.items() if state not in ANSWERING}
         absences = self._absences.update(layout, down, trio.current_time())
-        if next((node for node in layout.members if self._is_routable(node)), self._me) != self._me:
+        if not self.is_acting:
             self._planned_for = self._refusal = None
             return
         dead = find_dead(layout, absences, self._drives.find_dropped())
@@ -194,7 +207,7 @@ class Rebalancer:
             one.node for one in layout.nodes if one.in_maintenance or self._in_maintenance(one.node)
         ]
         overdue = tuple(find_overdue(layout, absences, absent, spared, self._settings))
-        if not overdue or self._is_paused:
+        if not overdue or self.is_paused:
             self._refusal = None
             return
         is_known = self._refusal is not None and self._refusal.drives == overdue
@@ -218,10 +231,6 @@ class Rebalancer:
                 self._refusal = refusal
                 self._runtime.emit(refusal)
         self._refused_at, self._refused_with = trio.current_time(), layout.drives
-
-    @property
-    def _is_paused(self) -> bool:
-        return self._switch.settings is None or self._switch.settings.is_paused
 
     # -- moves
 
@@ -275,7 +284,7 @@ class Rebalancer:
             with suppress(ConfigError):
                 await self._agreement.propose(self._table, change)
                 return
-        if not self._is_paused and (movable := find_movable(layout, states)):
+        if not self.is_paused and (movable := find_movable(layout, states)):
             inventory = await self.take_inventory()
             if inventory.layout is layout:
                 await self._take_steps(plan_wave(inventory, movable))

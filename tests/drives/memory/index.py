@@ -266,13 +266,15 @@ class MemoryIndex:
         ]
         return [add_counts(one for row, one in rows if bucket_of(row) == b) for b in buckets]
 
-    def bytes_by_tag(self) -> dict[int, int]:
+    def sizes_by_tag(self) -> dict[int, tuple[int, int]]:
         """See IndexReads."""
-        found = Counter[int]()
+        sizes, versions = Counter[int](), Counter[int]()
         for row, one in self._counts.items():
             if one != NO_COUNTS:
-                found[self.rows[row].flags & ~255] += one.quota_bytes - one.tiered_bytes
-        return dict(found)
+                tag = self.rows[row].flags & ~255
+                sizes[tag] += one.quota_bytes - one.tiered_bytes
+                versions[tag] += one.versions + one.delete_markers + one.uploads
+        return {tag: (size, versions[tag]) for tag, size in sizes.items()}
 
     def shards_after(self, after: DataId, limit: int) -> list[ShardRow]:
         """See IndexReads."""

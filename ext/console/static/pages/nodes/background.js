@@ -2,7 +2,7 @@
 
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { formatCount, formatDuration, formatPercent, plural } from "../../lib/format.js";
+import { formatBytes, formatCount, formatDuration, formatPercent, plural } from "../../lib/format.js";
 import { hasFailed, lostCopies } from "../../lib/health.js";
 import { may } from "../../lib/session.js";
 import { button } from "../../ui/button.js";
@@ -51,7 +51,24 @@ export function repairCard({ status, drives }) {
     },
     unreadableBanner(status),
     lostCopiesBanner(lostCopies(status)),
-    working.length ? working.map(progress) : emptyState(idle),
+    status.moves && moveProgress(status.moves),
+    working.length || status.moves ? working.map(progress) : emptyState(idle),
+  );
+}
+
+function moveProgress({ moved_bytes: moved, left_bytes: left, seconds_left, waits_because }) {
+  const total = moved + left;
+  const fraction = moved === null ? null : moved / Math.max(1, total);
+  const end = seconds_left === null ? "" : `, done in about ${formatDuration(seconds_left)}`;
+  const text =
+    fraction === null
+      ? "Not measured yet"
+      : `${formatPercent(fraction)} of about ${formatBytes(total)}${end}`;
+  return h(
+    "div.progress",
+    h("strong", "Moving data"),
+    meter(fraction, { label: "Moving data", role: "progressbar" }),
+    h("p.hint", waits_because ? `${text}. It waits, because ${waits_because}.` : text),
   );
 }
 

@@ -11,7 +11,7 @@ const MOST_EVENTS = 500;
 const LONGEST_NAME = 16; // characters that fit on a tile
 
 /**
- * Resolves to the `status`, and the `drives` including all spares.
+ * Resolves to the `status`, and the `drives` including the unused ones.
  * Each drive also has a short `name`, its `vitals`, and its recent `errors`, the newest first. The
  * last two are null if they are unknown.
  */

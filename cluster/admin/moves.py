@@ -1,0 +1,42 @@
+"""Describes the moves that are in progress, for the status of the cluster."""
+
+from contextlib import suppress
+
+import trio
+
+from cluster.admin.api.status import MoveInfo
+from cluster.base.errors import ClusterError
+from cluster.healing.rebalance.progress import MoveProgress, has_moves, progress_document
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.node.core import Core
+
+_READ_SECONDS = 3.0
+OBSTACLES = {
+    "": "",
+    "drives": "a drive that it needs is out of service or full",
+    "space": "the drives that are to receive it lack free space: delete objects, or add a drive",
+}
+
+
+async def read_move_progress(core: Core) -> MoveProgress:
+    """Returns the last measurement, or an empty one if none can be read within three seconds."""
+    if core.layout.feature_level >= SECOND_LEVEL:
+        with suppress(ClusterError), trio.move_on_after(_READ_SECONDS):
+            return await progress_document(core.table).read()
+    return MoveProgress()
+
+
+def describe_moves(core: Core, progress: MoveProgress) -> MoveInfo | None:
+    """Returns None if no data is moving or being rebuilt on other drives."""
+    if core.layout.feature_level < SECOND_LEVEL or not has_moves(core.layout):
+        return None
+    if not progress.since:
+        return MoveInfo(moved_bytes=None, left_bytes=None, seconds_left=None, waits_because="")
+    settings, rate = core.background.switch.settings, progress.bytes_per_second
+    is_paused = settings is not None and settings.is_paused
+    return MoveInfo(
+        moved_bytes=progress.moved_bytes,
+        left_bytes=progress.left_bytes,
+        seconds_left=progress.left_bytes / rate if rate and not is_paused else None,
+        waits_because="background work is paused" if is_paused else OBSTACLES[progress.obstacle],
+    )

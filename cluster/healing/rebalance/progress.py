@@ -1,0 +1,156 @@
+"""Measures how far the moves of the layout have come, and publishes that in a system document for all nodes.
+
+The figures are estimates. A position counts as moved in proportion to how far the repair queue of its new drive has
+shrunk. That queue fills while the drive copies the rows, so this first phase shows no progress.
+"""
+
+from collections import deque
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Literal, TypeAlias
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.healing.rebalance.next_steps import find_movable, plan_wave
+from cluster.healing.rebalance.rebalancer import Rebalancer
+from cluster.layout.document import Layout, Position
+from cluster.metadata.document import Document
+from cluster.metadata.table import Table
+
+_PERIOD_SECONDS = 5.0
+_RATE_SAMPLES = 120  # the rate is that of the last ten minutes
+_RATE_SECONDS = 10.0  # no rate is given for a shorter time
+
+# Why no position is moving although some should. It is empty if they are moving, or are about to.
+Obstacle: TypeAlias = Literal["", "drives", "space"]
+
+
+class MoveProgress(msgspec.Struct, frozen=True, array_like=True):
+    """The document `moves` (docs/formats/background-work.md). Sizes are those of shards, and so include parity."""
+
+    since: int = 0  # the epoch in which the present moves were first seen; 0 if there are none
+    moved_bytes: int = 0
+    left_bytes: int = 0
+    bytes_per_second: int = 0  # 0 if it is not known
+    obstacle: Obstacle = ""
+    longest_queues: Mapping[DriveId, int] = {}  # of each drive that is receiving shards
+    refusal: str = ""  # why drives that have long been out of service are not rebuilt
+
+
+_decoder = msgspec.msgpack.Decoder(MoveProgress)
+
+
+def progress_document(table: Table) -> Document[MoveProgress]:
+    """Returns the document with the last measurement. It exists from feature level 2 on."""
+    return Document(table, b"moves", _decoder, MoveProgress())
+
+
+def is_moving(position: Position) -> bool:
+    """Returns whether a position is about to get a new drive, or its new drive lacks some of its data."""
+    return position.learner is not None or not position.is_settled
+
+
+def has_moves(layout: Layout) -> bool:
+    """Returns whether any position is moving."""
+    return any(is_moving(one) for partition in layout.partitions for one in partition.positions)
+
+
+def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
+    """Returns the progress, without a rate and a refusal. `before` is the last measurement. Pure."""
+    layout, statuses = inventory.layout, inventory.statuses
+    since = before.since or layout.epoch
+    positions = [position for one in layout.partitions for position in one.positions]
+    queues = {
+        one.drive: status.missing_shards
+        for one in positions
+        if not one.data_complete and (status := statuses.get(one.drive)) and status.missing_shards
+    }
+    longest = {
+        one.drive: max(queues.get(one.drive, 0), before.longest_queues.get(one.drive, 0))
+        for one in positions
+        if not one.data_complete
+    }
+
+    def find_done(position: Position) -> float:
+        if position.data_complete:
+            return float(position.since >= since)
+        drive = position.drive
+        is_known = position.voting and longest[drive] and drive in inventory.reports
+        return 1 - queues.get(drive, 0) / longest[drive] if is_known else 0.0
+
+    moved = left = 0.0
+    for partition in layout.partitions:
+        size = inventory.position_bytes(partition)
+        for position in partition.positions:
+            done = find_done(position)
+            moved += size * done
+            left += size * (
+                (position.learner is not None) + (not position.data_complete) * (1 - done)
+            )
+    obstacle = _find_obstacle(inventory, positions)
+    return MoveProgress(since, round(moved), round(left), 0, obstacle, longest)
+
+
+def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obstacle:
+    receivers = {
+        (one.learner if one.handover == "copying" and one.learner else one).drive
+        for one in positions
+        if not one.is_settled
+    }
+    if receivers:
+        return "drives" if receivers.isdisjoint(inventory.reports) else ""
+    states = {ref.drive: inventory.state_of(ref.drive) for ref in inventory.refs}
+    if not (movable := find_movable(inventory.layout, states)):
+        return "drives"
+    is_cleaning = any(one.stale or one.has_old_tags for one in inventory.reports.values())
+    is_tied = inventory.layout.system_set in {target.partition for target in movable}
+    return "" if is_cleaning or is_tied or plan_wave(inventory, movable) else "space"
+
+
+class MoveRecorder:
+    """Keeps the document up to date while `run` is running and this node's rebalancer is the one that acts."""
+
+    def __init__(self, rebalancer: Rebalancer, table: Table, runtime: Runtime) -> None:
+        self._rebalancer, self._table, self._runtime = rebalancer, table, runtime
+        self._document = progress_document(table)
+        self._last: MoveProgress | None = None  # None until this node has read it
+        self._samples = deque[tuple[float, int]](maxlen=_RATE_SAMPLES)  # times and bytes moved
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await trio.sleep(_PERIOD_SECONDS)
+            if not self._rebalancer.is_acting:
+                self._last = None
+                self._samples.clear()
+                continue
+            with suppress(ClusterError):  # no quorum: the next round tries again
+                await self._record()
+
+    async def _record(self) -> None:
+        last = self._last = self._last or await self._document.read()
+        now = MoveProgress()
+        if has_moves(self._table.layout()):
+            inventory = await self._rebalancer.take_inventory()
+            if inventory.layout is not self._table.layout():
+                return  # the drives have refused to report under the old epoch
+            now = await self._runtime.offload(partial(measure_moves, last, inventory))
+        now = replace(now, bytes_per_second=self._note_rate(now), refusal=self._rebalancer.refusal)
+        if now != last:
+            self._last = await self._document.update(lambda _: now)
+
+    def _note_rate(self, progress: MoveProgress) -> int:
+        if not progress.since or progress.obstacle or self._rebalancer.is_paused:
+            self._samples.clear()
+            return 0
+        self._samples.append((trio.current_time(), progress.moved_bytes))
+        (first_time, first_bytes), (time, moved) = self._samples[0], self._samples[-1]
+        seconds = time - first_time
+        return max(0, round((moved - first_bytes) / seconds)) if seconds >= _RATE_SECONDS else 0

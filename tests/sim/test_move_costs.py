@@ -1,0 +1,121 @@
+"""What a store with many drives asks of each of them, and what it says about a move while that goes on."""
+
+from collections import Counter
+from functools import partial
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from cluster.admin.moves import describe_moves, read_move_progress
+from cluster.healing.rebalance.progress import has_moves
+from cluster.register.anti_entropy import Sync, SyncPage
+from cluster.register.messages import Scan
+from tests.sim.content import put_request
+from tests.sim.run import simulate
+from tests.sim.spread import Plan, in_a_spread
+
+pytestmark = pytest.mark.sim
+
+
+def overhear(world, note):
+    """Calls `note` with the drive, the request and the reply of every exchange."""
+
+    def submit(drive, inner, request, reply):
+        inner(request, lambda answer: (note(drive.drive_id, request, answer), reply(answer))[1])
+
+    for drive in (drive for drives in world.bare for drive in drives):
+        drive.submit = partial(submit, drive, drive.submit)
+
+
+async def keep_collecting(world):
+    while True:
+        await trio.sleep(1)
+        for drive in world.bare[0]:
+            await drive.collect()
+
+
+async def fill(world, count, size):
+    world.nursery.start_soon(keep_collecting, world)
+    store = world.lives[1].store
+    bucket = await store.create_bucket("sim", "root", b"")
+    for number in range(count):
+        await store.put(bucket, b"%03d" % number, put_request((number, size), world.rng))
+    return bucket
+
+
+async def wait_until(is_so):
+    with trio.fail_after(60):
+        while not is_so():  # noqa: ASYNC110 - a simulator may poll
+            await trio.sleep(0.1)
+
+
+def test_a_page_of_a_listing_asks_each_of_24_drives_at_most_once():
+    async def work(world):
+        bucket, asked, keys = await fill(world, 60, 10), Counter(), []
+        assert len(world.layout.partitions) >= 4
+        overhear(world, lambda drive, request, _: asked.update([drive] * isinstance(request, Scan)))
+        await trio.sleep(2)
+        while len(keys) < 60:
+            asked.clear()
+            start = keys[-1] + b"\0" if keys else b""
+            page = await world.lives[2].store.list(
+                bucket, prefix=b"", delimiter=b"", start=start, limit=20
+            )
+            keys += [one.key for one in page.entries]
+            assert set(asked.values()) == {1}
+        assert keys == [b"%03d" % number for number in range(60)]
+
+    simulate(in_a_spread(Plan(sets=4, first_drives=24), work, 1), seed=1)
+
+
+def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
+    async def work(world):
+        core, passes, moved = world.lives[1].core, Counter(), Counter()
+        await core.background.change(partial(replace, is_paused=True))
+        await fill(world, 60, 10)
+
+        def note(drive, request, reply):
+            if isinstance(request, Sync) and isinstance(reply, SyncPage) and request.set_id == 0:
+                passes[drive] += reply.next is None
+                moved[drive] = len(request.partitions)
+
+        overhear(world, note)
+        await wait_until(lambda: has_moves(core.layout))
+        await core.background.change(partial(replace, is_paused=False))
+        await wait_until(lambda: not has_moves(core.layout))
+        assert max(moved.values()) > 1
+        assert set(passes.values()) == {1}
+
+    plan = Plan(nodes=1, sets=2, first_drives=6, new_drives=1, grow_after_seconds=1)
+    simulate(in_a_spread(plan, work, 1), seed=1)
+
+
+def test_every_node_tells_the_progress_and_the_end_of_a_move():
+    async def work(world):
+        core, seen = world.lives[3].core, []
+
+        async def look():
+            return describe_moves(core, await read_move_progress(core))
+
+        await core.background.change(partial(replace, is_paused=True))
+        await fill(world, 40, 400_000)
+        await wait_until(lambda: has_moves(core.layout))
+        await trio.sleep(12)
+        paused = await look()
+        assert (paused.moved_bytes, paused.seconds_left) == (0, None)
+        assert paused.waits_because == "background work is paused"
+        assert paused.left_bytes == pytest.approx(40 * 100_000 * 6 / 3, rel=0.15)
+        await core.background.change(partial(replace, is_paused=False, mib_per_second=0.05))
+        with trio.fail_after(150):
+            while (moves := await look()) is not None:
+                seen.append((trio.current_time(), moves))
+                await trio.sleep(5)
+        done = [moves.moved_bytes for _, moves in seen]
+        assert done == sorted(done)
+        assert len(set(done)) > 5
+        time, halfway = next(one for one in seen if one[1].moved_bytes > one[1].left_bytes)
+        assert halfway.seconds_left == pytest.approx(trio.current_time() - time, rel=0.5)
+
+    plan = Plan(sets=2, first_drives=6, new_drives=3, grow_after_seconds=1)
+    simulate(in_a_spread(plan, work, 1), seed=1)
