@@ -17,7 +17,7 @@ from cluster.node.running import Node
 from cluster.state.locations import is_url, parse_location
 from cluster.topology.changes.positions import PositionRef
 
-# A drive without a position is a spare ("free"), is about to get a position, or is handing its position over.
+# A drive without a position is unused ("free"), is about to get a position, or is handing its position over.
 Role: TypeAlias = Literal["placed", "free", "coming", "leaving"]
 _SHORTEST_ID = 4  # hexadecimal digits by which a drive may be named
 
@@ -72,7 +72,7 @@ async def known_drives(node: Node) -> list[KnownDrive]:
     async with trio.open_nursery() as nursery:
         for ref in find_others() - listed:
             nursery.start_soon(ask, ref)
-    # Meanwhile, a peer may have reported that it has removed a drive, or a spare may have got a position.
+    # Meanwhile, a peer may have reported that it has removed a drive, or a new one may have got a position.
     listed |= find_others()
     listed |= {ref for ref in node.layout.all_drives() if ref.drive not in in_layout}
     return _assign_roles(layout, {ref: statuses[ref] for ref in statuses if ref in listed})
@@ -171,7 +171,7 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
             one.node_name for one in drives if "/" not in one.status.path and one.ref.node != me
         }
         if silent:
-            hint += "; the paths and spare drives of nodes that do not answer are unknown: "
+            hint += "; the paths and unused drives of nodes that do not answer are unknown: "
             hint += ", ".join(sorted(silent))
         raise NotFoundError("drive", f"{name} ({hint})")
     if len(matches) > 1:

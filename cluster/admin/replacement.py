@@ -37,12 +37,12 @@ _ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that has yet to be form
 
 
 class Replacement(msgspec.Struct, frozen=True, kw_only=True):
-    """A replacement that is possible now. Either `directory` or `spare` becomes the new drive."""
+    """A replacement that is possible now. Either `directory` or `unused` becomes the new drive."""
 
     old: KnownDrive
     position: PositionRef
     directory: Path | None  # on this node
-    spare: KnownDrive | None
+    unused: KnownDrive | None
     change: Callable[[Layout, DriveRef], Layout]
     tolerates: int  # further losses of drives until the rebuild ends; -1: the set accepts no writes
     tolerates_then: int
@@ -81,7 +81,7 @@ async def plan_replacement(
             f"drive {learner.drive.hex()[:8]} is about to take over from {failed.name}; to use another drive, name it"
         )
     candidates = [one for one in drives if one.ref.drive.hex() not in reserved]
-    directory, spare = await _choose_new(node, candidates, failed, new)
+    directory, unused = await _choose_new(node, candidates, failed, new)
     change = partial(
         _assign_position,
         at=at,
@@ -89,7 +89,7 @@ async def plan_replacement(
         force=force,
         accept_data_loss=accept_data_loss,
     )
-    ref = spare.ref if spare is not None else DriveRef(_ANY_DRIVE, node.core.me)
+    ref = unused.ref if unused is not None else DriveRef(_ANY_DRIVE, node.core.me)
     changed = change(node.layout, ref)
     renews_index = False
     if directory is not None:
@@ -108,7 +108,7 @@ async def plan_replacement(
             "and then use --accept-data-loss"
         )
     return Replacement(
-        old=failed, position=at, directory=directory, spare=spare, change=change,
+        old=failed, position=at, directory=directory, unused=unused, change=change,
         renews_index=renews_index, tolerates=tolerates,
         tolerates_then=set_tolerates(node.layout, at.set_id, down - {failed.ref.drive}).drives,
     )  # fmt: skip
@@ -138,18 +138,18 @@ def _assign_position(
 async def _choose_new(
     node: Node, drives: Sequence[KnownDrive], failed: KnownDrive, new: str
 ) -> tuple[Path | None, KnownDrive | None]:
-    """Chooses a directory of this node, or a spare drive. Raises ConfigError, NotFoundError."""
-    me, spares = node.core.me, [one for one in drives if one.role == "free"]
+    """Chooses a directory of this node, or an unused drive. Raises ConfigError, NotFoundError."""
+    me, candidates = node.core.me, [one for one in drives if one.role == "free"]
     if new and not new.startswith("/"):
-        spare = find_known_drive(spares, new, me)
-        await _check_unused(node, spare)
-        return None, spare
+        unused = find_known_drive(candidates, new, me)
+        await _check_unused(node, unused)
+        return None, unused
     why = f"its node {failed.node_name} " + (
         "has no path for it" if failed.ref.node == me else "is down"
     )
     if new or (failed.ref.node == me and failed.status.path.startswith("/")):
         directory = Path(new or failed.status.path)
-        for one in spares:
+        for one in candidates:
             if one.ref.node == me and one.status.path == str(directory):
                 await _check_unused(node, one)
                 return None, one
@@ -166,12 +166,12 @@ async def _choose_new(
     )
 
 
-async def _check_unused(node: Node, spare: KnownDrive) -> None:
+async def _check_unused(node: Node, unused: KnownDrive) -> None:
     """Refuses a drive that has old rows, because these would bring deleted data back."""
-    candidates = {spare.ref.node: [spare.ref.drive]}
-    if not (await node.core.healing.growth.choose_fresh(candidates)).get(spare.ref.node):
+    candidates = {unused.ref.node: [unused.ref.drive]}
+    if not (await node.core.healing.growth.choose_fresh(candidates)).get(unused.ref.node):
         raise ConfigError(
-            f"{spare.name} does not answer, or has held data before: empty its directory, and add it again"
+            f"{unused.name} does not answer, or has held data before: empty its directory, and add it again"
         )
 
 
@@ -190,10 +190,10 @@ async def _check_size(
 async def start_replacement(node: Node, planned: Replacement) -> DriveRef:
     """Gives the position of the failed drive to the new one, and returns the new drive. Raises ClusterError.
 
-    If the layout cannot be changed now, the new drive remains as a spare, and the operation can be repeated.
+    If the layout cannot be changed now, the new drive remains in its node, and the operation can be repeated.
     """
-    if planned.spare is not None:
-        new = planned.spare.ref
+    if planned.unused is not None:
+        new = planned.unused.ref
     else:
         assert planned.directory is not None
         added = await node.node_drives.add(planned.directory, planned.old.ref.drive)

@@ -72,7 +72,7 @@ class NodeDrives:
         return await self._runtime.offload(measure)
 
     async def add(self, path: Path, replacing: DriveId | None = None) -> DriveId:
-        """Formats a directory as a free drive, and opens it. Raises ConfigError."""
+        """Formats a directory as a new drive, and opens it. Raises ConfigError."""
         is_reused = await self.check_directory(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
         await self._record(adding=path)

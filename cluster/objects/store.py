@@ -52,7 +52,7 @@ from cluster.objects.write.attributes import (
 )
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
-from cluster.objects.write.set_choice import SetChoice
+from cluster.objects.write.target_choice import TargetChoice
 from cluster.objects.write_counts import WriteCounters, WriteCounts
 from cluster.register.changes import NO_CAUSE, Cause, Resubscribe
 from cluster.register.counts import Counts
@@ -98,7 +98,7 @@ class ObjectStore:
             if members.electorate.cannot_accept(members.unable()):
                 raise UnavailableError("too few drives are available for a write quorum")
         members_of(partition).require_free_space()
-        SetChoice(self.context, partition).first()
+        TargetChoice(self.context, partition).first()
 
     def drop_caches(self) -> None:
         """Frees the cached records and the unused buffers."""

@@ -87,7 +87,7 @@ groups:
           summary: >-
             Drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} has left service repeatedly.
           description: >-
-            Check the disk and its cable. `storectl drive retire {{ $labels.drive }}` moves its data to a spare drive.
+            Check the disk and its cable. `storectl drive retire {{ $labels.drive }}` moves its data to the others.
           runbook_url: docs/how-to/alerts.md#storectldriveunstable
 
       - alert: StorectlDriveCorruption
@@ -117,6 +117,17 @@ groups:
           description: >-
             `storectl heal status` shows whether repair is paused or limited, or whether objects are unreadable.
           runbook_url: docs/how-to/alerts.md#storectlrepairstalled
+
+      - alert: StorectlMoveWaiting
+        expr: max by (job) (storectl_move_waiting) == 1
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: Data has been waiting to move to other drives for six hours.
+          description: >-
+            `storectl cluster status` says whether it is paused, or waits for a drive or for free space.
+          runbook_url: docs/how-to/alerts.md#storectlmovewaiting
 
       - alert: StorectlBackgroundWorkPaused
         expr: max by (job) (storectl_background_work_paused) == 1

@@ -99,7 +99,7 @@ class ReplacementPlan(AdminResponse, frozen=True):
     """A replacement that is possible now. Either `new` or `directory` is set."""
 
     old: DriveInfo
-    new: DriveInfo | None  # the spare drive that takes over
+    new: DriveInfo | None  # the unused drive that takes over
     directory: str | None  # the directory that is formatted as the new drive
     node: int  # of the new drive
     node_name: str
@@ -143,14 +143,14 @@ class PlanDriveReplacement(AdminRequest[ReplacementPlans], frozen=True):
     node: str = ""
     force: bool = False
     accept_data_loss: bool = False
-    reserved: tuple[str, ...] = ()  # the full ids of spare drives that the plan must not use
+    reserved: tuple[str, ...] = ()  # the full ids of unused drives that the plan must not use
 
 
 class ReplaceDrive(AdminRequest[ReplacedDrive], frozen=True):
     """Gives the position of a failed drive to an empty one, which is then rebuilt in the background.
 
-    `new` is a spare drive, or the absolute path of an empty directory on `node`, by default the old drive's node.
-    Without it, an empty disk at the old drive's path is used, or else any suitable spare drive.
+    `new` is an unused drive, or the absolute path of an empty directory on `node`, by default the old drive's node.
+    Without it, an empty disk at the old drive's path is used.
 
     `force` accepts a drive that still works, a directory that is not a mount point, and a machine that has too many
     drives of the set. `accept_data_loss` accepts a set that has lost more drives than its erasure code tolerates.

@@ -51,7 +51,7 @@ def _choose_executor(
             f"{old.name} belongs to node {old.node_name}, which is down, so {request.new} cannot be used there. Start "
             "that node, or use --node to name a directory of another node"
         )
-    return core.me  # any node can give the position to a spare drive
+    return core.me  # any node can give the position to an unused drive
 
 
 async def _plan_here(
@@ -78,10 +78,10 @@ async def _plan_one(
         request = replace(request, old=old.ref.drive.hex(), node=request.node and str(executor))
         return (await context.forward(executor, request)).planned
     planned = await _plan_here(node, old, request, request.reserved)
-    host = planned.spare.ref.node if planned.spare is not None else executor
+    host = planned.unused.ref.node if planned.unused is not None else executor
     return [api.ReplacementPlan(
         old=describe_drive(node.layout, planned.old),
-        new=describe_drive(node.layout, planned.spare) if planned.spare is not None else None,
+        new=describe_drive(node.layout, planned.unused) if planned.unused is not None else None,
         directory=str(planned.directory) if planned.directory is not None else None,
         node=host, node_name=name_of(node.layout, host), renews_index=planned.renews_index,
         tolerates_drives=planned.tolerates, tolerates_drives_then=planned.tolerates_then,
@@ -100,9 +100,9 @@ async def _plan_replacement(
     for old in await known_drives(context.node):
         if old.position is None or old.status.state in ANSWERING:
             continue
-        spares = (*request.reserved, *(one.new.drive for one in plans.planned if one.new))
+        taken = (*request.reserved, *(one.new.drive for one in plans.planned if one.new))
         try:
-            plans.planned.extend(await _plan_one(context, old, replace(request, reserved=spares)))
+            plans.planned.extend(await _plan_one(context, old, replace(request, reserved=taken)))
         except (ConfigError, AdminError) as error:
             if isinstance(error, AdminError) and error.status != 400:
                 raise

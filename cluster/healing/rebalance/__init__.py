@@ -1,1 +1,1 @@
-"""Rebalancing: carries out layout changes, adds sets and spares, and moves data out of full sets."""
+"""Rebalancing: decides which positions move to other drives, and carries these changes out."""

@@ -1,4 +1,4 @@
-"""Spreads the system set over machines automatically, and finds the free drives that can take a position.
+"""Spreads the system set over machines automatically, and finds the unused drives that can take a position.
 
 The first reachable node spreads the system set. It is safe for two nodes to do so concurrently, because each change is
 a compare-and-set on the layout register.
@@ -60,7 +60,7 @@ class ClusterGrowth:
                     await self._spread_system_set()
 
     async def choose_fresh(self, free: FreeDrives) -> FreeDrives:
-        """Returns the free drives that respond and hold no rows. Old rows could resurrect deleted data."""
+        """Returns the unused drives that respond and hold no rows. Old rows could resurrect deleted data."""
         copier = Copier(self._table, SYSTEM, self._settings)
         fresh: set[DriveId] = set()
 

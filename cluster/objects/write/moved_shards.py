@@ -16,7 +16,7 @@ from cluster.layout.quorum import needed_shards
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.write.refused import give_up_body
-from cluster.objects.write.set_choice import Target
+from cluster.objects.write.target_choice import Target
 from cluster.register.keys import owner_row
 from cluster.register.mutations import PutVersion
 from cluster.register.partitions import partition_of

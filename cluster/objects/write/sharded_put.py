@@ -26,8 +26,8 @@ from cluster.objects.model import Digest, PutRequest, Seal
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.write.intake import Intake, Received
 from cluster.objects.write.moved_shards import follow_moves
-from cluster.objects.write.set_choice import SetChoice, Target
 from cluster.objects.write.staging import Staging
+from cluster.objects.write.target_choice import Target, TargetChoice
 from cluster.register.keys import owner_row
 from cluster.register.records import Part
 
@@ -80,7 +80,7 @@ async def _store(
     on_received: _OnReceived,
 ) -> tuple[Part, Seal]:
     layout = context.layout()
-    choice = SetChoice(
+    choice = TargetChoice(
         context, context.partition_for(body_set(context, ref), ref.row), request.source.size_hint
     )
     hasher = _BodyHasher(request.digests)

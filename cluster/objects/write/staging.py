@@ -18,7 +18,7 @@ from cluster.layout.document import Layout
 from cluster.layout.quorum import data_shards, needed_shards
 from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
-from cluster.objects.write.set_choice import Target
+from cluster.objects.write.target_choice import Target
 from cluster.transport.mux.stream import Waiter
 
 

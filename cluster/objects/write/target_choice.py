@@ -29,7 +29,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     lost: int = 0  # the number of positions that a forced recovery has given up
 
 
-class SetChoice:
+class TargetChoice:
     """The choice of a target for each successive attempt to store one body."""
 
     def __init__(self, context: StoreContext, partition: PartitionId, size: int | None = 0) -> None:
