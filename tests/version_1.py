@@ -116,7 +116,7 @@ def _apply_move(move, base, ballot):
 
 
 def begin_move(layout, target, to, *, force=False):
-    """Designates the successor of a working drive, as `drive retire` did."""
+    """Designates the successor of a working drive, as `drive retire` did, under the conditions that it had."""
     old = position_at(layout, target)
     if old.learner is not None:
         raise ChangeInFlightError(f"{target} is about to move to another drive")
@@ -131,11 +131,3 @@ def begin_move(layout, target, to, *, force=False):
     if len(others) < Quorum(len(others) + 1).accept:
         raise TooFewRemainError(f"the set of {target} needs all its drives")
     return change_positions(layout, {target: lambda *_: replace(old, learner=to)})
-
-
-def cancel_move(layout, target):
-    """Takes back `begin_move`, as `drive keep` did."""
-    old = position_at(layout, target)
-    if old.learner is None:
-        raise WrongStepError(f"no move of {target} can be cancelled")
-    return change_positions(layout, {target: lambda *_: replace(old, learner=None)})

@@ -65,7 +65,7 @@ def test_every_operation_is_fully_described():
         assert get_type_hints(operation.handler)["return"] == kind.response_type(), kind
         # So that a policy can allow all reads, and nothing else, with a few wildcards.
         is_read = re.match(r"admin:(Get|List|Find|Plan|Check|Inspect)[A-Z]", kind.action())
-        assert kind.has_body() == (is_read is None), kind
+        assert not kind.is_change() if is_read else kind.has_body(), kind
     kinds = [kind for one in OPERATIONS for kind in (one.request, one.request.response_type())]
     _, schemas = msgspec.json.schema_components(kinds)
     assert schemas["ReplaceDrive"]["required"] == ["old"]

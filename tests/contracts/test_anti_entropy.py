@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import BucketId, DataId, RowKey
-from cluster.layout.document import encode_layout
+from cluster.layout.document import Partition, encode_layout
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.anti_entropy import (
     BucketFence,
@@ -31,7 +31,7 @@ from cluster.register.anti_entropy import (
     SyncPage,
 )
 from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
-from cluster.register.keys import object_row, system_row
+from cluster.register.keys import AFTER_SYSTEM, object_row, system_row
 from cluster.register.messages import (
     CHOSEN,
     Accepted,
@@ -72,7 +72,6 @@ from tests.contracts.benches import (
 )
 from tests.topology.layouts import make_layout
 
-OTHERS = encode_layout(make_layout(3, 1, 2, 1))  # it gives the drive no vote
 FIRST = RowKey(b"")
 NO_DATA, ALL_DATA = DataId(bytes(16)), DataId(b"\xff" * 16)
 BODY = BodyId(b"b" * 16)
@@ -94,7 +93,17 @@ def install(ballot, state, version, row=ROW, *, chosen=True, bodies=None, epoch=
     )  # fmt: skip
 
 
-def sync(start=FIRST, stop=None, limit=100, max_bytes=1 << 20, epoch=1, fences=False):
+async def give_position(drive, *, voting):
+    """Gives the drive a layout in which it has one of three positions."""
+    layout = make_layout(3, 1, 2, 1)
+    first, *others = layout.partitions[0].positions
+    mine = replace(first, drive=drive.drive_id, voting=voting)
+    await drive.layout.keep(
+        1, encode_layout(replace(layout, partitions=(Partition(0, (mine, *others)),)))
+    )
+
+
+def sync(start=AFTER_SYSTEM, stop=None, limit=100, max_bytes=1 << 20, epoch=1, fences=False):
     return Sync(
         start=start, stop=stop, limit=limit, max_bytes=max_bytes, epoch=epoch, fences=fences
     )
@@ -268,9 +277,9 @@ async def test_only_a_rebuilding_drive_installs_states_not_known_to_be_chosen(be
     pulled = install(ballot, live(ballot), 0, chosen=False)
     async with bench.open() as drive:
         await expect(drive, pulled, Nack)
-        await bench.drive.layout.keep(1, OTHERS)
+        await give_position(bench.drive, voting=False)
         await expect(drive, pulled, Done)
-        await bench.drive.layout.keep(1, b"")
+        await give_position(bench.drive, voting=True)
         held = Register(ballot=ballot, state=live(ballot), chosen=False)
         assert await ask(drive, query()) == Value(held)
 
@@ -440,7 +449,7 @@ async def test_a_sync_page_under_a_new_layout_has_all_that_was_accepted_under_th
 async def test_a_rebuilding_drive_accepts_states_and_gives_no_votes(bench):
     ballot = at(bench, 1)
     async with bench.open() as drive:
-        await bench.drive.layout.keep(1, OTHERS)
+        await give_position(bench.drive, voting=False)
         everything = Scan(start=ROW, stop=None, limit=10, epoch=1, bucket_epoch=1)
         for request in (query(), prepare(ballot), have((ROW, ballot)), sync(), everything):
             await expect(drive, request, NotVoting)
@@ -448,7 +457,7 @@ async def test_a_rebuilding_drive_accepts_states_and_gives_no_votes(bench):
         await expect(drive, accept(ballot, live(ballot)), NotVoting)
         bench.crash()
     async with bench.open() as drive:
-        await bench.drive.layout.keep(1, b"")
+        await give_position(bench.drive, voting=True)
         assert (await expect(drive, query(), Value)).register.ballot == ballot
 
 
@@ -503,7 +512,7 @@ async def test_a_corrupt_row_is_repaired_above_its_own_bound_and_not_above_all_o
 
 async def test_hints_are_durable_and_name_chosen_rows(bench):
     first, second = at(bench, 1), at(bench, 2)
-    hints = ListHints(position=2, after=FIRST, stop=None, limit=10, epoch=1)
+    hints = ListHints(position=2, after=AFTER_SYSTEM, stop=None, limit=10, epoch=1)
     async with bench.open() as drive:
         for _ in range(2):  # the drive knows then that there are none
             assert (await expect(drive, hints, RowPage)).rows == []

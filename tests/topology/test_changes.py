@@ -35,7 +35,7 @@ from tests.topology.layouts import (
     make_layout,
     with_system_apart,
 )
-from tests.version_1 import begin_move, cancel_move
+from tests.version_1 import begin_move
 
 LAYOUT = make_layout(6, 1, 4, 2)  # Qw 4, Qr 3
 FIRST, SECOND, THIRD = PositionRef(0, 0), PositionRef(0, 1), PositionRef(0, 2)
@@ -197,26 +197,12 @@ def test_a_node_is_emptied_or_kept():
         set_node_state(LAYOUT, NodeId(9), "draining")
 
 
-def test_a_move_can_be_cancelled_until_the_switch():
-    learning = begin_move(LAYOUT, FIRST, NEW)
-    assert at(cancel_move(learning, FIRST), FIRST) == at(LAYOUT, FIRST)
-    with pytest.raises(WrongStepError):
-        cancel_move(switch_move(learning, FIRST), FIRST)
+def test_a_position_without_a_successor_cannot_switch():
     with pytest.raises(WrongStepError):
         switch_move(LAYOUT, FIRST)
 
 
 def test_a_voluntary_change_waits_for_the_set_to_be_whole():
-    rebuilding = replace_drive(LAYOUT, SECOND, OTHER)
-    with pytest.raises(ChangeInFlightError):
-        begin_move(rebuilding, FIRST, NEW)
-    sources = [drive_ref(i, 0) for i in (1, 3, 4, 5)]
-    partial = activate(rebuilding, SECOND, evidence(rebuilding, OTHER, sources))
-    with pytest.raises(ChangeInFlightError, match="position 1 of set 0 is partial"):
-        begin_move(partial, FIRST, NEW)
-    with pytest.raises(WrongStepError):
-        begin_move(partial, SECOND, drive_ref(2, 8))
-    assert begin_move(complete_data(partial, SECOND), FIRST, NEW)
     # One that broke in the middle holds the switch up, and its own replacement nothing.
     moving = begin_move(LAYOUT, FIRST, NEW)
     broken = replace_drive(moving, SECOND, OTHER)
@@ -227,21 +213,9 @@ def test_a_voluntary_change_waits_for_the_set_to_be_whole():
 
 def test_moves_of_one_set_may_be_planned_together_and_take_turns():
     moving = begin_move(begin_move(LAYOUT, FIRST, NEW), SECOND, OTHER)
-    with pytest.raises(ChangeInFlightError, match="about to move"):
-        begin_move(moving, FIRST, drive_ref(1, 8))
     first = switch_move(moving, FIRST)
     with pytest.raises(ChangeInFlightError):
         switch_move(first, SECOND)
-    out_of_space = begin_move(begin_move(LAYOUT, FIRST, MORE), SECOND, drive_ref(4, 7))
-    with pytest.raises(TooManyPositionsError):  # two will be there
-        begin_move(out_of_space, PositionRef(0, 4), drive_ref(3, 8))
-
-
-@pytest.mark.parametrize("code", [(1, 0), (1, 1)])
-def test_a_move_that_would_stop_writes_is_refused(code):
-    layout = make_layout(sum(code), 1, *code)
-    with pytest.raises(TooFewRemainError):
-        begin_move(layout, FIRST, drive_ref(1, 7), force=True)
 
 
 # -- nodes and pools

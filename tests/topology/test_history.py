@@ -26,7 +26,7 @@ SYSTEM = begin_system_change(LAYOUT, 3)
         (JOINED, change_node(JOINED, NodeId(9), address="n9:2"), "node 9 has the address n9:2"),
         (JOINED, change_node(JOINED, NodeId(9), state="draining"), "node 9 is being retired"),
         (JOINED, change_node(JOINED, NodeId(9), name="b", fingerprint=bytes(32)), "node 9 was renamed to b and has a new key"),
-        (LAYOUT, add_pool(LAYOUT, "pool-2", {NodeId(i): [drive_ref(i, 7).drive] for i in range(1, 7)}), "pool-2 was formed: set 1"),
+        (LAYOUT, add_pool(LAYOUT, "pool-2", {NodeId(i): [drive_ref(i, 7).drive] for i in range(1, 7)}), "set 1 was formed"),
         (LAYOUT, MOVING, "position 2 of set 0 is about to move"),
         (MOVING, cancel_move(MOVING, PositionRef(0, 2)), "position 2 of set 0 is no longer moving"),
         (MOVING, switch_move(MOVING, PositionRef(0, 2)), "position 2 of set 0 went to drive 00000000 of node 3"),

@@ -54,14 +54,18 @@ def test_what_is_written_is_read_back(layout):
 
 def test_the_stored_bytes_are_pinned():
     layout = make_layout(1, 1, 1, 0)
-    fields = (
-        b"\x01\xc4\x10" + b"c" * 16
-        + b"\x91\x99\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00\xa0\x01"
-        + b"\x91\x94\x00\x91\x99\xc4\x10" + drive(1000) + b"\x01\xc3\xc3\x01\xc0\xc0\x01\xa0\xc0\xc3"
-        + b"\x00\x01\x00\xb1isa_l_rs_cauchy/8\xce\x00\x01\x00\x00\xce\x00\x40\x00\x00"
-        + b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00\x01"
+    start = b"\x01\xc4\x10" + b"c" * 16
+    node = b"\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00\xa0\x01"
+    position = b"\xc4\x10" + drive(1000) + b"\x01\xc3\xc3\x01\xc0\xc0\x01\xa0"
+    rest = (
+        b"\x00\x01\x00\xb1isa_l_rs_cauchy/8\xce\x00\x01\x00\x00\xce\x00\x40\x00\x00"
+        b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00\x01"
+    )
+    assert encode_layout(layout) == (
+        b"SCLY\x01\xdc\x00\x19" + start + b"\x91\x9b" + node + b"\xa0\xc2"
+        + b"\x91\x96\x00\x91\x9c" + position + b"\xa0\x00\x00" + b"\xc0\xc3\x00\x00" + rest + b"\x90\x90\x90"
     )  # fmt: skip
-    assert encode_layout(layout) == b"SCLY\x01\xdc\x00\x18" + fields + b"\x90\x90"
+    fields = start + b"\x91\x99" + node + b"\x91\x94\x00\x91\x99" + position + b"\xc0\xc3" + rest
     assert decode_layout(b"SCLY\x01\xdc\x00\x16" + fields) == layout  # as version 1.0 wrote it
 
 
@@ -116,10 +120,10 @@ TWICE = replace(
         ({"codec": ""}, "codec"),
         ({"block": 4096}, "blocks of 4096"),
         ({"chunk": 0}, "chunks of 0"),
-        ({"sets": ()}, "sets"),
-        ({"sets": LAYOUT.partitions[1:]}, "out of order"),
+        ({"partitions": ()}, "0 partitions"),
+        ({"partitions": LAYOUT.partitions[1:]}, "out of order"),
         ({"k": 3}, "positions"),
-        ({"sets": (LAYOUT.partitions[0], TWICE)}, "appear twice"),
+        ({"partitions": (LAYOUT.partitions[0], TWICE)}, "appear twice"),
         ({"nodes": LAYOUT.nodes[:2]}, "unknown node"),
         ({"nodes": (*LAYOUT.nodes, LAYOUT.nodes[0])}, "twice"),
         ({"pools": (Pool("a", (0,)),)}, "pool"),

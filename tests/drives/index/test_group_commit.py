@@ -247,6 +247,12 @@ class Rows:
         self.asked.append(sorted(rows))
         return dict.fromkeys(rows)
 
+    def flags_of(self, rows):
+        return dict.fromkeys(rows, 0)
+
+    def drop_cache(self):
+        pass
+
     def close(self):
         pass
 
