@@ -340,7 +340,7 @@ async def test_sync_pages_are_complete_and_limited_in_rows_and_bytes(bench):
             state = inline(ballot, body, bytes(1000))
             await expect(drive, accept(ballot, state, row, bodies={body: bytes(1000)}), Accepted)
         for limit, max_bytes, at_most in ((1, 1 << 20, 1), (64, 1 << 20, 64), (200, 5000, 6)):
-            found, cursor = [], RowKey(b"")
+            found, cursor = [], AFTER_SYSTEM
             while cursor is not None:
                 page = await expect(
                     drive, sync(start=cursor, limit=limit, max_bytes=max_bytes), SyncPage
@@ -512,7 +512,7 @@ async def test_a_corrupt_row_is_repaired_above_its_own_bound_and_not_above_all_o
 
 async def test_hints_are_durable_and_name_chosen_rows(bench):
     first, second = at(bench, 1), at(bench, 2)
-    hints = ListHints(position=2, after=AFTER_SYSTEM, stop=None, limit=10, epoch=1)
+    hints = ListHints(position=2, after=FIRST, stop=None, limit=10, epoch=1)
     async with bench.open() as drive:
         for _ in range(2):  # the drive knows then that there are none
             assert (await expect(drive, hints, RowPage)).rows == []
