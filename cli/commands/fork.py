@@ -13,9 +13,8 @@ from cli.commands.backup import PASSPHRASE, read_backup
 from cli.commands.options import JSON, STATE, YES, confirm
 from cli.exits import fail
 from cli.output.console import paragraph, print_warning, show
-from cli.output.status import format_fork
 from cli.target import refuse_remote
-from cluster.admin.api.forks import PromoteFork
+from cluster.admin.api.forks import PromoteStore
 from cluster.admin.api.status import GetClusterStatus
 from cluster.base.errors import ConfigError, SealedError
 from cluster.layout.document import Outbound
@@ -60,7 +59,7 @@ _PATH = click.Path(path_type=Path)
 @click.option(
     "--same-paths",
     is_flag=True,
-    help="Accept drives at the paths of the originals, because this is another machine, such as a clone.",
+    help="Accept drives and a state directory at paths where the store has run, as in a cloned machine.",
 )
 @click.option(
     "--confirm",
@@ -159,10 +158,18 @@ def _choose_identity(
 
 
 def _refuse_originals(node: "CopiedNode", identity: "ForkIdentity", *, same_paths: bool) -> None:
-    if not same_paths and (unmoved := node.find_unmoved(identity)):
+    if same_paths:
+        return
+    if unmoved := node.find_unmoved(identity):
         raise ConfigError(
-            f"{unmoved[0]} is where the original node has this drive, so it may be the original itself. Nothing was "
-            "changed. If this is another machine, such as a clone, and the drives are copies, add --same-paths"
+            f"a node of the original store has had its drive at {unmoved[0]}, so it may be the original itself. Nothing "
+            "was changed. If these are copies, which are in a cloned machine or have been started, add --same-paths"
+        )
+    if node.may_have_original_state(identity):
+        raise ConfigError(
+            f"{node.state.path} may be the state directory of the original, which could not start afterwards. Nothing "
+            "was changed. Name a new directory, and give a file of `storectl cluster backup` as --backup. If this is "
+            "another machine, such as a clone, add --same-paths instead"
         )
 
 
@@ -220,22 +227,26 @@ def _print_next_steps(node: "CopiedNode", identity: "ForkIdentity", written: Pat
 def promote(
     *, kinds: tuple[Outbound, ...], everything: bool, yes: bool, state: Path | None, as_json: bool
 ) -> None:
-    """Turn on replication, changes on tiers, or notifications in a fork that takes the place of the original.
+    """Turn on replication, changes on tiers, or notifications in a store that takes the place of its original.
 
-    The fork then uses the original's remotes and targets. Never do this for tiers while the original is still needed,
-    because the fork deletes copies that the original refers to. It cannot be undone.
+    They are off in a fork, and in a store whose drives were copied or moved. The latter needs --all, on any one node.
+
+    The store then uses the original's remotes and targets. Never do this for tiers while the original is still needed,
+    because the store deletes copies that the original refers to. It cannot be undone.
     """
     if bool(kinds) == everything:
         fail("name what to turn on, or give --all", exits.USAGE)
-    kinds, found = kinds or tuple(OUTBOUND_WORK), call_node(state, GetClusterStatus()).fork
-    work = [OUTBOUND_WORK[kind] for kind in (found.turned_off if found else ()) if kind in kinds]
-    if found is not None and work and not yes:
-        click.echo(
-            f"From now on, this store acts in the place of cluster {found.parent[:8]}:", err=True
-        )
+    kinds, status = kinds or tuple(OUTBOUND_WORK), call_node(state, GetClusterStatus())
+    off = OUTBOUND_WORK if status.sign_of_copy else status.fork.turned_off if status.fork else ()
+    work = [OUTBOUND_WORK[kind] for kind in off if kind in kinds]
+    if work and not yes:
+        click.echo("From now on, this store acts in the place of its original:", err=True)
         for text in work:
             click.echo(f"  It {text}.", err=True)
-        click.echo("That cluster must not be running, now or later.", err=True)
+        click.echo("The original must not be running, now or later.", err=True)
         confirm(yes=False)
-    promoted = call_node(state, PromoteFork(kinds))
-    show(promoted, lambda one: paragraph(format_fork(one)), as_json=as_json)
+    show(
+        call_node(state, PromoteStore(kinds)),
+        lambda left: paragraph(f"turned off: {', '.join(left.turned_off) or 'nothing'}"),
+        as_json=as_json,
+    )

@@ -7,6 +7,7 @@ from cli.output.text import format_count, format_duration, format_size, plural
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
 from cluster.admin.api.status import ClusterStatus, FaultTolerance, ObjectPlacement, SetHealth
+from cluster.layout.forks import OUTBOUND_WORK
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
 _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive
@@ -16,7 +17,9 @@ def print_cluster_status(status: ClusterStatus) -> None:
     """Prints the output of `cluster status`."""
     paragraph(f"cluster {status.cluster}   layout epoch {status.epoch}   code {status.code}")
     if status.fork is not None:
-        paragraph(format_fork(status.fork))
+        paragraph(_format_fork(status.fork))
+    if status.sign_of_copy is not None:
+        paragraph(f"MAY BE A COPY   turned off: {', '.join(OUTBOUND_WORK)}")
     paragraph("ready" if status.ready else f"NOT READY: {status.reason}")
     paragraph(f"reads: {_describe_reads(status)}")
     paragraph(f"writes: {_describe_writes(status)}")
@@ -72,7 +75,7 @@ def _print_other_space(status: ClusterStatus) -> None:
         paragraph(f"and {plural(status.queues.unlisted, 'more backlog')}")
 
 
-def format_fork(fork: ForkState) -> str:
+def _format_fork(fork: ForkState) -> str:
     """Returns a line that names the parent of a fork, and what is turned off in it."""
     return f"fork of cluster {fork.parent}   turned off: {', '.join(fork.turned_off) or 'nothing'}"
 

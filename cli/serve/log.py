@@ -48,7 +48,7 @@ _WARNINGS = frozenset({
     "MinioSettingUnused", "MinioRootMissing", "MinioFilesNotServed", "RootKeyPairReplaced", "RootSecretWellKnown",
     "NodeStaysRoot",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
-    "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "EventsNeverSent",
+    "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "EventsNeverSent", "CopySuspected",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

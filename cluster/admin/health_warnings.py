@@ -40,6 +40,8 @@ def list_warnings(
         for one in sets
         if one.is_full
     ]
+    if node.waits is None and (suspicion := core.outbound.describe_suspicion()):
+        warnings.insert(0, suspicion)
     if layout.turned_off:
         warnings.append(
             f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "

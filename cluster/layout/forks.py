@@ -9,7 +9,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
 from cluster.layout.document import Layout, Outbound
 from cluster.layout.levels import SECOND_LEVEL
@@ -54,19 +53,3 @@ def turn_on(layout: Layout, kinds: Collection[Outbound]) -> Layout:
     """Returns the next layout, in which these kinds of outbound work are on."""
     left = tuple(kind for kind in layout.turned_off if kind not in kinds)
     return replace(layout, epoch=layout.epoch + 1, turned_off=left)
-
-
-def explain_turned_off(layout: Layout, kind: Outbound) -> str:
-    """Returns why a kind of outbound work is not done, or an empty string if it is on."""
-    if kind not in layout.turned_off:
-        return ""
-    return (
-        f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, so it no longer {OUTBOUND_WORK[kind]}. If "
-        f"it has taken the place of that cluster, run `storectl cluster promote {kind}`"
-    )
-
-
-def require_turned_on(layout: Layout, kind: Outbound) -> None:
-    """Raises ConfigError if a kind of outbound work is off."""
-    if reason := explain_turned_off(layout, kind):
-        raise ConfigError(reason)

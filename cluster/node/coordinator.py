@@ -41,6 +41,7 @@ from cluster.membership.gossip import Gossip
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table
 from cluster.metadata.write_locks import ProcessLocks
+from cluster.node.outbound import OutboundWork
 from cluster.node.queries import QueryAnswers
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
@@ -142,6 +143,7 @@ class Coordinator(abc.ABC):
             use_sets=self._use_sets,
         )
         self.queries = QueryAnswers()
+        self.outbound = OutboundWork(lambda: self.layout)
         self.vault = Vault()
         self.credentials = AccessKeyLookup(
             table=self.table, vault=self.vault, nursery=background, settings=settings.access

@@ -151,6 +151,7 @@ class Core(Coordinator):
             on_ping=self._on_ping,
             on_stop=self.stop_gate.answer,
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,
+            may_be_copy=lambda: bool(self.outbound.sign_of_copy),
             rumors_for=self.gossip.rumors_for,
             invalidate=self._invalidate,
             settings=settings.server,
@@ -226,6 +227,7 @@ class Core(Coordinator):
             hybrid_clock=self.clock.tick(),
             clock_offset_ms=self.clock_watch.own().offset_ms,
             clock_doubt=self.clock_watch.doubt(),
+            sign_of_copy=self.outbound.sign_of_copy,
             notices=self.store.context.stop_notices.copy_all(trio.current_time()),
             invalidated=tuple(invalidated),
         )

@@ -152,6 +152,7 @@ def write_node_record(
         drives=paths,
         bootstrapped=bool(bootstrap) if before is None else before.bootstrapped,
         added=tuple(path for path in dict.fromkeys(added) if path in in_use),
+        directory=state.locate(),
     )
     if record != before:
         state.write_record(record)

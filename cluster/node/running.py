@@ -39,6 +39,7 @@ from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.node.coordinator import CoreSettings
+from cluster.node.copy_suspicion import CopySuspicion
 from cluster.node.core import Core
 from cluster.node.drive_return import is_needed, wait_for_open_drive
 from cluster.node.drives import NodeDrives
@@ -96,6 +97,7 @@ class Node:
         core: Core,
         keyring: ClusterKeys,
         member: ClusterMember | None,
+        suspicion: CopySuspicion,
         emit: Callable[[object], None],
     ) -> None:
         self.slots = slots
@@ -105,6 +107,7 @@ class Node:
         self.member = member  # None if the node has no peer port
         self.table, self.store = core.table, core.store
         self.recent_writes = RecentWrites(core)
+        self.suspicion = suspicion
         self.waits: NodeWaits | None = None
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
         self._emit = emit
@@ -323,7 +326,7 @@ async def open_node(
         )
         # No task has run since the port was opened, so no peer has connected without a challenge.
         await _guard_port(core, port, peer_watermarks, options.take_over_from)
-        await _start_core(core, state, slots, nursery)
+        suspicion = await _start_core(core, config, state, slots, nursery)
         shares = KeyShares(slots.find_open_directories, profile.k, runtime.rng)
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
@@ -334,13 +337,14 @@ async def open_node(
             ClusterMember(port, config, state, core, options.secret) if port is not None else None
         )
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
-        node = Node(slots, node_drives, core, keyring, member, runtime.emit)
+        node = Node(slots, node_drives, core, keyring, member, suspicion, runtime.emit)
 
         start = _Start(node, state, runtime, files, options.bootstrap, admission)
         services: dict[str, Callable[[], Awaitable[object]]] = {
             "root credentials": keyring.follow,
             "key shares": node.keep_key_shares,
             "exclusion": node.stop_when_excluded,
+            "suspicion of a copy": partial(suspicion.keep, lambda: node.waits is None),
             "drives that left": node_drives.follow_layout,
             "outages of drives": node.recent_writes.watch,
             "unequal drives": partial(log_unequal_drives, core, runtime),
@@ -398,6 +402,7 @@ class _Start(msgspec.Struct, frozen=True):
         if self.admission is not None and self.admission.uses:
             # Record the join tokens that were used before the cluster could store anything.
             await add_uses(node.table, self.admission.uses)
+        await node.suspicion.settle()
         await self.runtime.offload(self._record)
         if node.member is not None and node.member.join_server is None:
             node.member.open(await self.runtime.offload(self.state.read_key))
@@ -443,8 +448,11 @@ async def _guard_port(
 
 
 async def _start_core(
-    core: Core, state: StateDirectory, slots: DriveSlots, nursery: trio.Nursery
-) -> None:
+    core: Core, config: Config, state: StateDirectory, slots: DriveSlots, nursery: trio.Nursery
+) -> CopySuspicion:
+    """Starts the core's services, but first turns outbound work off if the drives were copied or moved."""
+    suspicion, record = CopySuspicion(core, slots), await core.runtime.offload(state.read_record)
+    await suspicion.examine(record.drives if record else {}, is_enabled=config.suspect_copies)
     await core.agreement.open()
     for drive in slots.drives:
         if drive.incarnations is not None:
@@ -452,6 +460,7 @@ async def _start_core(
     await core.clock_watch.persist_jumps_in(state.path / CLOCK_JUMP_FILE)
     nursery.start_soon(core.run)
     nursery.start_soon(core.agreement.fail_when_too_old)
+    return suspicion
 
 
 def _drive_settings(

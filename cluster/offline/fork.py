@@ -1,7 +1,8 @@
 """Turns the copied drives and the state directory of one node into a node of a fork. All I/O blocks.
 
-Only format.json and the state directory change. The fork's identity is first stored in FORK_FILE, which keeps the node
-from starting, and lets a repeated command finish the same fork. That file is removed last.
+Only format.json, the record of each drive's whereabouts and the state directory change. The fork's identity is first
+stored in FORK_FILE, which keeps the node from starting, and lets a repeated command finish the same fork. That file is
+removed last.
 """
 
 import os
@@ -18,6 +19,7 @@ from cluster.drives.index.sqlite import INDEX_FILE
 from cluster.drives.local.directory_lock import DriveLock
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import Format, NodeDrive, write_format
+from cluster.drives.local.whereabouts import WHEREABOUTS_FILE
 from cluster.drives.slots.fault_marks import MARKS_FILE
 from cluster.drives.slots.start_plan import inspect_directories
 from cluster.layout.document import Layout
@@ -37,6 +39,7 @@ from cluster.state.directory import (
 )
 from cluster.state.durable_files import create_directory, sync_directory, write_private
 from cluster.state.fork_identity import ForkIdentity, read_fork_identity, write_fork_identity
+from cluster.state.locations import only_directories
 from cluster.topology.agreement import read_copy
 from cluster.transport.tls.identity import Authority
 
@@ -85,6 +88,21 @@ class CopiedNode:
             for known in {form.me.path, str(recorded.get(form.drive, form.me.path))}
             if os.path.realpath(known) == os.path.realpath(path)
         ]
+
+    def may_have_original_state(self, identity: ForkIdentity) -> bool:
+        """Returns whether the state directory may be the very one with which a node of the parent has last run."""
+        record = self.record
+        if record is None or record.cluster != identity.parent or self.find_interrupted():
+            return False
+        if record.directory is not None:
+            present = self.state.locate()
+            # A container has the same directory at another path.
+            return present.path == record.directory.path or present.inode == record.directory.inode
+        # Version 1.0 has not recorded the directory. It may be the original's if that has its drives here.
+        return any(
+            found.format is not None and found.format.cluster == identity.parent
+            for found in inspect_directories(only_directories(record.drives.values()))
+        )
 
     def find_interrupted(self) -> ForkIdentity | None:
         """Returns the identity with which an interrupted command has begun, if any. Raises ConfigError."""
@@ -172,6 +190,7 @@ class CopiedNode:
             forked = replace(
                 form, cluster=identity.cluster, ancestors=identity.ancestors, members=members
             )
+            (path / WHEREABOUTS_FILE).unlink(missing_ok=True)
             write_format(path, forked, files)
         (state.path / FORK_FILE).unlink()
         sync_directory(state.path)
@@ -194,6 +213,7 @@ class CopiedNode:
             drives=paths,
             bootstrapped=old is not None and old.bootstrapped,
             added=tuple(added),
+            directory=state.locate(),
         )
         state.write_record(record)
 

@@ -99,6 +99,12 @@ class Config:
     allow_root: bool = _setting(
         "node.allow_root", False, "Whether root may start a store that another user has written."
     )
+    suspect_copies: bool = _setting(
+        "node.suspect_copies",
+        True,
+        "Whether a store whose drives were copied or moved keeps replication, notifications and changes on tiers off "
+        "until `storectl cluster promote`.",
+    )
     run_as_owner: bool = _setting(
         "node.run_as_owner",
         False,

@@ -45,6 +45,13 @@ _FILES_OF_A_STORE = (
 )  # fmt: skip
 
 
+class DirectoryPlace(msgspec.Struct, frozen=True):
+    """The real path and the inode number of a directory. A copy on the same machine has neither."""
+
+    path: str
+    inode: int
+
+
 class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The node and the cluster to which a state directory belongs."""
 
@@ -53,6 +60,7 @@ class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
     drives: Mapping[DriveId, DriveLocation]  # the path of each drive at the last start
     bootstrapped: bool  # whether --bootstrap formed the cluster
     added: tuple[Path, ...] = ()  # drives that commands have added to those of --drives
+    directory: DirectoryPlace | None = None  # the state directory itself; version 1.0 omits it
 
 
 class StateDirectory(msgspec.Struct, frozen=True):
@@ -91,6 +99,10 @@ class StateDirectory(msgspec.Struct, frozen=True):
             os.close(fd)
         return False
 
+    def locate(self) -> DirectoryPlace:
+        """Returns where the directory is. Raises OSError."""
+        return DirectoryPlace(os.path.realpath(self.path), self.path.stat().st_ino)
+
     def read_record(self) -> NodeRecord | None:
         """Reads the node record, or returns None if no node has completed a start with this directory.
 
@@ -99,6 +111,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
         path = self.path / NODE_FILE
         try:
             fields = json.loads(path.read_text())
+            place = fields.get("directory")
             return NodeRecord(
                 cluster=ClusterId(bytes.fromhex(fields["cluster"])),
                 node=NodeId(fields["node"]),
@@ -108,6 +121,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
                 },
                 bootstrapped=fields["bootstrapped"],
                 added=tuple(Path(path) for path in fields["added"]),
+                directory=place and DirectoryPlace(place["path"], place["inode"]),
             )
         except FileNotFoundError:
             return None
@@ -124,6 +138,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
             "drives": {drive.hex(): str(path) for drive, path in record.drives.items()},
             "bootstrapped": record.bootstrapped,
             "added": [str(path) for path in record.added],
+            "directory": msgspec.to_builtins(record.directory),
         }
         write_private(self.path / NODE_FILE, json.dumps(fields, indent=2).encode() + b"\n")
 

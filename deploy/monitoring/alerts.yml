@@ -218,6 +218,17 @@ groups:
             Their versions cannot be read unless they are restored. `storectl heal status` lists them.
           runbook_url: docs/how-to/alerts.md#storectltiercopieslost
 
+      - alert: StorectlMayBeCopy
+        expr: storectl_node_may_be_copy == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.node }} of {{ $labels.job }} runs on drives that were copied or moved.
+          description: >-
+            Replication, notifications and changes on tiers are off until `storectl cluster promote --all`.
+          runbook_url: docs/how-to/alerts.md#storectlmaybecopy
+
       - alert: StorectlAuditRecordsLost
         expr: |
           increase(storectl_audit_records_total{result="lost"}[1h]) > 0

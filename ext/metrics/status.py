@@ -175,6 +175,11 @@ _OF_NODE: Measures[Node] = {
         "Whether this node trusts its wall clock. Nothing expires while it does not.",
     ): lambda node: not node.core.clock_doubt(),
     GaugeMeter(
+        "node_may_be_copy",
+        "Whether this node's drives were copied or moved, so that replication, notifications and changes on tiers wait "
+        "for `storectl cluster promote`.",
+    ): lambda node: bool(node.core.outbound.sign_of_copy),
+    GaugeMeter(
         "peer_certificate_expiry_timestamp_seconds",
         "When the certificate for connections between nodes expires. The node renews it by itself.",
     ): _peer_certificate_expiry,

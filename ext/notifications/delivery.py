@@ -139,6 +139,8 @@ class Deliveries:
         if "notifications" in self._core.layout.turned_off:
             _MESSAGES.add(len(changes), (queue.removeprefix(PENDING), "turned_off"))
             return ()
+        if reason := self._core.outbound.describe_suspicion():
+            raise SubscriberUnavailableError(reason)  # a store that was only moved loses no event
         name, registry = queue.removeprefix(PENDING), self._core.registries.of(TARGETS)
         # The cache may not know a new target yet, and only a quorum can say that its events are not needed.
         entry = (await registry.all()).get(name) or (await registry.read()).get(name)

@@ -22,7 +22,6 @@ from cluster.base.errors import (
 from cluster.base.ids import principal_name
 from cluster.base.meters import GaugeMeter
 from cluster.feed.limit import overflow_counts
-from cluster.layout.forks import require_turned_on
 from cluster.node.core import Core
 from cluster.objects.model import Bucket, Resubscribe
 from ext.metrics.status import Sample
@@ -243,7 +242,7 @@ async def _probe(context: AdminContext, request: api.ProbeTarget) -> None:
     """Sends the message of "Event message structure" in the Amazon S3 User Guide, which names no bucket here."""
     core = context.node.core
     entry, now_ms = await core.registries.of(TARGETS).find(request.target), core.runtime.wall_ms()
-    require_turned_on(core.layout, "notifications")
+    core.outbound.require("notifications")
     message_id = core.runtime.rng.randbytes(16).hex()
     document = {
         "Service": "Amazon S3",

@@ -12,7 +12,6 @@ from cluster.admin.service import AdminContext
 from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.base.supervision import run_together
 from cluster.feed.model import SubscriberUnavailableError
-from cluster.layout.forks import explain_turned_off, require_turned_on
 from cluster.objects.model import VersionPosition
 from ext.replication.keys import ReplicationRoute
 from ext.replication.queues import (
@@ -80,7 +79,7 @@ async def _get_status(
             status = replace(
                 status, problem=problem, failing_keys=list(keys.values())[:_MAX_FAILING_KEYS]
             )
-        if reason := explain_turned_off(core.layout, "replication"):
+        if reason := core.outbound.explain("replication"):
             status = replace(status, problem=reason, high_water_ms=None)
         found.append(status)
     return found
@@ -110,7 +109,7 @@ async def _resync(
     replicator: Replicator, context: AdminContext, request: api.ResyncReplication
 ) -> list[str]:
     routes = await _find_routes(replicator, context, request.bucket, request.destination)
-    require_turned_on(context.node.layout, "replication")
+    context.node.core.outbound.require("replication")
     scan = ReplicationScan(is_resync=True, with_replicas=request.replicas)
     for route in routes:
         await enqueue_scan(context.node.core, route.bucket, scan_queue(route.queue), scan)

@@ -10,7 +10,6 @@ from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.supervision import Background, Emit, run_for_each
 from cluster.feed.model import ObjectChange, SubscriberUnavailableError
-from cluster.layout.forks import explain_turned_off
 from cluster.node.running import Node
 from cluster.objects.model import Bucket, VersionPosition
 from cluster.register.records import ChangeKind
@@ -68,7 +67,7 @@ class Replicator:
         route = await self._find_route(subscriber, changes[0]) if by_key else None
         if route is None:
             return ()
-        if reason := explain_turned_off(self._core.layout, "replication"):
+        if reason := self._core.outbound.explain("replication"):
             await self._postpone(route, subscriber, reason)
             return ()
         destination = await self.links.open(route)
@@ -87,8 +86,11 @@ class Replicator:
         return [change for change in changes if change.sequencer in undone]
 
     async def _postpone(self, route: ReplicationRoute, subscriber: str, reason: str) -> None:
-        """Replaces the writes to a fork with one scan, which finds them when replication is turned on."""
-        if subscriber != route.queue:
+        """Replaces the writes to a fork with one scan, which finds them when replication is turned on.
+
+        Those of a store that may be a copy just wait, as they do for a destination that is down.
+        """
+        if subscriber != route.queue or "replication" not in self._core.layout.turned_off:
             raise SubscriberUnavailableError(reason)
         if route.queue not in self._postponed:
             await enqueue_scan(self._core, route.bucket, scan_queue(route.queue), ReplicationScan())

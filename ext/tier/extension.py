@@ -15,7 +15,6 @@ from cluster.base.supervision import Background, Emit, keep_all_running
 from cluster.healing.tiering.restore import Restorer, request_restore
 from cluster.healing.tiering.scrubber import TierScrubber, TierScrubSettings
 from cluster.healing.tiering.worker import TaskSettings, TierWorker
-from cluster.layout.forks import require_turned_on
 from cluster.node.running import Node
 from cluster.register.age_rule import MAX_PUT_MS
 from ext.api import Extension
@@ -129,6 +128,7 @@ class _Process:
             ),
             list_tiers=node.core.registries.of(TIERS).all,
             is_mine=node.is_assigned,
+            may_delete=lambda: not node.core.outbound.is_off("tiers"),
             wait_running=node.core.wait_until_expiry_runs,
         )
         scrubber = TierScrubber(
@@ -180,7 +180,7 @@ class _Process:
         """Handles RunTransitions."""
         node = context.node
         await node.store.get_bucket(request.bucket)
-        require_turned_on(node.layout, "tiers")
+        node.core.outbound.require("tiers")
         if node.core.background.switch.is_paused or node.layout.is_gc_paused:
             raise UnavailableError(
                 "background work or garbage collection is paused, and with it all transitions"

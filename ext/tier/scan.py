@@ -89,7 +89,7 @@ class Transitions:
             await trio.sleep(left if is_done else min(left, day / _RETRIES_IN_A_DAY))
 
     async def _scan_own_buckets(self) -> bool:
-        if "tiers" in self._node.layout.turned_off or not await self._tiers.all():
+        if self._node.core.outbound.is_off("tiers") or not await self._tiers.all():
             return True
         is_done = True
         for bucket in await self._node.store.list_buckets():

@@ -10,7 +10,6 @@ import trio
 from cluster.admin.api.tiers import TierLocation
 from cluster.base.errors import ConfigError, CorruptError, NotFoundError
 from cluster.base.ids import DataId
-from cluster.layout.forks import explain_turned_off, require_turned_on
 from cluster.node.coordinator import Coordinator
 from cluster.objects.tier_format import copy_name
 from cluster.objects.tier_storage import CopyContent, TierUnavailableError
@@ -70,7 +69,7 @@ class RemoteTiers:
 
     async def test(self, tier: str, location: TierLocation) -> None:
         """Makes each kind of request that a tier needs at a location. Raises ConfigError if one fails."""
-        require_turned_on(self._core.layout, "tiers")
+        self._core.outbound.require("tiers")
         problem = f"no answer within {_TEST_SECONDS:.0f} seconds"
         try:
             with trio.move_on_after(_TEST_SECONDS):
@@ -92,8 +91,8 @@ class RemoteTiers:
         raise ConfigError(f"a test object could not be written, read and deleted: {problem}")
 
     def _require_ownership(self, tier: str) -> None:
-        """Keeps a fork from changing the tiers of its parent, for every caller."""
-        if reason := explain_turned_off(self._core.layout, "tiers"):
+        """Keeps a fork or a copy from changing the tiers of its original, for every caller."""
+        if reason := self._core.outbound.explain("tiers"):
             raise TierUnavailableError(tier, reason)
 
     @asynccontextmanager

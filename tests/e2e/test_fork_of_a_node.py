@@ -101,6 +101,24 @@ def test_a_fork_from_a_backup_leaves_the_state_directory_of_the_original_alone(o
         assert ask(copy, "GET", "/data/key")[1] == DATA
 
 
+@pytest.mark.parametrize("is_of_first_release", [False, True])
+def test_a_fork_leaves_the_state_directory_of_a_stopped_original_alone(
+    original, tmp_path, is_of_first_release
+):
+    node, parent = original
+    copy = copy_of(node, tmp_path / "copy")
+    if is_of_first_release:
+        record = json.loads((copy.state / NODE_FILE).read_text())
+        del record["directory"]
+        (copy.state / NODE_FILE).write_text(json.dumps(record))
+    else:
+        shutil.rmtree(copy.state)
+        copy.state.symlink_to(node.state)
+    before = {path.name: path.stat().st_mtime_ns for path in copy.state.iterdir()}
+    assert "state directory of the original" in fork(copy, parent, status=exits.CONFIG)
+    assert {path.name: path.stat().st_mtime_ns for path in copy.state.iterdir()} == before
+
+
 def test_an_interrupted_fork_does_not_start_and_is_finished_by_the_same_command(original, tmp_path):
     node, parent = original
     copy = copy_of(node, tmp_path / "copy")

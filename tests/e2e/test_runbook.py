@@ -99,8 +99,11 @@ def test_the_backup_and_the_drives_restore_a_cluster_on_new_machines(tmp_path):
         for path, (body, _) in OBJECTS.items():
             assert (first.root / f"salvage/objects{path}").read_bytes() == body
 
-        runbook.run(NEW_MACHINES)
+        *steps, promote = read_entries()[NEW_MACHINES]
+        for command in steps:
+            runbook.run_command(command)
         cluster.wait_ready()
+        assert "turned off: nothing" in runbook.run_command(promote)
         for node in cluster.nodes:
             node.learn_keys()
             assert node.access_key == root["access_key"]

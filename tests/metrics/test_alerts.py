@@ -38,6 +38,7 @@ CASES = {
     "TierFailing": {
         'tier_operations_total{tier="COLD", result="failed"}': ("0x380 1x39", "0+1x420")
     },
+    "MayBeCopy": {"node_may_be_copy{}": ("0x420", "1x420")},
     "TierCopiesLost": {'tier_lost_copies{tier="COLD"}': ("0x420", "2x420")},
     "ServerErrors": {
         's3_requests_total{status="200"}': ("0+100x420", "0+100x420"),

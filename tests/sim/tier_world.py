@@ -136,6 +136,7 @@ class TierWorld(AwayWorld):
             settings=TASKS,
             list_tiers=list_tiers,
             is_mine=lambda _: True,
+            may_delete=lambda: True,
             wait_running=trio.lowlevel.checkpoint,
         )
 

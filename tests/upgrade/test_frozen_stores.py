@@ -10,6 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
+from tests.tier.processes import run
 from tests.upgrade.freeze import FROZEN
 from tests.upgrade.sample_store import (
     CONTENTS,
@@ -42,6 +43,7 @@ def running_frozen_store(root, level, *, without_drive=None):
         shutil.rmtree(node.drive(without_drive))
     try:
         node.start()
+        run(node, "cluster", "promote", "--all", "--yes")  # the unpacked drives are copies
         point_at_itself(node)
         yield node
     finally:

@@ -1,4 +1,4 @@
-"""Messages about a store that `storectl cluster fork` has made from a copy of another one."""
+"""Messages about a store that began as a copy of another one, or may have."""
 
 from typing import Annotated
 
@@ -15,8 +15,14 @@ class ForkState(AdminResponse, frozen=True):
     turned_off: list[Outbound]
 
 
-class PromoteFork(AdminRequest[ForkState], frozen=True):
-    """Turns outbound work on in a fork that takes the place of its parent. This cannot be undone."""
+class Promotion(AdminResponse, frozen=True):
+    """The outbound work that is still off after a promotion."""
+
+    turned_off: list[Outbound]
+
+
+class PromoteStore(AdminRequest[Promotion], frozen=True):
+    """Turns outbound work on in a fork, or in a store whose drives were copied or moved. This cannot be undone."""
 
     route = "POST /cluster/promote"
     turn_on: Annotated[tuple[Outbound, ...], msgspec.Meta(min_length=1)]

@@ -94,6 +94,8 @@ class ClusterStatus(AdminResponse, frozen=True):
     background: BackgroundState
     warnings: list[str]
     fork: ForkState | None = None  # null unless the store began as a copy of another one
+    # Why this node may belong to a copy, so that its outbound work is off; null if nothing suggests that.
+    sign_of_copy: str | None = None
     queues: QueueReport | None = None  # null if they cannot be measured now
     tiers: Sequence[TierScrub] | None = ()  # null if they cannot be read now
 

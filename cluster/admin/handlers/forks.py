@@ -1,4 +1,4 @@
-"""Handles the operation that turns on the outbound work of a fork."""
+"""Handles the operation that turns on the outbound work of a fork, or of a store that may be a copy."""
 
 from functools import partial
 
@@ -6,7 +6,7 @@ from cluster.admin.api import forks as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
 from cluster.layout.document import Layout
-from cluster.layout.forks import turn_on
+from cluster.layout.forks import OUTBOUND_WORK, turn_on
 
 
 def describe_fork(layout: Layout) -> api.ForkState | None:
@@ -16,15 +16,20 @@ def describe_fork(layout: Layout) -> api.ForkState | None:
     return api.ForkState(layout.ancestors[-1].hex(), list(layout.turned_off))
 
 
-async def _promote(context: AdminContext, request: api.PromoteFork) -> api.ForkState:
+async def _promote(context: AdminContext, request: api.PromoteStore) -> api.Promotion:
     core = context.node.core
     layout = await core.agreement.refresh(core.table)
+    if core.outbound.sign_of_copy:
+        if {*request.turn_on, *layout.turned_off} != OUTBOUND_WORK.keys():
+            raise ConfigError(
+                "a store that may be a copy can only be promoted as a whole: give --all, or fork it first"
+            )
+        await context.node.suspicion.lift()
+    elif not layout.ancestors:
+        raise ConfigError("this store is not a fork, and nothing is turned off in it")
     if not set(layout.turned_off).isdisjoint(request.turn_on):  # the request may be repeated
         layout = await core.agreement.propose(core.table, partial(turn_on, kinds=request.turn_on))
-    state = describe_fork(layout)
-    if state is None:
-        raise ConfigError("this store is not a fork, so nothing is turned off in it")
-    return state
+    return api.Promotion(list(layout.turned_off))
 
 
-FORK_OPERATIONS = (AdminOperation(api.PromoteFork, _promote),)
+FORK_OPERATIONS = (AdminOperation(api.PromoteStore, _promote),)

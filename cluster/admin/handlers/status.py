@@ -72,6 +72,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         background=describe_background(node.core.background.switch.settings),
         warnings=list_warnings(node, statuses, sets, queues, tiers or ()),
         fork=describe_fork(layout),
+        sign_of_copy=node.core.outbound.sign_of_copy or None,
         queues=queues,
         tiers=tiers,
     )

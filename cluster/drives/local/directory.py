@@ -26,7 +26,7 @@ from cluster.drives.os_errors import ErrorClass, classify_error
 RECONCILED = "reconciled"  # control value: the next shard directory to reconcile
 # Holds the id of the drive from its first commit on. Without it, a drive whose index has been deleted would look like a
 # new one, and would vote as if it had promised nothing.
-_OPENED_FILE = "opened"
+OPENED_FILE = "opened"
 _READ_BYTES = 1 << 20
 # The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
 # of the log, so the reserve of a full drive is enough for both.
@@ -102,7 +102,7 @@ class DriveDirectory:
             self.reconciled = skip_empty_directories(root, int(reconciled or 0))
             self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
             if not was_opened:  # no fsync, because the next open rewrites a lost file
-                (root / _OPENED_FILE).write_text(drive.hex())
+                (root / OPENED_FILE).write_text(drive.hex())
             self.guard = DirectoryGuard(root, drive)
             self._ballast.restore()
             on_error.pop_all()
@@ -193,7 +193,7 @@ class DriveDirectory:
 
 def _was_opened(root: Path, drive: DriveId) -> bool:
     try:
-        return (root / _OPENED_FILE).read_bytes() == drive.hex().encode()
+        return (root / OPENED_FILE).read_bytes() == drive.hex().encode()
     except FileNotFoundError:
         return False
 

@@ -384,6 +384,7 @@ class Pong(Wire, frozen=True, tag=7):
     wall_ms: Uint63  # the node's wall clock
     jumped_ms: int  # see ClockReading
     rumors: Rumors
+    may_be_copy: bool = False  # see cluster.node.copy_suspicion
 
 
 class FailureKind(enum.Enum):

@@ -104,6 +104,7 @@ class RemoteNode:
         self.monitor = PeerMonitor(lambda: self.name, self.settings, runtime.emit)
         self.wait_up, self.while_up = self.monitor.wait_up, self.monitor.while_up
         self.wall_clock: ClockReading | None = None  # None if the last ping failed
+        self.may_be_copy = True  # as of the last ping
         self._clock_read_at = -math.inf
         self._latency = SmoothedLatency()
         self._refusal = ""
@@ -363,6 +364,7 @@ class RemoteNode:
         self._note_clock(ClockReading(offset_ms, pong.jumped_ms))
         self._states = {DriveId(drive): state for drive, state in pong.states.items()}
         self._merge_watermarks(pong)
+        self.may_be_copy = pong.may_be_copy
         self._me.on_rumors(self.peer, pong.rumors)
         self.monitor.detector.suspects = pong.rumors.suspects
         self.monitor.mark_up()

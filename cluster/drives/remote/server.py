@@ -94,6 +94,7 @@ class DriveServer:
         on_newer: Callable[[NodeId], None] = lambda _: None,
         on_ping: Callable[[NodeId], None] = lambda _: None,
         jumped_ms: Callable[[], int] = lambda: 0,
+        may_be_copy: Callable[[], bool] = lambda: False,
         rumors_for: Callable[[int], Rumors] = lambda _: Rumors(),
         on_stop: OnStop | None = None,
         settings: ServingSettings | None = None,
@@ -102,12 +103,12 @@ class DriveServer:
         """Creates the server.
 
         `on_newer` is called with each peer that has a newer layout, `on_ping` with each peer that pings this node, and
-        `invalidate` with the names of system documents that have changed. See ClockReading for `jumped_ms` and Gossip
-        for `rumors_for`.
+        `invalidate` with the names of system documents that have changed. See ClockReading for `jumped_ms`, Pong for
+        `may_be_copy`, and Gossip for `rumors_for`.
         """
         self._is_member, self._on_newer, self._rumors_for = is_member, on_newer, rumors_for
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
-        self._jumped_ms = jumped_ms
+        self._jumped_ms, self._may_be_copy = jumped_ms, may_be_copy
         self.invalidate = invalidate
         self.gateway_starts = 0  # of all nodes; the first RPC of a gateway is a ping
         self.on_forward: OnForward = _refuse_forward  # until the node serves admin operations
@@ -254,5 +255,10 @@ class DriveServer:
             if drive.incarnations is not None
         }
         return rpc.Pong(
-            states, watermarks, self._runtime.wall_ms(), self._jumped_ms(), self._rumors_for(epoch)
+            states,
+            watermarks,
+            self._runtime.wall_ms(),
+            self._jumped_ms(),
+            self._rumors_for(epoch),
+            self._may_be_copy(),
         )

@@ -63,6 +63,7 @@ class TierWorker:
     Attributes:
         list_tiers: Returns the names of all tiers. Raises ClusterError.
         is_mine: Returns whether this node is responsible for the work item with a number.
+        may_delete: Returns whether copies on the tiers are this store's to delete.
         wait_running: Waits while background work or garbage collection is paused.
     """
 
@@ -71,6 +72,7 @@ class TierWorker:
     settings: TaskSettings
     list_tiers: Callable[[], Awaitable[Iterable[str]]]
     is_mine: Callable[[int], bool]
+    may_delete: Callable[[], bool]
     wait_running: Callable[[], Awaitable[None]]
     _busy: set[tuple[TaskQueue, DataId]] = attrs.field(init=False, factory=set)
 
@@ -85,8 +87,8 @@ class TierWorker:
             while True:
                 jitter = 0.75 + self.context.runtime.rng.random() / 2
                 await trio.sleep(self.settings.poll_seconds * jitter)
-                if queue is TaskQueue.CLEANUP and "tiers" in self.context.layout().turned_off:
-                    continue  # a fork makes no copies, so those that it has inherited bound the queue
+                if queue is TaskQueue.CLEANUP and not self.may_delete():
+                    continue  # no copies are made either, so the existing ones bound the queue
                 with suppress(ClusterError):  # no quorum now
                     for tier in await self.list_tiers():
                         await self._start_due(tier, queue, slots, nursery)

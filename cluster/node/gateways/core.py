@@ -93,6 +93,7 @@ class GatewayCore(Coordinator):
         notices = self.store.context.stop_notices
         if state.number >= self._state.number:
             self._state = state
+            self.outbound.sign_of_copy = state.sign_of_copy
             notices.replace_all(state.notices, trio.current_time())
             if state.master_key is not None:
                 self.vault.open(state.master_key)

@@ -27,6 +27,7 @@ class NodeState:
     hybrid_clock: Ballot  # a reading; data ids below the clock of the cluster would count as old
     clock_doubt: str  # see ClockWatch.doubt
     clock_offset_ms: int  # wall clock minus steady clock when `clock_doubt` was determined
+    sign_of_copy: str  # see OutboundWork
     notices: tuple[NoticeCopy, ...]
     invalidated: tuple[bytes, ...]  # system documents that have just changed
 

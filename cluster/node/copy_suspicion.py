@@ -1,0 +1,128 @@
+"""Keeps outbound work off in a node whose drives were copied or moved, until it is known to be the store (ADR 66).
+
+A copy of a whole store has no peer that could refuse it, but it has the original's tiers, destinations and targets. The
+suspicion ends when the operator promotes the node, or when a peer that is not under suspicion answers its ping.
+"""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+import trio
+
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import DriveId
+from cluster.drives.local.whereabouts import (
+    Whereabouts,
+    find_move,
+    list_hardware_addresses,
+    observe_drive,
+    read_whereabouts,
+    write_whereabouts,
+)
+from cluster.drives.slots.slots import DriveSlots
+from cluster.node.core import Core
+from cluster.state.key_shares import on_all_drives
+from cluster.state.locations import DriveLocation
+
+_POLL_SECONDS = 0.5
+
+
+class CopySuspected(msgspec.Struct, frozen=True):
+    """Event: the node serves, but its outbound work is off, because it may belong to a copy of a store."""
+
+    reason: str
+
+
+class SuspicionLifted(msgspec.Struct, frozen=True):
+    """Event: the node was promoted, or has met a peer that is no copy, and does its outbound work again."""
+
+
+class CopySuspicion:
+    """Sets and clears `OutboundWork.sign_of_copy`. Call `examine` before the node serves, and then `keep`."""
+
+    def __init__(self, core: Core, slots: DriveSlots) -> None:
+        self._core, self._slots = core, slots
+        self._hardware: tuple[str, ...] = ()
+        self._was_logged = False
+        self._writing = trio.Lock()
+
+    async def examine(
+        self, last_paths: Mapping[DriveId, DriveLocation], *, is_enabled: bool
+    ) -> None:
+        """Compares the drives with their records. `last_paths` is the list in the state directory."""
+        self._hardware = await self._core.runtime.offload(list_hardware_addresses)
+        if not is_enabled:
+            return
+        roots = self._slots.find_open_directories()
+        found = await on_all_drives(
+            roots, lambda root: (observe_drive(root, self._hardware), read_whereabouts(root))
+        )
+        seen = {root: one for root, one in zip(roots, found, strict=True) if one is not None}
+        present = {root: now for root, (now, _) in seen.items()}
+        recorded = {root: then for root, (_, then) in seen.items() if then is not None}
+        known = recorded or self._infer_records(last_paths, present)
+        self._core.outbound.sign_of_copy = find_move(known, present)
+        if self._core.outbound.sign_of_copy and not recorded:  # this start overwrites `last_paths`
+            await on_all_drives(list(known), lambda root: write_whereabouts(root, known[root]))
+
+    def _infer_records(
+        self, last_paths: Mapping[DriveId, DriveLocation], present: Mapping[Path, Whereabouts]
+    ) -> dict[Path, Whereabouts]:
+        """Returns what is known of drives that are new, or were last used by version 1.0."""
+        plan = self._slots.plan
+        if plan.is_new and self._core.layout.nodes[0].node != plan.node:
+            # The node may have joined a copy, which must not be cleared by that.
+            return dict.fromkeys(present, Whereabouts(path=""))
+        return {
+            slot.path: Whereabouts(path=str(last_paths.get(slot.member.drive, slot.member.path)))
+            for slot in plan.slots
+            if isinstance(slot.path, Path) and slot.path in present
+        }
+
+    async def settle(self) -> None:
+        """Records the whereabouts of the drives, unless the node is under a suspicion that no peer lifts."""
+        if not self._core.outbound.sign_of_copy:
+            await self._record()
+        elif any(peer.is_up and not peer.may_be_copy for peer in self._core.peers.known()):
+            with suppress(UnavailableError):  # the next poll tries again
+                await self.lift()
+
+    async def lift(self) -> None:
+        """Ends the suspicion for good. Raises UnavailableError if the drives cannot record that."""
+        if not await self._record():
+            raise UnavailableError(
+                "too few drives of this node can be written: `storectl cluster status` shows their state"
+            )
+        self._core.outbound.sign_of_copy = ""
+        self._core.gateways.wake()
+        if self._was_logged:
+            self._was_logged = False
+            self._core.runtime.emit(SuspicionLifted())
+
+    async def keep(self, is_serving: Callable[[], bool]) -> None:
+        """Logs a suspicion and waits for its end, and then records the drives that are added. Runs until cancelled."""
+        outbound = self._core.outbound
+        while outbound.sign_of_copy:
+            if is_serving() and not self._was_logged:
+                self._was_logged = True
+                self._core.runtime.emit(CopySuspected(outbound.describe_suspicion()))
+            await trio.sleep(_POLL_SECONDS)
+            await self.settle()
+        while True:
+            drives = self._slots.by_id
+            await self._record()
+            if self._slots.by_id is drives:
+                await self._slots.wait_changed()
+
+    async def _record(self) -> bool:
+        """Returns whether most of the open drives now have their present whereabouts."""
+
+        def record(root: Path) -> bool:
+            write_whereabouts(root, observe_drive(root, self._hardware))
+            return True
+
+        async with self._writing:
+            done = await on_all_drives(self._slots.find_open_directories(), record)
+        return 2 * done.count(True) > len(done)
