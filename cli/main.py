@@ -37,6 +37,7 @@ _GROUPS = {
     "profile": ("cli.commands.remote", "profile"),
     "remote": ("cli.commands.data.remotes", "remote"),
     "replication": ("cli.commands.data.replication", "replication"),
+    "role": ("cli.commands.roles", "role"),
     "salvage": ("cli.salvage.command", "salvage_command"),
     "scrub": ("cli.commands.healing", "scrub"),
     "server": ("cli.commands.minio_server", "server"),

@@ -83,6 +83,8 @@ class WebCaller:
                 if self.is_denied(action)
                 else ""
             )
+        for other in filter(self.is_denied, sorted(kind.denied_with)):
+            return f"a policy denies {self.admin.name} the action {other}, and so also {action}"
         return "" if self.may(action) else self._explain(action)
 
     def _explain(self, action: str) -> str:

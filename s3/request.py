@@ -15,6 +15,7 @@ from cluster.objects.model import Bucket, Object, Objects
 from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error, invalid_argument
 from s3.policies.language import NO_GRANTS, Grants
+from s3.policies.principals import role_arn
 from s3.protocol.messages import Headers, RequestBody, RequestHead
 from s3.protocol.router import QueryString, Route
 from s3.signatures.sigv4 import Verified
@@ -38,6 +39,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     claims: tuple[tuple[str, tuple[str, ...]], ...] = ()  # of a web identity, by lowercase name
     parent_key: str = ""  # for a session, the access key or the user whose rate limit it shares
     has_signed_in: bool = False  # with the user's password
+    role: str = ""  # of a session that has assumed one; `user` is then "role:NAME:SESSION"
     actor: "Identity | None" = None  # the caller of another account who acts as this root user
 
     def __post_init__(self) -> None:
@@ -46,7 +48,9 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def arn(self) -> str:
-        """The ARN of the user, or of the account's root user."""
+        """The ARN of the user, of the role, or of the account's root user."""
+        if self.role:
+            return role_arn(self.owner, self.role)
         return f"arn:aws:iam::{self.owner}:{f'user/{self.user}' if self.user else 'root'}"
 
 

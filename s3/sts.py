@@ -1,7 +1,8 @@
 """Serves the part of AWS's Security Token Service that issues temporary credentials, at `/` of the S3 port.
 
-There are no roles. As in MinIO, a session has the permissions of its caller or its web identity, narrowed by its
-session policy. Source: AWS Security Token Service API Reference, version 2011-06-15.
+A session has the permissions of the role that it names, narrowed by its session policy. The SDKs insist on a role, so
+clients that come from MinIO send a placeholder. Their sessions have the permissions of the caller or the web identity.
+Source: AWS Security Token Service API Reference, version 2011-06-15.
 """
 
 import re
@@ -14,24 +15,25 @@ import attrs
 
 from cluster.base.errors import UnavailableError
 from s3.answered import RequestTrace
-from s3.authorization.admin_actions import may_assume_role
+from s3.authorization.roles import RoleRequest
 from s3.errors import S3Error
 from s3.policies.conditions import PolicyError
-from s3.policies.language import check_cost, parse_policy
+from s3.policies.language import check_limit_policy
 from s3.protocol.messages import RequestBody, RequestHead, Response, read_short_body
 from s3.protocol.router import QueryString, Route
 from s3.protocol.xml import DECLARATION, XML_TYPE, element, timestamp
-from s3.request import Credential, Credentials
+from s3.request import Credential, Credentials, Identity
 from s3.signatures import sigv4
 from s3.signatures.presigned import session_token_of
 
 MIN_SECONDS, DEFAULT_SECONDS, MAX_SECONDS = 900, 3600, 7 * 24 * 3600
 MAX_SESSION_POLICY = 2048  # characters, as in AWS
 _MAX_FORM_BYTES = 32 * 1024  # a web identity token has up to 20,000 characters
+_MAX_PARAMETER = 2048  # characters of a value that patterns are matched against
 _VERSION = "2011-06-15"
 _NAMESPACE = f"https://sts.amazonaws.com/doc/{_VERSION}/"
 _SESSION = frozenset({"DurationSeconds", "Policy", "RoleArn", "RoleSessionName"})
-# The parameters of each action. ExternalId concerns only the trust policy of a role.
+# The parameters of each action.
 STS_ACTIONS: Mapping[str, frozenset[str]] = {
     "AssumeRole": _SESSION | {"ExternalId"},
     "AssumeRoleWithWebIdentity": _SESSION | {"WebIdentityToken"},
@@ -62,14 +64,16 @@ class IssuedSession:
 class SessionIssuer(Protocol):
     """Issues sessions. `policy` is a valid document or empty. The methods raise StsError and UnavailableError."""
 
-    def assume_role(self, parent: Credential, *, seconds: int, policy: str) -> IssuedSession:
-        """Returns a session with at most the permissions of an access key."""
+    async def assume_role(
+        self, parent: Credential, *, role: RoleRequest, seconds: int, policy: str
+    ) -> IssuedSession:
+        """Returns a session of a role, or for a placeholder one with at most the permissions of the access key."""
         ...
 
     async def assume_web_identity(
-        self, token: str, *, role: str, seconds: int, policy: str
+        self, token: str, *, role: RoleRequest, seconds: int, policy: str
     ) -> IssuedSession:
-        """Returns a session for an ID token. `role` chooses among providers with the same issuer and audience."""
+        """Returns a session for an ID token. A placeholder role chooses among providers with the same issuer."""
         ...
 
 
@@ -112,13 +116,15 @@ class TokenService:
         action, fields = _parse_fields(head, form)
         trace.route = Route(operation=action, bucket=None, key=None, query=QueryString(()))
         if action == "AssumeRoleWithWebIdentity":
-            result = await self._assume_web_identity(fields, trace)
+            result = await self._assume_web_identity(head, fields, trace)
         else:
             caller = await self._authenticate(head, form)
             trace.identity = caller.identity
             is_identity = action == "GetCallerIdentity"
             result = (
-                _describe_caller(caller) if is_identity else self._assume_role(head, caller, fields)
+                _describe_caller(caller)
+                if is_identity
+                else await self._assume_role(head, caller, fields)
             )
         metadata = f"<ResponseMetadata>{element('RequestId', trace.request_id)}</ResponseMetadata>"
         content = f"<{action}Result>{result}</{action}Result>{metadata}"
@@ -139,23 +145,30 @@ class TokenService:
         assert known is not None  # verify has refused an unknown key
         return known
 
-    def _assume_role(self, head: RequestHead, caller: Credential, fields: Mapping[str, str]) -> str:
+    async def _assume_role(
+        self, head: RequestHead, caller: Credential, fields: Mapping[str, str]
+    ) -> str:
         if caller.token:
             raise StsError("AccessDenied", "AssumeRole needs an access key, and not a session", 403)
-        is_secure = head.scheme == "https"
-        if not may_assume_role(
-            caller.identity, remote=head.remote, is_secure=is_secure, now=self._now()
-        ):
-            raise StsError("AccessDenied", "a policy denies sts:AssumeRole", 403)
-        session = self._issuer.assume_role(caller, seconds=_seconds(fields), policy=_policy(fields))
+        session = await self._issuer.assume_role(
+            caller,
+            role=_role(head, fields, self._now()),
+            seconds=_seconds(fields),
+            policy=_policy(fields),
+        )
         return _describe_session(session, fields)
 
-    async def _assume_web_identity(self, fields: Mapping[str, str], trace: RequestTrace) -> str:
+    async def _assume_web_identity(
+        self, head: RequestHead, fields: Mapping[str, str], trace: RequestTrace
+    ) -> str:
         token = fields.get("WebIdentityToken", "").strip()  # a file may end with a newline
         if not token:
             raise StsError("MissingParameter", "WebIdentityToken is missing")
         session = await self._issuer.assume_web_identity(
-            token, role=_role(fields), seconds=_seconds(fields), policy=_policy(fields)
+            token,
+            role=_role(head, fields, self._now()),
+            seconds=_seconds(fields),
+            policy=_policy(fields),
         )
         trace.identity = session.credential.identity
         claims = dict(trace.identity.claims)
@@ -203,14 +216,24 @@ def _policy(fields: Mapping[str, str]) -> str:
             "PackedPolicyTooLarge", f"the Policy has more than {MAX_SESSION_POLICY} characters"
         )
     try:
-        check_cost(parse_policy(document))
+        check_limit_policy(document)
     except PolicyError as error:
         raise StsError("MalformedPolicyDocument", str(error)) from None
     return document
 
 
-def _role(fields: Mapping[str, str]) -> str:
-    return re.split("[:/]", fields.get("RoleArn", ""))[-1][:64]
+def _role(head: RequestHead, fields: Mapping[str, str], now: float) -> RoleRequest:
+    for name in ("RoleArn", "ExternalId"):
+        if len(fields.get(name, "")) > _MAX_PARAMETER:
+            raise StsError("ValidationError", f"{name} has more than {_MAX_PARAMETER} characters")
+    return RoleRequest(
+        arn=fields.get("RoleArn", ""),
+        session_name=fields.get("RoleSessionName", ""),
+        external_id=fields.get("ExternalId", ""),
+        remote=head.remote,
+        is_secure=head.scheme == "https",
+        now=now,
+    )
 
 
 def _describe_session(session: IssuedSession, fields: Mapping[str, str]) -> str:
@@ -223,14 +246,21 @@ def _describe_session(session: IssuedSession, fields: Mapping[str, str]) -> str:
         + element("Expiration", timestamp(session.expires_ms))
     )
     user = element("AssumedRoleId", f"{identity.user_id or identity.owner_id}:{name}")
-    user += element("Arn", identity.arn)
+    user += element("Arn", _session_arn(identity))
     return f"<Credentials>{secrets}</Credentials><AssumedRoleUser>{user}</AssumedRoleUser>"
 
 
 def _describe_caller(caller: Credential) -> str:
     identity = caller.identity
     user_id = element("UserId", identity.user_id or identity.owner_id)
-    return user_id + element("Account", identity.owner) + element("Arn", identity.arn)
+    return user_id + element("Account", identity.owner) + element("Arn", _session_arn(identity))
+
+
+def _session_arn(identity: Identity) -> str:
+    if not identity.role:
+        return identity.arn
+    session_name = identity.user.rpartition(":")[2]
+    return f"arn:aws:sts::{identity.owner}:assumed-role/{identity.role}/{session_name}"
 
 
 def _response(status: int, root: str, content: str) -> Response:

@@ -4,7 +4,7 @@ import json
 import sys
 import time
 from pathlib import Path
-from typing import IO
+from typing import IO, get_args
 
 import click
 
@@ -23,7 +23,7 @@ from cli.commands.options import (
 from cli.exits import fail
 from cli.output import access as output
 from cli.output.console import paragraph, show, warn
-from cluster.admin.api import iam as api
+from cluster.admin.api import iam as api, inline_policies as inline
 from cluster.admin.api.buckets import SetUserQuota
 
 _SECRET_FILE = click.option(
@@ -286,18 +286,32 @@ def key_remove(access_key: str, state: Path | None) -> None:
     paragraph(f"key {access_key} removed")
 
 
+_Holder = tuple[inline.HolderKind, str] | None
+_INLINE = click.option(
+    "--inline",
+    "holder",
+    type=(click.Choice(get_args(inline.HolderKind)), str),
+    metavar="user|group|role NAME",
+    help="The policy is part of this user, group or role.",
+)
+
+
 @click.group()
 def policy() -> None:
-    """Manage the IAM policies that can be attached to users."""
+    """Manage the IAM policies of users, groups and roles."""
 
 
 @policy.command("set")
 @click.argument("name")
 @click.argument("file", type=TEXT_FILE)
+@_INLINE
 @STATE
-def policy_set(name: str, file: IO[str], state: Path | None) -> None:
+def policy_set(name: str, file: IO[str], holder: _Holder, state: Path | None) -> None:
     """Create or replace a policy from a JSON file, or from standard input (-)."""
-    done = call_node(state, api.SetPolicy(name, read_text(file)))
+    text = read_text(file)
+    done = call_node(
+        state, inline.SetInlinePolicy(*holder, name, text) if holder else api.SetPolicy(name, text)
+    )
     paragraph(f"policy {name} set")
     for action in done.without_effect:
         warn(f"{action} names no action of this version")
@@ -313,18 +327,21 @@ def policy_list(*, state: Path | None, as_json: bool) -> None:
 
 @policy.command("show")
 @click.argument("name")
+@_INLINE
 @STATE
-def policy_show(name: str, state: Path | None) -> None:
+def policy_show(name: str, holder: _Holder, state: Path | None) -> None:
     """Print the document of a policy."""
-    print(json.dumps(json.loads(call_node(state, api.GetPolicy(name)).document), indent=2))
+    request = inline.GetInlinePolicy(*holder, name) if holder else api.GetPolicy(name)
+    print(json.dumps(json.loads(call_node(state, request).document), indent=2))
 
 
 @policy.command("remove")
 @click.argument("name")
+@_INLINE
 @STATE
-def policy_remove(name: str, state: Path | None) -> None:
-    """Remove a policy that is not attached to any user, group or provider."""
-    call_node(state, api.RemovePolicy(name))
+def policy_remove(name: str, holder: _Holder, state: Path | None) -> None:
+    """Remove a policy that is not attached to any user, group, role or provider."""
+    call_node(state, inline.RemoveInlinePolicy(*holder, name) if holder else api.RemovePolicy(name))
     paragraph(f"policy {name} removed")
 
 

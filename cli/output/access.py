@@ -1,10 +1,10 @@
-"""Prints accounts, buckets, users, groups, keys, policies, tokens and providers."""
+"""Prints accounts, buckets, users, groups, roles, keys, policies, tokens and providers."""
 
 import sys
 
 from cli.output.console import paragraph, table
-from cli.output.text import format_size, format_time
-from cluster.admin.api import groups, iam, providers, sessions
+from cli.output.text import format_duration, format_size, format_time
+from cluster.admin.api import groups, iam, providers, roles, sessions
 from cluster.admin.api.buckets import AccountInfo, BucketInfo, BucketUsage, QuotaUsage
 
 
@@ -66,7 +66,7 @@ def print_users(rows: list[iam.UserInfo]) -> None:
     table(
         ("user", "account", "state", "created", "policies", "groups", "bytes", "objects"),
         [
-            (row.user, row.account, _state(row), _date(row.created_ms), ", ".join(row.policies), ", ".join(row.groups),
+            (row.user, row.account, _state(row), _date(row.created_ms), _policies(row), ", ".join(row.groups),
              *_usage(row))
             for row in rows
         ],
@@ -95,8 +95,29 @@ def print_groups(rows: list[groups.GroupInfo]) -> None:
     """Prints the output of `group list`."""
     table(
         ("group", "state", "policies", "members"),
-        [(row.group, _state(row), ", ".join(row.policies), ", ".join(row.members)) for row in rows],
+        [(row.group, _state(row), _policies(row), ", ".join(row.members)) for row in rows],
     )
+
+
+def print_roles(rows: list[roles.RoleInfo]) -> None:
+    """Prints the output of `role list`."""
+    table(
+        ("role", "account", "created", "longest session", "policies"),
+        [
+            (
+                row.role,
+                row.account,
+                _date(row.created_ms),
+                format_duration(row.max_session_seconds),
+                _policies(row),
+            )
+            for row in rows
+        ],
+    )
+
+
+def _policies(row: iam.UserInfo | groups.GroupInfo | roles.RoleInfo) -> str:
+    return ", ".join([*row.policies, *(f"{name} (inline)" for name in row.inline_policies)])
 
 
 def print_tokens(rows: list[sessions.AdminTokenInfo]) -> None:

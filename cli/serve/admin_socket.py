@@ -29,16 +29,18 @@ from cluster.admin.table import built_in_operations
 from cluster.base.errors import ConfigError
 from cluster.base.supervision import Emit
 from cluster.base.unix_path import short_path
+from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.join.server import JoinServer
 from cluster.state.directory import SOCKET
 from ext.identity.oidc.operations import PROVIDER_OPERATIONS
+from ext.identity.roles.operations import ROLE_OPERATIONS
 from ext.identity.session_operations import TokenHandlers, self_service_operations
 from ext.site import ROUTE_ACTIONS, outage_actions
 from s3.authorization.admin_actions import ASSUME_ROLE
 from s3.delegation import DelegatedS3, local_caller
 from s3.operations import S3_OPERATIONS, S3Operation, all_actions
 from s3.policies.conditions import PolicyError
-from s3.policies.language import BUILT_IN, parse_policy, without_effect
+from s3.policies.language import BUILT_IN, names_roles, parse_policy, without_effect
 from s3.protocol.messages import (
     BodyError,
     RequestBody,
@@ -60,15 +62,18 @@ def node_operations(
         of_operations = (operation.request.action() for operation in table)
         return [*s3_actions, *of_operations, *ROUTE_ACTIONS, ASSUME_ROLE]
 
-    def validate_policy(name: str, document: str) -> list[str]:
+    def validate_policy(name: str, document: str, level: int) -> list[str]:
         try:
-            return list(without_effect(parse_policy(document), actions()))
+            statements = parse_policy(document)
         except PolicyError as error:
             raise ConfigError(f"policy {name}: {error}") from None
+        if names_roles(statements):
+            require_level(level, SECOND_LEVEL, "a role as the Resource of a policy")
+        return list(without_effect(statements, actions()))
 
     built_in = built_in_operations(PolicyHandlers(BUILT_IN, validate_policy))
     tokens = TokenHandlers(actions, lambda: outage_actions(table)).operations()
-    of_identities = [*tokens, *self_service_operations(), *PROVIDER_OPERATIONS]
+    of_identities = [*tokens, *self_service_operations(), *PROVIDER_OPERATIONS, *ROLE_OPERATIONS]
     try:
         table = OperationTable(
             [

@@ -21,6 +21,7 @@ from cluster.state.config import Config
 from ext.api import Extension
 from ext.identity.authenticator import Authenticator
 from ext.identity.oidc.web_identities import WebIdentities
+from ext.identity.roles.sessions import RoleSessions
 from ext.identity.token_service import NodeSessionIssuer
 from ext.site import AdminExecutor, ListenerSite, S3PortSite
 from s3.delegation import DelegatedS3
@@ -91,7 +92,9 @@ class FrontEnd:
             context,
             settings=self._service_settings(config),
             credentials=credentials,
-            sessions=NodeSessionIssuer(credentials, WebIdentities(core)),
+            sessions=NodeSessionIssuer(
+                credentials, WebIdentities(core), RoleSessions(core, credentials)
+            ),
             health=health,
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
             emit=machine.emit,

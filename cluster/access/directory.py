@@ -12,16 +12,20 @@ from cluster.access.records import (
     ACCOUNTS,
     BUILT_IN_POLICIES,
     GROUPS,
+    MAX_DOCUMENT,
     MAX_GROUPS,
     MAX_POLICIES,
+    NO_DETAILS,
     POLICIES,
     PROVIDERS,
     USERS,
     AccessKey,
     Account,
+    Details,
     Policy,
     Provider,
     Providers,
+    Role,
     User,
     UserGroup,
     account_name,
@@ -32,10 +36,13 @@ from cluster.access.records import (
     is_name,
     key_name,
     policy_name,
+    register_of,
+    role_name,
     sorted_names,
     user_name,
 )
 from cluster.access.registers import list_records, read_record
+from cluster.access.roles import Roles
 from cluster.base.errors import (
     ConfigError,
     ExistsError,
@@ -43,28 +50,31 @@ from cluster.base.errors import (
     OutcomeUnknownError,
     UnavailableError,
 )
-from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
+from cluster.base.ids import DEFAULT_ACCOUNT, ROLE_MARK, principal_id
 from cluster.base.runtime import Runtime
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.table import Table
 from cluster.state.secrets import Vault
 
-_WithPolicies = type[User] | type[UserGroup]
+WithPolicies = User | UserGroup | Role
+_NOUNS = {User: "user", UserGroup: "group", Role: "role"}
 
 
 class Directory:
     """The operations that create, modify, list and remove accounts, users, groups and policies.
 
-    Those on keys are in `access_keys`.
+    Those on keys are in `access_keys`, and those on roles in `roles`.
 
     Every asynchronous method may raise QuorumError, in which case nothing has changed, or OutcomeUnknownError.
     """
 
     def __init__(
         self, *, table: Table, runtime: Runtime, vault: Vault, credentials: AccessKeyLookup,
-        notify: Notify = notify_no_peers,
+        feature_level: Callable[[], int], notify: Notify = notify_no_peers,
     ) -> None:  # fmt: skip
         self._table, self._runtime = table, runtime
-        self.editor = RecordEditor(table, runtime, vault, credentials, notify)
+        self.editor = RecordEditor(table, runtime, vault, credentials, notify, feature_level)
+        self.roles = Roles(self.editor)
         self.access_keys = AccessKeys(self.editor)
 
     # -- accounts
@@ -90,9 +100,17 @@ class Directory:
         return await self.find_id(name, "") is not None
 
     async def find_id(self, account: str, user: str) -> str | None:
-        """Returns the id of an account's user, or of the account itself if `user` is empty, or None if not found."""
-        if not is_name(user or account):
+        """Returns the id of an account's user, or of the account itself if `user` is empty, or None if not found.
+
+        `user` may also be the result of role_principal.
+        """
+        if not is_name(user.removeprefix(ROLE_MARK) if user else account):
             return None
+        if user.startswith(ROLE_MARK):
+            role = await read_record(self._table, role_name(user.removeprefix(ROLE_MARK)), Role)
+            if role is None or role[0].account != account:
+                return None
+            return principal_id(user, role[0].role_id)
         if user:
             member = await read_record(self._table, user_name(user), User)
             if member is None or member[0].account != account:
@@ -120,13 +138,15 @@ class Directory:
 
         Raises:
             NotFoundError: There is no such account.
-            ConfigError: The account is built in, or still has users.
+            ConfigError: The account is built in, or still has users or roles.
         """
         if name == DEFAULT_ACCOUNT:
             raise ConfigError(f"account {name} is built in")
         users = [user.name for user in await self.users() if user.account == name]
         if users:
             raise ConfigError(f"account {name} has {_abbreviate(users)}: remove the users first")
+        if roles := [role.name for role in await self.roles.list() if role.account == name]:
+            raise ConfigError(f"account {name} has {_abbreviate(roles)}: remove the roles first")
         for provider in await self.providers():
             if provider.account == name:
                 raise ConfigError(f"the provider {provider.name} uses account {name}: remove it")
@@ -135,7 +155,11 @@ class Directory:
     # -- users
 
     async def add_user(
-        self, name: str, policies: Sequence[str] = (), account: str = DEFAULT_ACCOUNT
+        self,
+        name: str,
+        policies: Sequence[str] = (),
+        account: str = DEFAULT_ACCOUNT,
+        details: Details = NO_DETAILS,
     ) -> User:
         """Creates a user. User names are unique across all accounts.
 
@@ -150,7 +174,7 @@ class Directory:
         user = User(
             name=check_name("user", name), user_id=self._runtime.rng.randbytes(16), disabled=False,
             policies=_policies(policies), created_ms=self._runtime.wall_ms(), account=account,
-            account_id=account_id,
+            account_id=account_id, details=details,
         )  # fmt: skip
         for policy in user.policies:
             await self.require_policy(policy)
@@ -170,29 +194,56 @@ class Directory:
 
         await self.editor.change(user_name(name), User, switched)
 
-    async def attach(self, name: str, policy: str, kind: _WithPolicies = User) -> None:
-        """Attaches a policy to a user or a group. Raises NotFoundError, or ConfigError at MAX_POLICIES."""
+    async def attach(self, name: str, policy: str, kind: type[WithPolicies] = User) -> None:
+        """Attaches a policy to a user, group or role. Raises NotFoundError, or ConfigError at MAX_POLICIES."""
         await self.require_policy(policy)
         await self._change_policies(name, kind, lambda policies: _policies([*policies, policy]))
 
-    async def detach(self, name: str, policy: str, kind: _WithPolicies = User) -> None:
-        """Detaches a policy from a user or a group. Raises NotFoundError if that is missing or lacks the policy."""
-        what = "user" if kind is User else "group"
+    async def detach(self, name: str, policy: str, kind: type[WithPolicies] = User) -> None:
+        """Detaches a policy from a user, group or role. Raises NotFoundError if that is missing or lacks the policy."""
 
         def without(policies: tuple[str, ...]) -> tuple[str, ...]:
             if policy not in policies:
-                raise NotFoundError("policy", f"{policy} of {what} {name}")
+                raise NotFoundError("policy", f"{policy} of {_NOUNS[kind]} {name}")
             return tuple(other for other in policies if other != policy)
 
         await self._change_policies(name, kind, without)
 
     async def _change_policies(
-        self, name: str, kind: _WithPolicies, change: Callable[[tuple[str, ...]], tuple[str, ...]]
+        self,
+        name: str,
+        kind: type[WithPolicies],
+        change: Callable[[tuple[str, ...]], tuple[str, ...]],
     ) -> None:
-        def changed(old: User | UserGroup) -> User | UserGroup:
+        def changed(old: WithPolicies) -> WithPolicies:
             return replace(old, policies=change(old.policies))
 
-        await self.editor.change((user_name if kind is User else group_name)(name), kind, changed)
+        await self.editor.change(register_of(kind, name), kind, changed)
+
+    async def set_inline_policy(
+        self, kind: type[WithPolicies], name: str, policy: str, document: str | None
+    ) -> None:
+        """Stores a validated policy in a user, group or role, or removes it if `document` is None.
+
+        Raises:
+            NotFoundError: There is no such holder, or no such policy to remove.
+            ConfigError: The name is invalid, or the holder's inline policies would exceed their limits.
+        """
+
+        def changed(old: WithPolicies) -> WithPolicies:
+            by_name = dict(old.inline_policies)
+            if document is not None:
+                by_name[check_name("policy", policy)] = document
+            elif by_name.pop(policy, None) is None:
+                raise NotFoundError("inline policy", f"{policy} of {_NOUNS[kind]} {name}")
+            names = sorted_names(by_name, f"inline policies per {_NOUNS[kind]}", MAX_POLICIES)
+            if sum(len(text.encode()) for text in by_name.values()) > MAX_DOCUMENT:
+                raise ConfigError(
+                    f"the inline policies of a {_NOUNS[kind]} may have {MAX_DOCUMENT} bytes together"
+                )
+            return replace(old, inline_policies=tuple((one, by_name[one]) for one in names))
+
+        await self.editor.change(register_of(kind, name), kind, changed)
 
     async def remove_user(self, name: str) -> None:
         """Removes a user and then its access keys, which stop working as soon as the user is removed.
@@ -213,10 +264,14 @@ class Directory:
 
     # -- groups
 
-    async def add_group(self, name: str, policies: Sequence[str] = ()) -> None:
+    async def add_group(
+        self, name: str, policies: Sequence[str] = (), details: Details = NO_DETAILS
+    ) -> None:
         """Creates a group without members. Raises the errors of `add_user`."""
         now = self._runtime.wall_ms()
-        group = UserGroup(check_name("group", name), False, _policies(policies), now)
+        group = UserGroup(
+            check_name("group", name), False, _policies(policies), now, details=details
+        )
         for policy in group.policies:
             await self.require_policy(policy)
         await self.editor.create(group, f"group {name} exists")
@@ -265,16 +320,35 @@ class Directory:
 
     # -- policies
 
-    async def set_policy(self, name: str, document: str) -> None:
+    async def set_policy(
+        self,
+        name: str,
+        document: str,
+        *,
+        exists: bool | None = None,
+        details: Details | None = None,
+    ) -> None:
         """Creates or replaces a policy. The caller must have validated the document.
 
         Raises:
+            ExistsError: `exists` is False, and the policy exists.
+            NotFoundError: `exists` is True, and the policy does not.
             ConfigError: The name is invalid or built in, or the document exceeds MAX_DOCUMENT bytes.
         """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
-        policy = Policy(name=check_name("policy", name), document=check_policy_size(name, document))
-        await self.editor.put(policy_name(name), Policy, lambda _: policy)
+        first = Policy(name=check_name("policy", name), document=check_policy_size(name, document))
+
+        def changed(old: Policy | None) -> Policy:
+            if old is None and exists:
+                raise NotFoundError("policy", name)
+            if old is not None and exists is False:
+                raise ExistsError(f"policy {name} exists")
+            old = old or first
+            is_counted = old.document != document and self.editor.feature_level() >= SECOND_LEVEL
+            return Policy(name, document, old.version + is_counted, details or old.details)
+
+        await self.editor.put(policy_name(name), Policy, changed)
 
     async def policy(self, name: str) -> str:
         """Reads the document of a stored policy. Raises NotFoundError("policy")."""
@@ -293,13 +367,16 @@ class Directory:
 
         Raises:
             NotFoundError: There is no such policy.
-            ConfigError: The policy is built in, or still attached to users, groups or providers.
+            ConfigError: The policy is built in, or still attached to users, groups, roles or providers.
         """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
         holders = [user.name for user in await self.users() if name in user.policies]
         holders += [
             f"group {group.name}" for group in await self.groups() if name in group.policies
+        ]
+        holders += [
+            f"role {role.name}" for role in await self.roles.list() if name in role.policies
         ]
         holders += [
             f"provider {provider.name}"
@@ -326,4 +403,4 @@ def _abbreviate(names: Sequence[str]) -> str:
 
 
 def _policies(names: Sequence[str]) -> tuple[str, ...]:
-    return sorted_names(names, "policies per user or group", MAX_POLICIES)
+    return sorted_names(names, "policies per user, group or role", MAX_POLICIES)

@@ -12,7 +12,7 @@ import msgspec
 import trio
 
 from cluster.access.credentials import AccessKeyLookup
-from cluster.access.records import AccessKey, R, Record, document_name
+from cluster.access.records import AccessKey, R, Record, document_name, second_level_feature
 from cluster.access.registers import read_record, remove_record, write_record
 from cluster.base.clock import Ballot
 from cluster.base.errors import (
@@ -24,6 +24,7 @@ from cluster.base.errors import (
 )
 from cluster.base.runtime import Runtime
 from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.metadata.table import Table
 from cluster.state.secrets import Vault
 
@@ -74,6 +75,7 @@ class RecordEditor:
     vault: Vault
     _credentials: AccessKeyLookup
     _notify: Notify
+    feature_level: Callable[[], int]
 
     async def read(self, name: bytes, kind: type[R]) -> tuple[R, Ballot]:
         """Returns a record and its version ballot. Raises NotFoundError."""
@@ -129,7 +131,12 @@ class RecordEditor:
         raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
 
     async def write(self, record: Record, over: Ballot | None) -> None:
-        """Writes a record over the given version, or None for a new one. Raises PreconditionError."""
+        """Writes a record over the given version, or None for a new one. Raises PreconditionError.
+
+        It raises FeatureLevelError for a record that a node of an earlier version would not understand.
+        """
+        if feature := second_level_feature(record):
+            require_level(self.feature_level(), SECOND_LEVEL, feature)
         try:
             await write_record(self.table, record, over)
         except OutcomeUnknownError:

@@ -4,7 +4,7 @@ import base64
 import hmac
 import re
 from collections.abc import Iterable
-from typing import TypeVar
+from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -14,7 +14,7 @@ from cluster.base.ids import DEFAULT_ACCOUNT
 _MAGIC = b"SCAC"
 _VERSION = 1
 MAX_DOCUMENT = 20_480  # maximum bytes of a policy, as for bucket policies in AWS
-MAX_POLICIES = 16  # per user, and per group
+MAX_POLICIES = 16  # per user, group or role
 MAX_GROUPS = 16  # per user
 # These are never stored. The S3 front end defines their documents.
 BUILT_IN_POLICIES = frozenset({"consoleAdmin", "readonly", "readwrite", "writeonly"})
@@ -22,6 +22,7 @@ BUILT_IN_POLICIES = frozenset({"consoleAdmin", "readonly", "readwrite", "writeon
 ROOT = b"root-key"  # holds the encrypted root key pair, in the format of `AccessKey.sealed`
 USERS, KEYS, POLICIES = b"access/user/", b"access/key/", b"access/policy/"
 ACCOUNTS, GROUPS = b"access/account/", b"access/group/"
+ROLES = b"access/role/"
 TOKENS, SIGN_OUTS = b"access/token/", b"access/sign-out/"
 PROVIDERS = b"access/providers"
 REGISTRIES = b"access/registry/"
@@ -38,6 +39,18 @@ class RecordError(ClusterError):
 
 class _Record(msgspec.Struct, frozen=True, array_like=True):
     pass
+
+
+class Details(_Record, frozen=True):
+    """What describes a user, a group, a role or a policy. It has no effect on permissions."""
+
+    path: str = "/"
+    description: str = ""
+    tags: tuple[tuple[str, str], ...] = ()  # sorted
+
+
+NO_DETAILS = Details()
+InlinePolicies: TypeAlias = tuple[tuple[str, str], ...]  # names with their documents, sorted
 
 
 class Account(_Record, frozen=True, tag="account"):
@@ -61,6 +74,8 @@ class User(_Record, frozen=True, tag="user"):
     groups: tuple[str, ...] = ()  # sorted names
     password: bytes = b""  # its hash, encrypted like the secret of a key; empty if there is none
     generation: bytes = b""  # drawn at random to end the user's sessions
+    inline_policies: InlinePolicies = ()
+    details: Details = NO_DETAILS
 
 
 class UserGroup(_Record, frozen=True, tag="group"):
@@ -70,6 +85,25 @@ class UserGroup(_Record, frozen=True, tag="group"):
     disabled: bool
     policies: tuple[str, ...]  # sorted names
     created_ms: int
+    inline_policies: InlinePolicies = ()
+    details: Details = NO_DETAILS
+
+
+class Role(_Record, frozen=True, kw_only=True, tag="role"):
+    """A principal without credentials. Those whom its trust policy names can get sessions with its policies."""
+
+    name: str
+    role_id: bytes  # random, so that a reused name denotes a different role
+    generation: bytes  # random; drawn again when the trust policy changes, which ends all sessions
+    account: str
+    account_id: bytes
+    created_ms: int
+    trust_policy: str
+    trusted_ids: tuple[tuple[str, str, str], ...]  # the account, name and id of each principal
+    max_session_seconds: int
+    policies: tuple[str, ...] = ()  # sorted names
+    inline_policies: InlinePolicies = ()
+    details: Details = NO_DETAILS
 
 
 class AccessKey(_Record, frozen=True, tag="key"):
@@ -91,6 +125,8 @@ class Policy(_Record, frozen=True, tag="policy"):
 
     name: str
     document: str
+    version: int = 1  # counts the documents that it has had since feature level 2
+    details: Details = NO_DETAILS
 
 
 class AdminToken(_Record, frozen=True, tag="token"):
@@ -164,6 +200,7 @@ Record = (
     Account
     | User
     | UserGroup
+    | Role
     | AccessKey
     | Policy
     | AdminToken
@@ -176,6 +213,7 @@ _PREFIXES: dict[type[Record], bytes] = {
     Account: ACCOUNTS,
     User: USERS,
     UserGroup: GROUPS,
+    Role: ROLES,
     AccessKey: KEYS,
     Policy: POLICIES,
     AdminToken: TOKENS,
@@ -208,6 +246,27 @@ def policy_name(name: str) -> bytes:
 def group_name(name: str) -> bytes:
     """Returns the register name of a group."""
     return GROUPS + name.encode()
+
+
+def role_name(name: str) -> bytes:
+    """Returns the register name of a role."""
+    return ROLES + name.encode()
+
+
+def register_of(kind: type[Record], name: str) -> bytes:
+    """Returns the register name of a record of this type."""
+    return _PREFIXES[kind] + name.encode()
+
+
+def second_level_feature(record: Record) -> str:
+    """Returns what keeps a record from being stored at feature level 1, as a noun phrase, or an empty string."""
+    if isinstance(record, Role):
+        return "a role"
+    if isinstance(record, User | UserGroup) and record.inline_policies:
+        return "an inline policy"
+    if isinstance(record, User | UserGroup | Policy) and record.details != NO_DETAILS:
+        return "a path, a description or a tag"
+    return ""
 
 
 def document_name(record: Record) -> bytes:

@@ -1,7 +1,7 @@
 """Resolves an access key or a session to its holder from cached registers, or lists those that must be read first."""
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import attrs
 import msgspec
@@ -15,24 +15,27 @@ from cluster.access.records import (
     TOKENS,
     Policy,
     Providers,
+    Role,
     User,
     UserGroup,
     group_name,
     is_key_id,
     key_name,
     policy_name,
+    role_name,
     user_name,
 )
 from cluster.access.session_tokens import (
     KeyOrigin,
     Origin,
+    RoleOrigin,
     RootOrigin,
     Session,
     UserOrigin,
     WebOrigin,
 )
 from cluster.base.errors import UnavailableError
-from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
+from cluster.base.ids import DEFAULT_ACCOUNT, principal_id, role_principal
 from cluster.state.secrets import KeyPair
 
 
@@ -46,7 +49,7 @@ class Holder:
     user_id: str = ""  # see principal_id
     account_id: str = DEFAULT_ACCOUNT
     secret: str = attrs.field(default="", repr=False)  # of the access key; a session has its own
-    documents: tuple[str, ...] = ()  # the documents of the stored policies
+    documents: tuple[str, ...] = ()  # the documents of the stored and inline policies
     built_in: tuple[str, ...] = ()  # the names of the built-in policies
     lacks_policy: bool = False  # a policy or a group is missing, and may have contained a Deny
     key_policy: str = ""  # the document that narrows the access key
@@ -165,6 +168,8 @@ class _Resolver:
                     holder = self._of_user(user, user_origin(user, by_password=by_password))
             case WebOrigin():
                 holder = self._of_web_identity(origin)
+            case RoleOrigin():
+                holder = self._of_role(origin)
         return holder if holder is not None and holder.origin == origin else None
 
     def _of_key(self, key_id: str) -> Holder | None:
@@ -191,8 +196,24 @@ class _Resolver:
         groups = [group for group in found if isinstance(group, UserGroup)]
         if len(groups) < len(found):
             return attrs.evolve(holder, lacks_policy=True)
-        of_groups = [name for group in groups if not group.disabled for name in group.policies]
-        return self._with_policies(holder, [*user.policies, *of_groups])
+        return self._with_policies_of(holder, [user, *(one for one in groups if not one.disabled)])
+
+    def _of_role(self, origin: RoleOrigin) -> Holder | None:
+        role, source = self._find(role_name(origin.name)), self._of_origin(origin.source)
+        if source is None or not isinstance(role, Role):
+            return None
+        if (role.role_id, role.generation) != (origin.role_id, origin.generation):
+            return None
+        name = role_principal(role.name)
+        holder = Holder(
+            user=f"{name}:{origin.session_name}",
+            origin=origin,
+            account=role.account,
+            user_id=principal_id(name, role.role_id),
+            account_id=principal_id(role.account, role.account_id),
+            expires_ms=source.expires_ms,
+        )
+        return self._with_policies_of(holder, [role])
 
     def _of_web_identity(self, origin: WebOrigin) -> Holder | None:
         known = self._find(PROVIDERS)
@@ -208,6 +229,13 @@ class _Resolver:
                 )
                 return self._with_policies(holder, origin.policies)
         return None
+
+    def _with_policies_of(
+        self, holder: Holder, records: Sequence[User | UserGroup | Role]
+    ) -> Holder:
+        holder = self._with_policies(holder, [name for one in records for name in one.policies])
+        inline = [document for one in records for _, document in one.inline_policies]
+        return attrs.evolve(holder, documents=(*holder.documents, *inline))
 
     def _with_policies(self, holder: Holder, policies: Iterable[str]) -> Holder:
         names = sorted(set(policies))

@@ -61,7 +61,17 @@ class WebOrigin(_Part, frozen=True, tag="web"):
     claims: Claims
 
 
-Origin: TypeAlias = RootOrigin | KeyOrigin | UserOrigin | WebOrigin
+class RoleOrigin(_Part, frozen=True, tag="role"):
+    """A role with its generation, the name that the caller gave to the session, and the origin of that caller."""
+
+    name: str
+    role_id: bytes
+    generation: bytes
+    session_name: str
+    source: "Origin"
+
+
+Origin: TypeAlias = RootOrigin | KeyOrigin | UserOrigin | WebOrigin | RoleOrigin
 
 
 class Session(_Part, frozen=True, kw_only=True):

@@ -304,7 +304,7 @@ def _describe_request(request: AdminRequest[Any], *, is_accepted: bool) -> str:
     logged = {
         name: value[:_MAX_LOGGED] if isinstance(value, str) else value
         for name, value in msgspec.structs.asdict(request).items()
-        if name not in request.unlogged
+        if name not in request.unlogged and value is not msgspec.UNSET
     }
     text = msgspec.json.encode(logged).decode()
     return text if is_accepted else _URL_CREDENTIALS.sub("://…@", text[:_MAX_LOGGED])

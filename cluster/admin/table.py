@@ -1,6 +1,7 @@
 """The table of all built-in admin operations."""
 
 from cluster.admin.handlers.buckets import BUCKET_OPERATIONS
+from cluster.admin.handlers.details import DETAIL_OPERATIONS
 from cluster.admin.handlers.drives import DRIVE_OPERATIONS
 from cluster.admin.handlers.forks import FORK_OPERATIONS
 from cluster.admin.handlers.groups import GROUP_OPERATIONS
@@ -20,5 +21,5 @@ def built_in_operations(policies: PolicyHandlers) -> OperationTable:
     return OperationTable([
         *STATUS_OPERATIONS, *DRIVE_OPERATIONS, *NODE_OPERATIONS, *LAYOUT_OPERATIONS, *HEALING_OPERATIONS,
         *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *GROUP_OPERATIONS, *policies.operations(),
-        *UPGRADE_OPERATIONS, *FORK_OPERATIONS, VitalsHandler().operation(),
+        *DETAIL_OPERATIONS, *UPGRADE_OPERATIONS, *FORK_OPERATIONS, VitalsHandler().operation(),
     ])  # fmt: skip

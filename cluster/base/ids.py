@@ -16,6 +16,7 @@ RowKey = NewType("RowKey", bytes)  # a register's name on a drive; see register.
 
 # The built-in account. It has the root key pair, and owns everything that is not assigned to another account.
 DEFAULT_ACCOUNT = "root"
+ROLE_MARK = "role:"  # see role_principal
 
 # The namespace of the system registers: layout, buckets, root keys.
 SYSTEM_BUCKET = BucketId(bytes(16))
@@ -25,6 +26,11 @@ NO_DATA_ID = DataId(bytes(16))  # no body has it, and it sorts before the ids of
 def principal_id(name: str, unique: bytes) -> str:
     """Returns the id of a user or an account, to which grants are bound: "NAME:HEX", or "root" for that account."""
     return f"{name}:{unique.hex()}" if unique else name
+
+
+def role_principal(role: str) -> str:
+    """Returns the name of a role among principals. No user can have it."""
+    return ROLE_MARK + role
 
 
 def principal_name(principal: str) -> str:

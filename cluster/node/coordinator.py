@@ -154,6 +154,7 @@ class Coordinator(abc.ABC):
             runtime=runtime,
             vault=self.vault,
             credentials=self.credentials,
+            feature_level=lambda: self.layout.feature_level,
             notify=self._notify,
         )
         self.passwords = Passwords(self.directory.editor)

@@ -34,7 +34,7 @@ from ext.identity.credentials import (
 from s3.authorization.admin_actions import may_always_administer
 from s3.errors import S3Error
 from s3.policies.conditions import PolicyError
-from s3.policies.language import allow_everywhere, check_cost, parse_policy
+from s3.policies.language import allow_everywhere, check_limit_policy
 from s3.signatures.sigv4 import DUMMY_SECRET
 
 SIGN_IN_SECONDS = 12 * 3600
@@ -289,7 +289,7 @@ def check_limit(document: str) -> str:
     """Returns a policy that narrows an access key or a session. Raises ConfigError if it is invalid or expensive."""
     check_policy_size("of the key or session", document)
     try:
-        check_cost(parse_policy(document))
+        check_limit_policy(document)
     except PolicyError as error:
         raise ConfigError(f"the policy is invalid: {error}") from None
     return document

@@ -5,7 +5,14 @@ from typing import Literal
 import attrs
 
 from cluster.access.resolve import Holder
-from cluster.access.session_tokens import KeyOrigin, Session, SessionKind, UserOrigin, WebOrigin
+from cluster.access.session_tokens import (
+    KeyOrigin,
+    RoleOrigin,
+    Session,
+    SessionKind,
+    UserOrigin,
+    WebOrigin,
+)
 from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of, limit_grants
 from s3.request import Credential, Identity
 
@@ -44,8 +51,8 @@ class NodeCredential(Credential):
 
     @property
     def is_of_user(self) -> bool:
-        """Whether the credential stands for a user, and not for the root key pair or a web identity."""
-        return bool(self.holder.user) and not isinstance(self.holder.origin, WebOrigin)
+        """Whether the credential stands for a user, and not for the root key pair, a web identity or a role."""
+        return bool(self.holder.user) and not isinstance(self.holder.origin, WebOrigin | RoleOrigin)
 
     @property
     def is_restricted(self) -> bool:
@@ -80,6 +87,9 @@ def _identity(
     access_key: str, holder: Holder, limits: tuple[str, ...], *, has_signed_in: bool = False
 ) -> Identity:
     of_key = (holder.key_policy,) if holder.key_policy else ()
+    origin, role = holder.origin, ""
+    if isinstance(origin, RoleOrigin):
+        role, origin = origin.name, origin.source
     return Identity(
         access_key=access_key,
         owner=holder.account,
@@ -87,9 +97,10 @@ def _identity(
         user=holder.user,
         owner_id=holder.account_id,
         user_id=holder.user_id,
-        claims=holder.origin.claims if isinstance(holder.origin, WebOrigin) else (),
-        parent_key=holder.origin.key_id if isinstance(holder.origin, KeyOrigin) else holder.user_id,
+        claims=origin.claims if isinstance(origin, WebOrigin) else (),
+        parent_key=origin.key_id if isinstance(origin, KeyOrigin) else holder.user_id,
         has_signed_in=has_signed_in,
+        role=role,
     )
 
 

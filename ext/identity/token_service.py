@@ -1,5 +1,6 @@
 """Issues the sessions that clients of STS ask for."""
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -10,6 +11,9 @@ from ext.identity.authenticator import SIGN_IN_SECONDS, Authenticator
 from ext.identity.credentials import NodeCredential
 from ext.identity.oidc.errors import IdTokenError, IdTokenExpiredError, NoPolicyError, ProviderError
 from ext.identity.oidc.web_identities import WebIdentities, audiences_of
+from ext.identity.roles.sessions import RoleSessions
+from s3.authorization.admin_actions import may_assume_role
+from s3.authorization.roles import RoleRequest
 from s3.request import Credential
 from s3.sts import IssuedSession, StsError
 
@@ -20,21 +24,37 @@ class NodeSessionIssuer:
 
     _authenticator: Authenticator
     _web: WebIdentities
+    _roles: RoleSessions
 
-    def assume_role(self, parent: Credential, *, seconds: int, policy: str) -> IssuedSession:
+    async def assume_role(
+        self, parent: Credential, *, role: RoleRequest, seconds: int, policy: str
+    ) -> IssuedSession:
         """See SessionIssuer."""
         assert isinstance(parent, NodeCredential)
         with _translate_errors():
+            if session := await self._roles.assume_with_key(
+                parent, role, seconds=seconds, policy=policy
+            ):
+                return _issued(session)
+            if not may_assume_role(
+                parent.identity, remote=role.remote, is_secure=role.is_secure, now=role.now
+            ):
+                raise StsError("AccessDenied", "a policy denies sts:AssumeRole", 403)
             return _issued(self._authenticator.derive(parent, seconds=seconds, policy=policy))
 
     async def assume_web_identity(
-        self, token: str, *, role: str, seconds: int, policy: str
+        self, token: str, *, role: RoleRequest, seconds: int, policy: str
     ) -> IssuedSession:
         """See SessionIssuer. The session lasts no longer than a sign-in, since the provider cannot revoke it."""
         with _translate_errors():
-            provider = await self._web.find_provider(token, role)
+            name = re.split("[:/]", role.arn)[-1]
+            provider = await self._web.find_provider(token, name, self._roles.meant_account(role))
             client = await self._web.client_of(provider)
             claims = await client.verify(token, audiences_of(provider))
+            if session := await self._roles.assume_with_claims(
+                provider, claims, role, seconds=seconds, policy=policy
+            ):
+                return _issued(session)
             credential = await self._authenticator.start_session(
                 await self._web.origin_of(provider, claims),
                 kind="derived",

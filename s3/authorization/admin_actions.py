@@ -34,7 +34,7 @@ def may_administer(
     identity: Identity, action: str, *, remote: str, is_secure: bool, now: float
 ) -> bool:
     """Returns whether a caller at the address `remote` may run an admin operation. `now` is in seconds since 1970."""
-    return _allows(identity, action, _facts(identity, action, remote, is_secure, now))
+    return _allows(identity, action, caller_facts(identity, action, remote, is_secure, now))
 
 
 def may_always_administer(identity: Identity, action: str) -> bool:
@@ -49,7 +49,7 @@ def may_assume_role(identity: Identity, *, remote: str, is_secure: bool, now: fl
 
 def is_denied(identity: Identity, action: str, *, remote: str, is_secure: bool, now: float) -> bool:
     """Returns whether a Deny in any policy of the caller, its key or its session covers an action."""
-    question = Question(action, ARN, _facts(identity, action, remote, is_secure, now))
+    question = Question(action, ARN, caller_facts(identity, action, remote, is_secure, now))
     grants = identity.grants
     denials = [
         s for statements in (grants.statements, *grants.limits) for s in statements.denials()
@@ -69,7 +69,10 @@ def _allows(identity: Identity, action: str, facts: Facts) -> bool:
     return evaluate(question, grants, _NO_STATEMENTS, is_foreign=False) is Decision.ALLOW
 
 
-def _facts(identity: Identity, action: str, remote: str, is_secure: bool, now: float) -> Facts:
+def caller_facts(
+    identity: Identity, action: str, remote: str, is_secure: bool, now: float
+) -> Facts:
+    """Returns the values of the condition keys for an action that concerns no bucket."""
     scheme = "https" if is_secure else "http"
     head = RequestHead(
         method="POST", path=b"/", query=b"", headers=Headers(()), remote=remote, scheme=scheme

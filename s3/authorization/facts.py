@@ -149,6 +149,8 @@ def _header(facts: RequestFacts, name: bytes) -> str | None:
 def _principal_type(facts: RequestFacts) -> str:
     if not facts.identity.access_key:
         return "Anonymous"
+    if facts.identity.role:
+        return "AssumedRole"
     return "User" if facts.identity.user else "Account"
 
 

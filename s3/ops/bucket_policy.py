@@ -60,11 +60,7 @@ async def put_bucket_policy(context: Context, request: S3Request) -> Response:
     for name in named_principals(text):
         found = await context.find_id(*name)
         if found is None:
-            missing = f"user {name.user} in account" if name.user else "account"
-            raise S3Error(
-                "MalformedPolicy",
-                f"Invalid principal in policy: there is no {missing} {name.account}",
-            )
+            raise S3Error("MalformedPolicy", f"Invalid principal in policy: there is no {name}")
         ids.append((name, found))
     public = is_public(statements)
 

@@ -6,7 +6,7 @@ is written, because ignoring a condition would allow too much or deny too little
 
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 import attrs
@@ -17,10 +17,12 @@ from s3.policies.conditions import Condition, PolicyError, parse_condition
 from s3.policies.patterns import NO_FACTS, Facts, Pattern, compile_pattern
 from s3.policies.principals import (
     ACCOUNT_ID,
+    IAM_ARN,
     PrincipalName,
     Principals,
     facts_for_conditions,
     normalize_condition_value,
+    normalize_role_resource,
     parse_principals,
 )
 
@@ -33,6 +35,8 @@ MAX_COST = 4096
 ARN = "arn:aws:s3:::"
 _VERSIONS = frozenset({"2012-10-17", "2008-10-17"})  # the older one has no variables
 ADMIN_SERVICE = "admin:"  # the prefix of the actions of admin operations
+_STS_SERVICE = "sts:"
+_NAMED_SERVICES = (ADMIN_SERVICE, _STS_SERVICE)
 CLAIM = "jwt:"  # followed by the name of a claim of a web identity
 _ACTION = re.compile(r"\*|(s3|admin|sts):[A-Za-z0-9*?]+")
 _DOCUMENT_FIELDS = frozenset({"Version", "Id", "Statement"})
@@ -93,10 +97,10 @@ class Statement:
     def names(self, action: str) -> bool:
         """Returns whether the statement covers this action.
 
-        An admin action is allowed only by a pattern that begins with "admin:", and never by "*" or by NotAction.
+        An action of "admin:" or "sts:" is allowed only by a pattern that begins so, and never by "*" or by NotAction.
         """
-        if self.allow and action.startswith(ADMIN_SERVICE):
-            named = (p for p in self.actions if p.text.startswith(ADMIN_SERVICE))
+        if self.allow and action.startswith(_NAMED_SERVICES):
+            named = (p for p in self.actions if p.text.startswith(_NAMED_SERVICES))
             return not self.not_action and any(pattern.matches(action) for pattern in named)
         return any(pattern.matches(action) for pattern in self.actions) is not self.not_action
 
@@ -211,6 +215,21 @@ def parse_policy(
     With `of_bucket`, the document is that bucket's policy. It must then name principals, may only cover the bucket and
     its objects, and may cost at most MAX_COST.
     """
+    known, bound = _STATEMENT_FIELDS | (_PRINCIPAL_FIELDS if of_bucket else frozenset()), dict(ids)
+    parsed = tuple(
+        _statement(fields, where, of_bucket, bound)
+        for where, fields in read_statements(text, known)
+    )
+    if of_bucket:
+        check_cost(parsed)
+    return parsed
+
+
+def read_statements(text: str, known: frozenset[str]) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yields the place and the fields of each statement, of which only Sid and Effect are checked. Raises PolicyError.
+
+    `known` are the names of the fields that a statement may have.
+    """
     try:
         document = json.loads(text, object_pairs_hook=_refuse_duplicates)
     except (ValueError, RecursionError) as error:
@@ -225,14 +244,27 @@ def parse_policy(
         statements = [statements]
     if not isinstance(statements, list) or not statements:
         raise PolicyError("Statement must be a list of statements")
-    bound = dict(ids)
-    parsed = tuple(
-        _statement(statement, f"statement {number}", of_bucket, bound)
-        for number, statement in enumerate(statements, 1)
-    )
-    if of_bucket:
-        check_cost(parsed)
-    return parsed
+    for number, statement in enumerate(statements, 1):
+        where = f"statement {number}"
+        fields = _fields(statement, where, known)
+        if not isinstance(fields.get("Sid", ""), str):
+            raise PolicyError(f"{where}: Sid must be text")
+        if fields.get("Effect") not in ("Allow", "Deny"):
+            raise PolicyError(f'{where}: Effect must be "Allow" or "Deny"')
+        yield where, fields
+
+
+def names_roles(statements: Sequence[Statement]) -> bool:
+    """Returns whether a policy has a role among its resources, which storectl 1.0 cannot parse."""
+    return any(pattern.text.startswith(IAM_ARN) for s in statements for pattern in s.resources)
+
+
+def check_limit_policy(document: str) -> None:
+    """Raises PolicyError unless a user may narrow a session or its own access key with this policy."""
+    statements = parse_policy(document)
+    check_cost(statements)
+    if names_roles(statements):
+        raise PolicyError("this policy cannot have a role as a Resource")
 
 
 def check_cost(statements: Sequence[Statement]) -> None:
@@ -262,41 +294,50 @@ def _fields(value: Any, where: str, known: frozenset[str]) -> Mapping[str, Any]:
     return value
 
 
-def _statement(value: Any, where: str, bucket: str, ids: Mapping[PrincipalName, str]) -> Statement:
-    fields = _fields(
-        value, where, _STATEMENT_FIELDS | (_PRINCIPAL_FIELDS if bucket else frozenset())
-    )
-    if not isinstance(fields.get("Sid", ""), str):
-        raise PolicyError(f"{where}: Sid must be text")
-    if fields.get("Effect") not in ("Allow", "Deny"):
-        raise PolicyError(f'{where}: Effect must be "Allow" or "Deny"')
+def _statement(
+    fields: Mapping[str, Any], where: str, bucket: str, ids: Mapping[PrincipalName, str]
+) -> Statement:
     actions, not_action = _texts(fields, "Action", where)
     for action in actions:
         if not _ACTION.fullmatch(action) or (bucket and not action.startswith(("*", "s3:"))):
             others = "" if bucket else ', "admin:Name", "sts:Name"'
             raise PolicyError(f'{where}: Action {action!r} must be "*"{others} or "s3:Name"')
-    is_global = [not not_action and a.startswith((ADMIN_SERVICE, "sts:")) for a in actions]
+    is_global = [not not_action and a.startswith(_NAMED_SERVICES) for a in actions]
     if all(is_global) and "NotResource" not in fields:
         fields = {"Resource": "*", **fields}  # MinIO's policies leave it out
     resources, not_resource = _texts(fields, "Resource", where)
     if any(is_global) and (not_resource or not {"*", f"{ARN}*"} & set(resources)):
-        raise PolicyError(f'{where}: admin: and sts: actions need the Resource "*"')
-    for resource in resources:
-        if resource != "*" and not (resource.startswith(ARN) and len(resource) > len(ARN)):
-            raise PolicyError(f'{where}: Resource {resource!r} must be "*" or begin with {ARN}')
-        if bucket and bucket_in(resource) != bucket:
-            raise PolicyError(f"{where}: Resource {resource!r} is not in bucket {bucket}")
+        has_roles = any(resource.startswith(IAM_ARN) for resource in resources)
+        if not has_roles or any(action.startswith(ADMIN_SERVICE) for action in actions):
+            raise PolicyError(
+                f'{where}: admin: and sts: actions need the Resource "*", or roles for sts:'
+            )
     return Statement(
         allow=fields["Effect"] == "Allow",
         actions=tuple(compile_pattern(action, ignore_case=True) for action in actions),
-        resources=tuple(compile_pattern(resource) for resource in resources),
+        resources=tuple(_resource(resource, where, bucket) for resource in resources),
         not_action=not_action,
         not_resource=not_resource,
-        conditions=_conditions(fields.get("Condition", {}), where),
+        conditions=parse_conditions(fields.get("Condition", {}), where, _is_key),
         principals=_principals(fields, where, ids) if bucket else None,
         bucket=bucket,
         ids=ids,
     )
+
+
+def _resource(text: str, where: str, bucket: str) -> Pattern:
+    if text.startswith(IAM_ARN) and not bucket:
+        if (role := normalize_role_resource(text)) is None:
+            raise PolicyError(
+                f"{where}: Resource {text!r} must be {IAM_ARN}ACCOUNT:role/NAME. Paths have no effect, so they "
+                "cannot be used with wildcards"
+            )
+        return compile_pattern(role)
+    if text != "*" and not (text.startswith(ARN) and len(text) > len(ARN)):
+        raise PolicyError(f'{where}: Resource {text!r} must be "*" or begin with {ARN}')
+    if bucket and bucket_in(text) != bucket:
+        raise PolicyError(f"{where}: Resource {text!r} is not in bucket {bucket}")
+    return compile_pattern(text)
 
 
 def _texts(fields: Mapping[str, Any], name: str, where: str) -> tuple[Sequence[str], bool]:
@@ -305,23 +346,30 @@ def _texts(fields: Mapping[str, Any], name: str, where: str) -> tuple[Sequence[s
     if (name in fields) and (negated in fields):
         raise PolicyError(f"{where}: {name} and {negated} exclude each other")
     found = negated if negated in fields else name
-    return _list(fields.get(found), f"{where}: {found}"), found == negated
+    return policy_texts(fields.get(found), f"{where}: {found}"), found == negated
 
 
-def _list(value: Any, where: str) -> Sequence[str]:
+def policy_texts(value: Any, where: str) -> Sequence[str]:
+    """Returns the values of a field that is a text or a list of texts. Raises PolicyError."""
     texts = [value] if isinstance(value, str) else value
     if not isinstance(texts, list) or not texts or not all(isinstance(t, str) for t in texts):
         raise PolicyError(f"{where} must be text, or a list of texts")
     return texts
 
 
-def _conditions(value: Any, where: str) -> tuple[Condition, ...]:
+def parse_conditions(
+    value: Any, where: str, is_key: Callable[[str], bool]
+) -> tuple[Condition, ...]:
+    """Parses a Condition. `is_key` says whether a key in lower case is supported. Raises PolicyError."""
     if not isinstance(value, dict):
         raise PolicyError(f"{where}: Condition must be a JSON object")
     conditions = []
     for operator, comparisons in value.items():
         if not isinstance(comparisons, dict):
             raise PolicyError(f"{where}: Condition {operator} must be a JSON object")
+        for key in comparisons:
+            if not is_key(key.lower()):
+                raise PolicyError(f"{where}: condition key {key} is not supported")
         try:
             conditions += [_condition(operator, key, given) for key, given in comparisons.items()]
         except PolicyError as error:
@@ -329,11 +377,12 @@ def _conditions(value: Any, where: str) -> tuple[Condition, ...]:
     return tuple(conditions)
 
 
+def _is_key(key: str) -> bool:
+    return key in KEYS or key.startswith((REQUEST_TAG, EXISTING_TAG, CLAIM))
+
+
 def _condition(operator: str, name: str, given: Any) -> Condition:
-    key = name.lower()
-    if key not in KEYS and not key.startswith((REQUEST_TAG, EXISTING_TAG, CLAIM)):
-        raise PolicyError(f"condition key {name} is not supported")
-    texts = []
+    key, texts = name.lower(), []
     for value in given if isinstance(given, list) else [given]:
         if not isinstance(value, str | int | float):
             raise PolicyError(f"{operator} cannot compare {name} with a list, an object or null")

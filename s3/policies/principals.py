@@ -1,4 +1,4 @@
-"""The users and accounts that a policy names ("AWS JSON policy elements: Principal", IAM User Guide).
+"""The users, roles and accounts that a policy names ("AWS JSON policy elements: Principal", IAM User Guide).
 
 A bucket policy names principals by ARN, but it grants to ids. Each name is resolved when the policy is written, and the
 ids are stored with the document. A user or account that is later created with the same name therefore inherits nothing.
@@ -11,23 +11,33 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.base.ids import DEFAULT_ACCOUNT, ROLE_MARK, role_principal
 from s3.policies.conditions import PolicyError
 from s3.policies.patterns import Facts
 
+IAM_ARN = "arn:aws:iam::"
+# Stands for the account root where clients insist on twelve digits. Unlike zeros, nobody uses it as a placeholder.
+ROOT_ACCOUNT_NUMBER = "000000000001"
 ACCOUNT_ID = "storectl:accountid"  # an internal fact, which policies cannot use
 _ACCOUNT_KEY, _ARN_KEY = "aws:principalaccount", "aws:principalarn"
 _ACCOUNT_KEYS = frozenset({_ACCOUNT_KEY, "aws:resourceaccount", "s3:resourceaccount"})
 _IAM_ARN = re.compile(r"arn:aws:iam::([^:*?$]*):(.*)", re.DOTALL)
-_USER = re.compile(r"user/(?:[^*?]*/)?([^/*?]+)")  # users have no paths here, so a path is ignored
+_MEMBER = re.compile(r"(user|role)/(?:[^*?]*/)?([^/*?]+)")  # a path has no effect, and is ignored
+_ROLE_PATTERN = re.compile(r"arn:aws:iam::([^:*?$]*|\*):role/(?:[^*?$]*/([^/*?$]+)|([^/]+))")
 _ACCOUNT_NAME = re.compile(r"[^*?$]+")
 
 
 class PrincipalName(NamedTuple):
-    """The name of an account, or of a user in it."""
+    """The name of an account, or of a user or a role in it. For a role, see role_principal."""
 
     account: str
     user: str = ""
+
+    def __str__(self) -> str:
+        if not self.user:
+            return f"account {self.account}"
+        noun = "role" if self.user.startswith(ROLE_MARK) else "user"
+        return f"{noun} {self.user.removeprefix(ROLE_MARK)} in account {self.account}"
 
 
 class Principals(msgspec.Struct, frozen=True):
@@ -70,7 +80,7 @@ def parse_principals(value: Any, ids: Mapping[PrincipalName, str], *, excluded: 
             elif (kind, text) == ("AWS", "*"):
                 everybody = True
             else:
-                raise PolicyError(f"{text!r} is neither a user nor an account")
+                raise PolicyError(f"{text!r} is neither a user, a role nor an account")
     user_ids = frozenset(ids.get(name, name.user) for name in names if name.user)
     account_ids = frozenset(ids.get(name, name.account) for name in names if not name.user)
     return Principals(everybody, user_ids, account_ids, excluded)
@@ -85,32 +95,53 @@ def _principal_name(kind: str, text: str) -> PrincipalName | None:
     if arn is None:
         return None
     if arn[2] == "root":
-        return PrincipalName(_account_name(arn[1]))
-    user = _USER.fullmatch(arn[2])
-    return None if user is None else PrincipalName(_account_name(arn[1]), user[1])
+        return PrincipalName(account_in_arn(arn[1]))
+    if (member := _MEMBER.fullmatch(arn[2])) is None:
+        return None
+    name = role_principal(member[2]) if member[1] == "role" else member[2]
+    return PrincipalName(account_in_arn(arn[1]), name)
 
 
-def _account_name(text: str) -> str:
-    """Returns the account's name. Accounts are not numbered here, so an AWS account number means the default one."""
+def role_arn(account: str, role: str) -> str:
+    """Returns the ARN of a role as policies see it."""
+    return f"{IAM_ARN}{account}:role/{role}"
+
+
+def split_role_arn(text: str) -> tuple[str, str] | None:
+    """Returns the account, as it is spelled, and the name in the ARN of a role, or None for any other text."""
+    arn = _IAM_ARN.fullmatch(text)
+    member = _MEMBER.fullmatch(arn[2]) if arn else None
+    return (arn[1], member[2]) if arn and member and member[1] == "role" else None
+
+
+def normalize_role_resource(text: str) -> str | None:
+    """Returns a Resource as a pattern for the results of role_arn, or None if it cannot be one."""
+    found = _ROLE_PATTERN.fullmatch(text)
+    return None if found is None else role_arn(account_in_arn(found[1]), found[2] or found[3])
+
+
+def account_in_arn(text: str) -> str:
+    """Returns the name of the account in an ARN. Accounts are not numbered here, so a number means the default one."""
     return DEFAULT_ACCOUNT if not text or text.isdecimal() else text
 
 
 def normalize_condition_value(key: str, text: str) -> str:
     """Normalizes an account or a principal's ARN in a condition, so that it means the same as in Principal."""
     if key in _ACCOUNT_KEYS and text:
-        return _account_name(text)
+        return account_in_arn(text)
     arn = _IAM_ARN.fullmatch(text) if key == _ARN_KEY else None
     if arn is None:
         return text
-    user = _USER.fullmatch(arn[2])
-    return f"arn:aws:iam::{_account_name(arn[1])}:{arn[2] if user is None else f'user/{user[1]}'}"
+    member = _MEMBER.fullmatch(arn[2])
+    name = arn[2] if member is None else f"{member[1]}/{member[2]}"
+    return f"{IAM_ARN}{account_in_arn(arn[1])}:{name}"
 
 
 def _account_in_condition(key: str, text: str) -> PrincipalName | None:
     if key == _ACCOUNT_KEY and _ACCOUNT_NAME.fullmatch(text):
-        return PrincipalName(_account_name(text))
+        return PrincipalName(account_in_arn(text))
     arn = _IAM_ARN.fullmatch(text) if key == _ARN_KEY else None
-    return None if arn is None else PrincipalName(_account_name(arn[1]))
+    return None if arn is None else PrincipalName(account_in_arn(arn[1]))
 
 
 class _SuccessorFacts(msgspec.Struct, frozen=True):
@@ -139,14 +170,14 @@ def facts_for_conditions(facts: Facts, ids: Mapping[PrincipalName, str]) -> Fact
 
 
 def named_principals(text: str) -> Sequence[PrincipalName]:
-    """Lists the users and accounts that a valid bucket policy names, as principals or in conditions on the caller."""
+    """Lists those whom a valid bucket policy or trust policy names, as principals or in conditions on the caller."""
     names: set[PrincipalName] = set()
     _replace_names(json.loads(text), names.add)
     return sorted(names)
 
 
 def with_removed_as_ids(text: str, removed: Mapping[PrincipalName, str]) -> str:
-    """Replaces the names of removed principals in a valid bucket policy by their ids, as AWS does.
+    """Replaces the names of removed principals in a valid policy by their ids, as AWS does.
 
     This keeps a client that reads, edits and rewrites the policy from granting to a new principal with the same name.
     """

@@ -8,11 +8,13 @@ from cluster.access.records import (
     Account,
     AdminToken,
     ClaimRule,
+    Details,
     Policy,
     Provider,
     Providers,
     RecordError,
     RegistryEntries,
+    Role,
     SignOut,
     StoredEntry,
     User,
@@ -52,15 +54,26 @@ PROVIDER = Provider(
     keys="k",
     allow_http=True,
 )
-PINNED = {
+ROLE = Role(
+    name="r", role_id=b"i", generation=b"g", account="root", account_id=b"", created_ms=1, trust_policy="t",
+    trusted_ids=(("a", "n", "i"),), max_session_seconds=2, policies=("p",), inline_policies=(("n", "d"),),
+    details=Details("/", "d", (("k", "v"),)),
+)  # fmt: skip
+OF_VERSION_1_0 = {
     GROUP: "534341430195a567726f7570a36f7073c291a46d696e6501",
+    USER: "53434143019ba475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c40090c400c400",
+    POLICY: "534341430193a6706f6c696379a46d696e65a27b7d",
+}  # fmt: skip
+PINNED = {
+    ROLE: "53434143019da4726f6c65a172c40169c40167a4726f6f74c40001a1749193a161a16ea1690291a1709192a16ea16493a12fa1649192a16ba176",
+    GROUP: "534341430197a567726f7570a36f7073c291a46d696e65019093a12fa090",
     TOKEN: "534341430197a5746f6b656ea3535431a161a3616e6e0102a24151",
     RegistryEntries("k", (StoredEntry("n", b"s", b"x", ("h",)),)): "534341430193a87265676973747279a16b9194a16ec40173c4017891a168",
     SignOut("ST1"): "534341430192a87369676e2d6f7574a3535431",
     Providers((PROVIDER,)): "534341430192a970726f76696465727391dc0010a170c40167a16991a1619192a46d696e659192a3737562a12aa16391a165a4726f6f74c400a164c4017391a16fa16ca174a16bc3",
-    USER: "53434143019ba475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c40090c400c400",
+    USER: "53434143019da475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c40090c400c4009093a12fa090",
     KEY: "53434143019aa36b6579b4534b" + "41" * 18 + "c40178a3616e6ec410" + "75" * 16 + "c308c0a0c400",
-    POLICY: "534341430193a6706f6c696379a46d696e65a27b7d",
+    POLICY: "534341430195a6706f6c696379a46d696e65a27b7d0193a12fa090",
     ACCOUNT: "534341430194a76163636f756e74a573616c657309c410" + "61" * 16,
 }  # fmt: skip
 
@@ -69,6 +82,12 @@ PINNED = {
 def test_the_stored_bytes_are_pinned(record):
     data = encode_record(record)
     assert data.hex() == PINNED[record]
+    assert decode_record(document_name(record), data, type(record)) == record
+
+
+@pytest.mark.parametrize("record", OF_VERSION_1_0, ids=lambda record: type(record).__name__)
+def test_the_shorter_records_of_version_1_0_are_read(record):
+    data = bytes.fromhex(OF_VERSION_1_0[record])
     assert decode_record(document_name(record), data, type(record)) == record
 
 

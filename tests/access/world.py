@@ -8,6 +8,7 @@ from cluster.access.directory import Directory
 from cluster.access.editor import notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.base.supervision import Background
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.table import Table
 from cluster.state.secrets import Vault
 from tests.sim.run import simulate
@@ -29,7 +30,9 @@ class AccessNode:
     store: object = None
 
 
-def open_access(table, runtime, nursery, *, notify=notify_no_peers, settings=None) -> AccessNode:
+def open_access(
+    table, runtime, nursery, *, notify=notify_no_peers, settings=None, level=SUPPORTED_LEVEL
+) -> AccessNode:
     vault, reads = Vault(), []
     vault.open(MASTER_KEY)
     read = table.read
@@ -42,7 +45,12 @@ def open_access(table, runtime, nursery, *, notify=notify_no_peers, settings=Non
     background = Background(nursery, runtime.emit)
     credentials = AccessKeyLookup(table=table, vault=vault, nursery=background, settings=settings)
     directory = Directory(
-        table=table, runtime=runtime, vault=vault, credentials=credentials, notify=notify
+        table=table,
+        runtime=runtime,
+        vault=vault,
+        credentials=credentials,
+        notify=notify,
+        feature_level=lambda: level,
     )
     return AccessNode(table, runtime, vault, credentials, directory, reads)
 

@@ -27,7 +27,7 @@ def sts_form_seeds():
 def send_sts_form(data):
     try:
         _, fields = sts._parse_fields(_HEAD, data)
-        sts._seconds(fields), sts._policy(fields), sts._role(fields)
+        sts._seconds(fields), sts._policy(fields), sts._role(_HEAD, fields, 0)
     except sts.StsError:
         return False
     return True

@@ -29,6 +29,20 @@ def client_of(answer, node, service="s3", signature=None):
     return aws_client(service, node, *secrets, signature)
 
 
+def policy_of(*statements):
+    return json.dumps({"Version": "2012-10-17", "Statement": list(statements)})
+
+
+def trusting(principal, effect="Allow", **more):
+    """Returns a statement of a trust policy. `principal` is the end of an ARN, such as "root:user/ann"."""
+    arn = f"arn:aws:iam::{principal}"
+    if ":oidc-provider/" in arn:
+        fields = {"Principal": {"Federated": arn}, "Action": "sts:AssumeRoleWithWebIdentity"}
+    else:
+        fields = {"Principal": {"AWS": arn}, "Action": "sts:AssumeRole"}
+    return {"Effect": effect} | fields | more
+
+
 def allowing(action, resource="*", **more):
     statement = {"Effect": "Allow", "Action": action, "Resource": resource} | more
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})

@@ -176,7 +176,7 @@ def test_service_accounts_of_kubernetes_work_with_given_keys(node, assume):
     [
         ({"issuer": "http://idp.example"}, "https://"),
         ({"audiences": []}, "audience"),
-        ({"grants": []}, "grant"),
+        ({"grants": [], "client_id": "console"}, "grant"),
         ({"grants": [{"policy": "readonly", "claims": {}}]}, "sub=*"),
         ({"grants": [{"policy": "missing", "claims": {"sub": "*"}}]}, "missing"),
         ({"keys": '{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}'}, "no public"),

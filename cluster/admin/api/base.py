@@ -31,6 +31,8 @@ class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fiel
             the node can verify by itself, and that may have been revoked. Set it only for reads of the cluster's
             health.
         is_forwardable: Whether other nodes may pass the request on to this one.
+        denied_with: Older actions that have the same power. A Deny of one of them also refuses this operation, so that
+            an upgrade opens no way around a policy.
         unlogged: The fields that must not appear in the log.
     """
 
@@ -39,6 +41,7 @@ class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fiel
     audience: ClassVar[str] = "permitted"
     works_without_quorum: ClassVar[bool] = False
     is_forwardable: ClassVar[bool] = False
+    denied_with: ClassVar[frozenset[str]] = frozenset()
     unlogged: ClassVar[frozenset[str]] = frozenset()
 
     @classmethod

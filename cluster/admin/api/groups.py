@@ -1,6 +1,10 @@
 """Messages about groups of users."""
 
+import msgspec
+from msgspec import UNSET, UnsetType
+
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+from cluster.admin.api.details import EntityDetails
 
 
 class GroupInfo(AdminResponse, frozen=True):
@@ -11,6 +15,8 @@ class GroupInfo(AdminResponse, frozen=True):
     policies: tuple[str, ...]
     members: tuple[str, ...]
     created_ms: int
+    inline_policies: tuple[str, ...] = ()
+    details: EntityDetails = msgspec.field(default_factory=EntityDetails)
 
 
 class ListGroups(AdminRequest[list[GroupInfo]], frozen=True):
@@ -25,6 +31,7 @@ class AddGroup(AdminRequest[None], frozen=True):
     route = "POST /group/add"
     group: Name
     policies: tuple[Name, ...] = ()
+    details: EntityDetails | UnsetType = UNSET
 
 
 class RemoveGroup(AdminRequest[None], frozen=True):

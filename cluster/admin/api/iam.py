@@ -3,9 +3,11 @@
 from typing import Annotated, Literal
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.buckets import QuotaUsage
+from cluster.admin.api.details import EntityDetails
 
 LAST_EXPIRY_MS = 253_402_300_799_000  # the end of the year 9999
 Expiry = Annotated[int, msgspec.Meta(ge=1, le=LAST_EXPIRY_MS)]
@@ -22,6 +24,8 @@ class UserInfo(QuotaUsage, frozen=True):
     created_ms: int
     groups: tuple[str, ...]
     has_password: bool
+    inline_policies: tuple[str, ...] = ()
+    details: EntityDetails = msgspec.field(default_factory=EntityDetails)
 
 
 class ListUsers(AdminRequest[list[UserInfo]], frozen=True):
@@ -37,6 +41,7 @@ class AddUser(AdminRequest[None], frozen=True):
     user: Name
     policies: tuple[Name, ...] = ()
     account: str = ""
+    details: EntityDetails | UnsetType = UNSET
 
 
 class RemoveUser(AdminRequest[None], frozen=True):
@@ -202,10 +207,11 @@ class ReplaceMasterKey(AdminRequest[NewKeyPair | None], frozen=True):
 
 
 class PolicyInfo(AdminResponse, frozen=True):
-    """The name of a policy."""
+    """A policy, without its document."""
 
     policy: str
     built_in: bool
+    details: EntityDetails = msgspec.field(default_factory=EntityDetails)
 
 
 class PolicyText(AdminResponse, frozen=True):
@@ -234,16 +240,21 @@ class GetPolicy(AdminRequest[PolicyText], frozen=True):
 
 
 class SetPolicy(AdminRequest[PolicyWarnings], frozen=True):
-    """Validates a policy document, and creates or replaces the policy."""
+    """Validates a policy document, and creates or replaces the policy.
+
+    With `exists`, it only replaces (true) or only creates (false).
+    """
 
     route = "POST /policy/set"
     unlogged = frozenset({"document"})
     policy: Name
     document: Name
+    exists: bool | UnsetType = UNSET
+    details: EntityDetails | UnsetType = UNSET
 
 
 class RemovePolicy(AdminRequest[None], frozen=True):
-    """Removes a policy that is not attached to any user, group or provider."""
+    """Removes a policy that is not attached to any user, group, role or provider."""
 
     route = "POST /policy/remove"
     policy: Name

@@ -4,6 +4,7 @@ from collections import defaultdict
 
 from cluster.access.records import UserGroup
 from cluster.admin.api import groups as api
+from cluster.admin.handlers.details import shown_details, stored_details
 from cluster.admin.service import AdminContext, AdminOperation
 
 
@@ -14,14 +15,22 @@ async def _list(context: AdminContext, _: api.ListGroups) -> list[api.GroupInfo]
             members[name].append(user.name)
     return [
         api.GroupInfo(
-            group.name, group.disabled, group.policies, tuple(members[group.name]), group.created_ms
+            group.name,
+            group.disabled,
+            group.policies,
+            tuple(members[group.name]),
+            group.created_ms,
+            tuple(dict(group.inline_policies)),
+            shown_details(group.details),
         )
         for group in await context.node.directory.groups()
     ]
 
 
 async def _add(context: AdminContext, request: api.AddGroup) -> None:
-    await context.node.directory.add_group(request.group, request.policies)
+    await context.node.directory.add_group(
+        request.group, request.policies, stored_details(request.details)
+    )
 
 
 async def _remove(context: AdminContext, request: api.RemoveGroup) -> None:

@@ -6,13 +6,19 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 import attrs
+from msgspec import UNSET
 
-from cluster.access.records import AccessKey, key_name
-from cluster.admin.api import iam as api
+from cluster.access.directory import WithPolicies
+from cluster.access.records import AccessKey, Role, User, UserGroup, key_name, register_of
+from cluster.admin.api import iam as api, inline_policies as inline
 from cluster.admin.api.buckets import SetUserQuota
 from cluster.admin.handlers.buckets import add_up_usage, quota_fields, set_user_quota
+from cluster.admin.handlers.details import shown_details, stored_details
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import NotFoundError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
+
+_HOLDERS: Mapping[str, type[WithPolicies]] = {"user": User, "group": UserGroup, "role": Role}
 
 
 async def _list_users(context: AdminContext, _: api.ListUsers) -> list[api.UserInfo]:
@@ -33,6 +39,8 @@ async def _list_users(context: AdminContext, _: api.ListUsers) -> list[api.UserI
                 created_ms=user.created_ms,
                 groups=user.groups,
                 has_password=bool(user.password),
+                inline_policies=tuple(dict(user.inline_policies)),
+                details=shown_details(user.details),
                 **quota_fields(quota, usage_of(user.name)),
             )
         )
@@ -41,7 +49,9 @@ async def _list_users(context: AdminContext, _: api.ListUsers) -> list[api.UserI
 
 async def _add_user(context: AdminContext, request: api.AddUser) -> None:
     account = request.account or DEFAULT_ACCOUNT
-    await context.node.directory.add_user(request.user, request.policies, account)
+    await context.node.directory.add_user(
+        request.user, request.policies, account, stored_details(request.details)
+    )
 
 
 async def _remove_user(context: AdminContext, request: api.RemoveUser) -> None:
@@ -184,12 +194,12 @@ class PolicyHandlers:
 
     Attributes:
         built_in: The documents of the built-in policies, by name.
-        validate: Takes the name and the document of a policy, and returns those of its actions that have no effect.
-            It raises ConfigError for an invalid document.
+        validate: Takes the name and the document of a policy and the cluster's feature level, and returns those of
+            its actions that have no effect. It raises ConfigError for an invalid document.
     """
 
     built_in: Mapping[str, str]
-    validate: Callable[[str, str], list[str]]
+    validate: Callable[[str, str, int], list[str]]
 
     def operations(self) -> list[AdminOperation[Any]]:
         """Returns the operations on policies."""
@@ -200,13 +210,21 @@ class PolicyHandlers:
             AdminOperation(api.RemovePolicy, self._remove),
             AdminOperation(api.CreateAccessKey, self._create_key),
             AdminOperation(api.LimitAccessKey, self._limit_key),
+            AdminOperation(inline.GetInlinePolicy, self._get_inline),
+            AdminOperation(inline.SetInlinePolicy, self._set_inline),
+            AdminOperation(inline.RemoveInlinePolicy, self._remove_inline),
         ]
+
+    def _validate(self, context: AdminContext, name: str, document: str) -> api.PolicyWarnings:
+        return api.PolicyWarnings(
+            self.validate(name, document, context.node.directory.editor.feature_level())
+        )
 
     async def _create_key(
         self, context: AdminContext, request: api.CreateAccessKey
     ) -> api.NewKeyPair:
         if request.policy:
-            self.validate("of the key", request.policy)
+            self._validate(context, "of the key", request.policy)
         pair = await context.node.directory.access_keys.create(
             request.user,
             access_key=request.access_key,
@@ -218,23 +236,57 @@ class PolicyHandlers:
 
     async def _limit_key(self, context: AdminContext, request: api.LimitAccessKey) -> None:
         if request.policy:
-            self.validate("of the key", request.policy)
+            self._validate(context, "of the key", request.policy)
         await context.node.directory.access_keys.limit(
             request.key, expires_ms=request.expires_ms, policy=request.policy
         )
 
     async def _list(self, context: AdminContext, _: api.ListPolicies) -> list[api.PolicyInfo]:
-        stored = [policy.name for policy in await context.node.directory.policies()]
-        return [api.PolicyInfo(name, name in self.built_in) for name in (*self.built_in, *stored)]
+        return [api.PolicyInfo(name, built_in=True) for name in self.built_in] + [
+            api.PolicyInfo(policy.name, built_in=False, details=shown_details(policy.details))
+            for policy in await context.node.directory.policies()
+        ]
 
     async def _get(self, context: AdminContext, request: api.GetPolicy) -> api.PolicyText:
         name = request.policy
         return api.PolicyText(self.built_in.get(name) or await context.node.directory.policy(name))
 
     async def _set(self, context: AdminContext, request: api.SetPolicy) -> api.PolicyWarnings:
-        without_effect = self.validate(request.policy, request.document)
-        await context.node.directory.set_policy(request.policy, request.document)
-        return api.PolicyWarnings(without_effect)
+        warnings = self._validate(context, request.policy, request.document)
+        await context.node.directory.set_policy(
+            request.policy,
+            request.document,
+            exists=None if request.exists is UNSET else request.exists,
+            details=None if request.details is UNSET else stored_details(request.details),
+        )
+        return warnings
 
     async def _remove(self, context: AdminContext, request: api.RemovePolicy) -> None:
         await context.node.directory.remove_policy(request.policy)
+
+    async def _get_inline(
+        self, context: AdminContext, request: inline.GetInlinePolicy
+    ) -> api.PolicyText:
+        kind = _HOLDERS[request.kind]
+        holder, _ = await context.node.directory.editor.read(register_of(kind, request.name), kind)
+        if (document := dict(holder.inline_policies).get(request.policy)) is None:
+            raise NotFoundError(
+                "inline policy", f"{request.policy} of {request.kind} {request.name}"
+            )
+        return api.PolicyText(document)
+
+    async def _set_inline(
+        self, context: AdminContext, request: inline.SetInlinePolicy
+    ) -> api.PolicyWarnings:
+        warnings = self._validate(context, request.policy, request.document)
+        await context.node.directory.set_inline_policy(
+            _HOLDERS[request.kind], request.name, request.policy, request.document
+        )
+        return warnings
+
+    async def _remove_inline(
+        self, context: AdminContext, request: inline.RemoveInlinePolicy
+    ) -> None:
+        await context.node.directory.set_inline_policy(
+            _HOLDERS[request.kind], request.name, request.policy, None
+        )

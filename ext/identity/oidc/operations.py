@@ -20,6 +20,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError, SealedError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.base.listening import is_loopback_host
+from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.state.secrets import KeyPair, Vault
 from ext.identity.oidc.errors import ProviderError
 from ext.identity.oidc.web_identities import WebIdentities
@@ -74,6 +75,9 @@ async def _build_provider(context: AdminContext, request: api.SetProvider) -> Pr
     """Validates the settings of a provider, and returns its record. Raises ConfigError or NotFoundError."""
     settings, directory, core = request.settings, context.node.directory, context.node.core
     _check_settings(settings)
+    if not settings.grants and not settings.policy_claim:
+        feature = "a provider without a grant or a policy claim, which only roles can use,"
+        require_level(core.layout.feature_level, SECOND_LEVEL, feature)
     if request.client_secret and not settings.client_id:
         raise ConfigError("a client secret needs a client id")
     for grant in settings.grants:
@@ -105,8 +109,8 @@ async def _build_provider(context: AdminContext, request: api.SetProvider) -> Pr
 def _check_settings(settings: api.ProviderSettings) -> None:
     if not settings.audiences and not settings.client_id:
         raise ConfigError("a provider needs an audience or a client id")
-    if not settings.grants and not settings.policy_claim:
-        raise ConfigError("a provider needs a grant or a policy claim, or nobody could use it")
+    if not settings.grants and not settings.policy_claim and settings.client_id:
+        raise ConfigError("the console needs a grant or a policy claim, or nobody could sign in")
     if any(not grant.claims for grant in settings.grants):
         raise ConfigError("a grant needs a claim; sub=* matches every identity of the provider")
     if settings.keys and settings.client_id:

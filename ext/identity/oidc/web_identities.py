@@ -32,8 +32,11 @@ class WebIdentities:
         self._core = core
         self._clients: dict[str, ProviderClient] = {}  # by the name of the provider
 
-    async def find_provider(self, token: str, role: str) -> Provider:
-        """Returns the provider that a token claims to be from. If several fit, `role` must be the name of one."""
+    async def find_provider(self, token: str, role: str, account: str = "") -> Provider:
+        """Returns the provider that a token claims to be from.
+
+        If several fit, `role` must be the name of one, or `account` the account of one.
+        """
         providers = await self._core.credentials.find_providers()
         if not providers:
             raise IdTokenError("the cluster has no OpenID Connect provider")
@@ -44,7 +47,8 @@ class WebIdentities:
             if provider.issuer == issuer and not set(audiences).isdisjoint(audiences_of(provider))
         ]
         if len(fitting) > 1:
-            fitting = [provider for provider in fitting if provider.name == role]
+            of_account = [provider for provider in fitting if provider.account == account]
+            fitting = of_account or [provider for provider in fitting if provider.name == role]
             if not fitting:
                 raise IdTokenError("several providers accept the token: name one as the role")
         if not fitting:
