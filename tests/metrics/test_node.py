@@ -125,6 +125,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
     assert METERS.keys() - metrics.checked - FEED_FAMILIES - GRPC_FAMILIES == CLUSTER_FAMILIES | {
         "internal_errors_total",
         "node_may_be_copy",  # see tests/e2e/test_copied_stores.py
+        "role_sessions_total",  # see tests/identity/test_iam_api.py
         "fork_turned_off",  # see tests/e2e/test_fork_of_a_node.py
         "copies_refused_total",  # see tests/transport/test_claims.py
     }
