@@ -41,6 +41,7 @@ from cluster.membership.gossip import Gossip
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table
 from cluster.metadata.write_locks import ProcessLocks
+from cluster.node.outbound import OutboundWork
 from cluster.node.queries import QueryAnswers
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
@@ -141,6 +142,7 @@ class Coordinator(abc.ABC):
             writes=writes,
         )
         self.queries = QueryAnswers()
+        self.outbound = OutboundWork(lambda: self.layout)
         self.vault = Vault()
         self.credentials = AccessKeyLookup(
             table=self.table, vault=self.vault, nursery=background, settings=settings.access
@@ -151,6 +153,7 @@ class Coordinator(abc.ABC):
             runtime=runtime,
             vault=self.vault,
             credentials=self.credentials,
+            feature_level=lambda: self.layout.feature_level,
             notify=self._notify,
         )
         self.passwords = Passwords(self.directory.editor)
