@@ -6,7 +6,6 @@ from cli.output.healing import describe_scrub_age, format_tier_scrub
 from cli.output.text import format_count, format_duration, format_size, plural
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
-<<<<<<< HEAD
 from cluster.admin.api.status import (
     ClusterStatus,
     FaultTolerance,
@@ -14,10 +13,7 @@ from cluster.admin.api.status import (
     ObjectPlacement,
     SetHealth,
 )
-=======
-from cluster.admin.api.status import ClusterStatus, FaultTolerance, ObjectPlacement, SetHealth
 from cluster.layout.forks import OUTBOUND_WORK
->>>>>>> main
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
 _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive

@@ -44,15 +44,12 @@ def list_warnings(
         for one in sets
         if one.is_full
     ]
-<<<<<<< HEAD
     if moves.refusal:
         warnings.append(moves.refusal)
     if moves.obstacle and has_moves(layout):
         warnings.append(f"data cannot move, because {OBSTACLES[moves.obstacle]}")
-=======
     if node.waits is None and (suspicion := core.outbound.describe_suspicion()):
         warnings.insert(0, suspicion)
->>>>>>> main
     if layout.turned_off:
         warnings.append(
             f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "
