@@ -20,6 +20,7 @@ from cli.exits import fail
 from cli.output.console import paragraph, print_warning, show, table
 from cli.output.status import print_cluster_status, print_object
 from cli.target import refuse_remote
+from cluster.admin.api.nodes import FindNodes
 from cluster.admin.api.settings import GetSettings, SettingsReport
 from cluster.admin.api.status import ClusterStatus, GetClusterStatus, InspectObject
 from cluster.admin.api.upgrades import PlanUpgrade, UpgradeCluster
@@ -69,13 +70,20 @@ def _exit_status(status: ClusterStatus) -> int:
 
 
 @cluster_group.command("upgrade")
+@click.option(
+    "--without",
+    multiple=True,
+    metavar="NODE",
+    help="Do not wait for this node or machine, which is lost. May be repeated.",
+)
 @YES
 @STATE
-def cluster_upgrade(*, yes: bool, state: Path | None) -> None:
+def cluster_upgrade(*, without: tuple[str, ...], yes: bool, state: Path | None) -> None:
     """Finish an upgrade by raising the feature level to the highest that all nodes support.
 
     Run it when all nodes have the new version, and you are sure that you will keep it. It turns on the features that
-    need new formats, and cannot be undone: older versions then refuse to start. All nodes must be running.
+    need new formats, and cannot be undone: older versions then refuse to start. All nodes must be running, except
+    those named with --without.
 
     The exit status is 1 if some nodes have yet to be upgraded, and 6 if a node does not answer.
     """
@@ -84,8 +92,12 @@ def cluster_upgrade(*, yes: bool, state: Path | None) -> None:
     table(("node", "version", "supports level"), cells)
     levels, current = [node.supported_level for node in plan.nodes], plan.feature_level
     stays = f"the feature level stays at {current}"
-    if plan.unreachable:
-        fail(f"{stays}: start {', '.join(plan.unreachable)} first", exits.UNAVAILABLE)
+    lost = {row.name for name in without for row in call_node(state, FindNodes(name))}
+    if running := [node.node_name for node in plan.nodes if node.node_name in lost]:
+        fail(f"{stays}: node {running[0]} answers, so it cannot be left out", exits.CONFIG)
+    if silent := ", ".join(name for name in plan.unreachable if name not in lost):
+        advice = "If a node is lost for good, name it with --without"
+        fail(f"{stays}: start {silent} first. {advice}", exits.UNAVAILABLE)
     if max(levels) == current:
         paragraph(f"{stays}, which is the highest that the nodes support")
         return
@@ -96,7 +108,7 @@ def cluster_upgrade(*, yes: bool, state: Path | None) -> None:
         "support the new level will refuse to start."
     )
     confirm(yes=yes)
-    raised = call_node(state, UpgradeCluster(min(levels)))
+    raised = call_node(state, UpgradeCluster(min(levels), without))
     paragraph(f"the cluster is at feature level {raised.feature_level}")
 
 

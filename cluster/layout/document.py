@@ -303,9 +303,9 @@ class Layout(_Document, frozen=True, dict=True):
 
     @property
     def supported_level(self) -> int:
-        """The highest feature level that all members support."""
+        """The highest feature level that all members support, and at least the one in force."""
         levels = (one.supported_level for one in self.nodes if one.node not in self.excluded)
-        return min(levels, default=self.feature_level)
+        return max(min(levels, default=FIRST_LEVEL), self.feature_level)
 
     @property
     def is_gc_paused(self) -> bool:

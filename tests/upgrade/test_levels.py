@@ -46,6 +46,16 @@ def test_an_excluded_node_does_not_hold_the_level_back():
     assert raise_feature_level(layout, layout.supported_level).feature_level == 2
 
 
+def test_the_level_rises_without_a_lost_node():
+    layout = make_layout(3, 2, 4, 2)
+    lost, behind, upgraded = layout.members
+    layout = change_node(layout, upgraded, supported_level=2)
+    with pytest.raises(WrongStepError, match="upgrade that node first"):
+        raise_feature_level(layout, 2, without=[lost])
+    layout = raise_feature_level(change_node(layout, behind, supported_level=2), 2, without=[lost])
+    assert (layout.feature_level, layout.supported_level) == (2, 2)
+
+
 def hash_files(node):
     """SQLite rebuilds its shared memory file whenever a database is opened, and NodeProcess removes the endpoint."""
     paths = [path for path in node.root.glob("*/**/*") if path.is_file()]

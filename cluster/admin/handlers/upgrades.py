@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from cluster.admin.api import upgrades as api
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import UnavailableError
+from cluster.base.errors import ConfigError, UnavailableError
 from cluster.layout.levels import SUPPORTED_LEVEL, FeatureLevelError
-from cluster.layout.names import name_of
+from cluster.layout.names import find_node, name_of
 from cluster.topology.changes.members import raise_feature_level
 from storectl import __version__
 
@@ -30,10 +30,20 @@ async def _upgrade(context: AdminContext, request: api.UpgradeCluster) -> api.Up
     # The layout only shows what a node has last run, and a node may have been downgraded since.
     core, level = context.node.core, request.feature_level
     plan = await _plan(context, api.PlanUpgrade())
-    if plan.unreachable:
+    lost = {
+        entry.node: name_of(core.layout, entry.node)
+        for name in request.without
+        for entry in find_node(core.layout, name)
+    }
+    for node in plan.nodes:
+        if node.node_name in lost.values():
+            raise ConfigError(
+                f"node {node.node_name} answers, so it cannot be left out: upgrade it"
+            )
+    if silent := [name for name in plan.unreachable if name not in lost.values()]:
         raise UnavailableError(
             f"the feature level stays at {plan.feature_level}, because these nodes do not answer: "
-            f"{', '.join(plan.unreachable)}. Start them, or retire and remove those that are lost"
+            f"{', '.join(silent)}. Start them, or name those that are lost with --without"
         )
     if too_old := [node.node_name for node in plan.nodes if node.supported_level < level]:
         raise FeatureLevelError(
@@ -41,7 +51,8 @@ async def _upgrade(context: AdminContext, request: api.UpgradeCluster) -> api.Up
         )
     layout = await core.agreement.refresh(core.table)
     if layout.feature_level != level:  # the request may be repeated
-        layout = await core.agreement.propose(core.table, partial(raise_feature_level, level=level))
+        change = partial(raise_feature_level, level=level, without=lost)
+        layout = await core.agreement.propose(core.table, change)
     return replace(plan, feature_level=layout.feature_level)
 
 

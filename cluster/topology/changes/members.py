@@ -1,5 +1,6 @@
 """Layout changes that add, update and remove nodes, and that raise the feature level."""
 
+from collections.abc import Collection
 from typing import Literal
 
 from msgspec.structs import replace
@@ -61,14 +62,17 @@ def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
     return next_epoch(layout, nodes=nodes)
 
 
-def raise_feature_level(layout: Layout, level: int) -> Layout:
-    """Raises the feature level. Raises WrongStepError if `level` is not higher, or if a member does not support it."""
+def raise_feature_level(layout: Layout, level: int, without: Collection[NodeId] = ()) -> Layout:
+    """Raises the feature level. Raises WrongStepError if `level` is not higher, or if a member does not support it.
+
+    The nodes in `without` need not support it. Such a node stops as soon as it learns of the new layout.
+    """
     if level <= layout.feature_level:
         raise WrongStepError(
             f"the cluster is at feature level {layout.feature_level} already, and the level never falls"
         )
     for entry in layout.nodes:
-        if entry.supported_level < level and entry.node not in layout.excluded:
+        if entry.supported_level < level and entry.node not in (*layout.excluded, *without):
             raise WrongStepError(
                 f"node {name_of(layout, entry.node)} runs storectl {entry.version}, which does not support feature "
                 f"level {level}: upgrade that node first"
