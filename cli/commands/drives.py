@@ -86,8 +86,8 @@ def drive_replace(
     """Replace the failed drive OLD with an empty one, and rebuild its data.
 
     Without OLD, all failed drives are replaced for which there is an empty one. NEW is an empty directory or a free
-    drive. Without NEW, an empty disk that is mounted at the path of OLD is used, or else an unused drive. A faulty drive
-    can be rebuilt in its own directory, and then keeps its shard files.
+    drive. Without NEW, an empty disk that is mounted at the path of OLD is used. A faulty drive can be rebuilt in its
+    own directory, and then keeps its shard files.
     """
     new = absolute_drive(new)
     plans = call_node(
@@ -104,10 +104,13 @@ def drive_replace(
     ]
     for one in begun:
         if not as_json:
-            paragraph(
-                f"drive {one.drive[:8]} now has position {one.position} of set {one.set}, and is being rebuilt"
-            )
-        if not no_wait and not _follow_rebuild(state, one.drive, quiet=as_json):
+            filling = "is being rebuilt" if one.set is not None else "gets its share of the data"
+            paragraph(f"drive {one.drive[:8]} has replaced drive {one.old[:8]}, and {filling}")
+        if (
+            one.set is not None
+            and not no_wait
+            and not _follow_rebuild(state, one.drive, quiet=as_json)
+        ):
             no_wait = True
     if as_json:
         rows = {row.drive: asdict(row) for row in call_node(state, api.ListDrives())}

@@ -88,8 +88,10 @@ def _print_replacement_plan(plan: api.ReplacementPlan) -> None:
         new = f"The directory {plan.directory} gets a new index, keeps its shards of more than 16 KiB, and"
     else:
         new = f"The empty directory {plan.directory}{where}"
-    risk = _describe_risk(old.set, plan.tolerates_drives, plan.tolerates_drives_then)
-    paragraph(f"{new} takes over position {old.position} of set {old.set}. {risk}")
+    risk = "Its data has been rebuilt on the other drives already."
+    if old.set is not None:
+        risk = _describe_risk(old.set, plan.tolerates_drives, plan.tolerates_drives_then)
+    paragraph(f"{new} takes its place. {risk}")
 
 
 def _describe_risk(set_id: int | None, now: int, then: int) -> str:

@@ -40,7 +40,9 @@ class Replacement(msgspec.Struct, frozen=True, kw_only=True):
     """A replacement that is possible now. Either `directory` or `unused` becomes the new drive."""
 
     old: KnownDrive
-    position: PositionRef
+    position: (
+        PositionRef | None
+    )  # one of its positions; None if the other drives have taken them all
     directory: Path | None  # on this node
     unused: KnownDrive | None
     change: Callable[[Layout, DriveRef], Layout]
@@ -67,15 +69,15 @@ async def plan_replacement(
     failed = find_known_drive(drives, old, node.core.me)
     if lost := node.core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so no drive can be replaced. {LAST_RESORT}")
-    at = failed.position
-    if at is None:
-        raise ConfigError(f"{failed.name} is not in an erasure set, so there is nothing to replace")
+    at, has_partitions = failed.position, node.layout.feature_level >= SECOND_LEVEL
+    if not is_replaceable(node.layout, failed):
+        raise ConfigError(f"{failed.name} holds no objects, so there is nothing to replace")
     if failed.status.state in ANSWERING and not force:
         raise ConfigError(
             f"{failed.name} is still working (it is {failed.status.state.value}). Use `storectl drive retire` to empty "
             "it without losing redundancy, or --force to replace it as if it had failed"
         )
-    learner = position_at(node.layout, at).learner
+    learner = None if at is None or has_partitions else position_at(node.layout, at).learner
     if learner is not None and not new:
         raise ConfigError(
             f"drive {learner.drive.hex()[:8]} is about to take over from {failed.name}; to use another drive, name it"
@@ -84,7 +86,6 @@ async def plan_replacement(
     directory, unused = await _choose_new(node, candidates, failed, new)
     change = partial(
         _assign_position,
-        at=at,
         old=failed.ref.drive,
         force=force,
         accept_data_loss=accept_data_loss,
@@ -94,15 +95,16 @@ async def plan_replacement(
     renews_index = False
     if directory is not None:
         renews_index = await node.node_drives.check_directory(directory, failed.ref.drive)
-        await _check_size(node, directory, drives, at.set_id)
+        await _check_size(node, directory, drives, failed)
         if not force and not renews_index:
             await node.node_drives.check_mount(directory)
     down = {one.ref.drive for one in drives if one.status.state not in ANSWERING}
-    tolerates = set_tolerates(changed, at.set_id, down | {ref.drive}).drives
-    is_given_up = position_at(node.layout, at).recovery == "lost"
+    sets = {one.set_id for one in find_positions(node.layout, failed.ref.drive)} or changed.by_set
+    tolerates = min(set_tolerates(changed, one, down | {ref.drive}).drives for one in sets)
+    is_given_up = failed.ref.drive in node.layout.given_up
     if renews_index and tolerates < 0 and not (accept_data_loss or is_given_up):
         raise ConfigError(
-            f"the index of {failed.name} would be removed, and too few drives of set {at.set_id} are in service to "
+            f"the index of {failed.name} would be removed, and too few other drives are in service to "
             "rebuild it. Bring others back first (`storectl drive readmit --all`; if they were rolled back, "
             "`storectl cluster recover`). If they are permanently lost, copy the objects out with `storectl salvage`, "
             "and then use --accept-data-loss"
@@ -110,36 +112,43 @@ async def plan_replacement(
     return Replacement(
         old=failed, position=at, directory=directory, unused=unused, change=change,
         renews_index=renews_index, tolerates=tolerates,
-        tolerates_then=set_tolerates(node.layout, at.set_id, down - {failed.ref.drive}).drives,
+        tolerates_then=min(set_tolerates(node.layout, one, down - {failed.ref.drive}).drives for one in sets),
     )  # fmt: skip
+
+
+def is_replaceable(layout: Layout, drive: KnownDrive) -> bool:
+    """Returns whether a drive holds data, or did so until it failed and was rebuilt on the others."""
+    listed = layout.entries.get(drive.ref.drive)
+    return drive.position is not None or (listed is not None and listed.state == "failed")
 
 
 def _assign_position(
     layout: Layout,
     new: DriveRef,
     *,
-    at: PositionRef,
     old: DriveId,
     force: bool,
     accept_data_loss: bool,
 ) -> Layout:
-    if at not in find_positions(layout, old):
+    held, before = find_positions(layout, old), layout.entries.get(old)
+    if not held and (before is None or before.state != "failed"):
         raise ConfigError(f"drive {old.hex()[:8]} has been replaced in the meantime")
     if layout.feature_level >= SECOND_LEVEL:
         # The new drive is measured soon. Until then, it counts as large as the old one.
-        listed = layout.entries.get(new.drive) or layout.entries.get(old)
+        listed = layout.entries.get(new.drive) or before
         entry = DriveEntry(new.drive, new.node, listed.capacity if listed is not None else 1)
         return replace_everywhere(
             layout, old, entry, force=force, accept_data_loss=accept_data_loss
         )
-    return begin_replacement(layout, at, new, force=force, accept_data_loss=accept_data_loss)
+    return begin_replacement(layout, held[0], new, force=force, accept_data_loss=accept_data_loss)
 
 
 async def _choose_new(
     node: Node, drives: Sequence[KnownDrive], failed: KnownDrive, new: str
 ) -> tuple[Path | None, KnownDrive | None]:
     """Chooses a directory of this node, or an unused drive. Raises ConfigError, NotFoundError."""
-    me, candidates = node.core.me, [one for one in drives if one.role == "free"]
+    me = node.core.me
+    candidates = [one for one in drives if one.role == "free" and one.ref != failed.ref]
     if new and not new.startswith("/"):
         unused = find_known_drive(candidates, new, me)
         await _check_unused(node, unused)
@@ -176,13 +185,19 @@ async def _check_unused(node: Node, unused: KnownDrive) -> None:
 
 
 async def _check_size(
-    node: Node, directory: Path, drives: Sequence[KnownDrive], set_id: int
+    node: Node, directory: Path, drives: Sequence[KnownDrive], failed: KnownDrive
 ) -> None:
-    """Refuses a file system that cannot hold as much as the other drives of the set hold."""
-    total, least = await node.node_drives.measure(directory), most_used(drives, set_id)
+    """Refuses a file system that cannot hold the data of the failed drive."""
+    total = await node.node_drives.measure(directory)
+    if node.layout.feature_level < SECOND_LEVEL and failed.position is not None:
+        least = most_used(drives, failed.position.set_id)
+    else:
+        inventory = await node.core.rebalancer.take_inventory()
+        places = inventory.layout.positions_of(failed.ref.drive)
+        least = sum(inventory.position_bytes(partition) for partition, _ in places)
     if 0 < total < least:  # 0: the file system reports no size
         raise ConfigError(
-            f"{directory} is too small: it has {total / 1e9:.1f} GB, and the other drives of set {set_id} hold up to "
+            f"{directory} is too small: it has {total / 1e9:.1f} GB, and the data of {failed.name} needs about "
             f"{least / 1e9:.1f} GB"
         )
 

@@ -214,7 +214,7 @@ def test_drives_too_few_for_the_code_end_the_first_node_with_the_number(tmp_path
     try:
         second = cluster.join(tmp_path / "second", 1, cluster.token())
         assert first.process.wait(timeout=120) == exits.CONFIG
-        assert "2 drives cannot form whole sets of 2+1" in first.log.read_text()
+        assert "2+1 needs at least 3 drives, not 2" in first.log.read_text()
         first.process = None
         first.arguments = (*peers[:2], "--erasure=1+1")
         first.start(wait=False)  # the other has waited for it

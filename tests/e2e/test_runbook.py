@@ -3,7 +3,6 @@
 import contextlib
 import json
 import random
-import re
 import shutil
 import time
 from itertools import product
@@ -170,16 +169,11 @@ def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
         assert "let it rejoin" in refused(third)
 
         runbook = Runbook(cluster, tmp_path / "usb", names={"3324865170": str(former)})
-        *joining, replace, remove = read_entries()[NEW_DISKS]
+        *joining, retire, remove = read_entries()[NEW_DISKS]
         for command in joining:
             runbook.run_command(command)
         cluster.wait_ready(2)
-        deadline = time.monotonic() + READY_SECONDS
-        while [row["state"] for row in ask(third, "drive", "list")].count("free") < 2:
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
-        spares = re.findall(r"The free drive (\w+)", runbook.run_command(replace))
-        assert len(spares) == len(set(spares)) == 2
+        assert "no longer needed" in runbook.run_command(retire)
         runbook.run_command(remove)
         assert f"storectl node remove {former}" in third.log.read_text()
         cluster.nodes[1].kill()  # from now on every read needs the new disks

@@ -128,8 +128,8 @@ class ReplacedDrive(AdminResponse, frozen=True):
     old: str
     drive: str
     node: int
-    set: int
-    position: int
+    set: int | None  # null if the data of the old drive has already been rebuilt on the others
+    position: int | None
     epoch: int
 
 

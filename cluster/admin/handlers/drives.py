@@ -8,7 +8,12 @@ from msgspec.structs import asdict, replace
 from cluster.admin.api import drives as api
 from cluster.admin.api.base import AdminError
 from cluster.admin.known_drives import KnownDrive, describe_drive, find_known_drive, known_drives
-from cluster.admin.replacement import Replacement, plan_replacement, start_replacement
+from cluster.admin.replacement import (
+    Replacement,
+    is_replaceable,
+    plan_replacement,
+    start_replacement,
+)
 from cluster.admin.retirement import cancel_drive_retirement, check_retirement, retire_drive
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, UnavailableError
@@ -98,7 +103,7 @@ async def _plan_replacement(
         raise ConfigError("a new drive was named, so name the drive that it replaces too")
     plans = api.ReplacementPlans(planned=[], refused=[])
     for old in await known_drives(context.node):
-        if old.position is None or old.status.state in ANSWERING:
+        if not is_replaceable(context.node.layout, old) or old.status.state in ANSWERING:
             continue
         taken = (*request.reserved, *(one.new.drive for one in plans.planned if one.new))
         try:
@@ -117,10 +122,10 @@ async def _replace(context: AdminContext, request: api.ReplaceDrive) -> api.Repl
         request = replace(request, old=old.ref.drive.hex(), node=request.node and str(executor))
         return await context.forward(executor, request)
     planned = await _plan_here(node, old, request)
-    new = await start_replacement(node, planned)
+    new, at = await start_replacement(node, planned), planned.position
     return api.ReplacedDrive(
-        old=old.ref.drive.hex(), drive=new.drive.hex(), node=new.node, set=planned.position.set_id,
-        position=planned.position.position, epoch=node.layout.epoch,
+        old=old.ref.drive.hex(), drive=new.drive.hex(), node=new.node, set=None if at is None else at.set_id,
+        position=None if at is None else at.position, epoch=node.layout.epoch,
     )  # fmt: skip
 
 

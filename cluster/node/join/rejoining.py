@@ -47,7 +47,7 @@ def prepare_rejoin(
         former = record.node if record is not None else None
         name = former or "NODE"
         advice = (
-            "when this node is ready, `storectl drive replace` fills its drives from the other nodes; "
+            f"when this node is ready, `storectl node retire {name}` rebuilds the lost data; "
             f"then run `storectl node remove {name}`"
         )
         rejoins = NodeRejoins(former, advice)

@@ -61,7 +61,7 @@ export function replaceDrive(drive, status) {
   return planDialog({
     title: `Replace ${fullName(drive)}`,
     inputs: [
-      h("p", "Mount an empty disk at the same path. Without one, an unused drive is taken."),
+      h("p", "Mount an empty disk at the same path."),
       h(
         "details.options",
         h("summary", "Other options"),
