@@ -47,7 +47,7 @@ def test_an_operator_repairs_a_drive_and_follows_an_outage(console, cluster):
     replace_a_failed_drive(console, cluster)
     with urllib.request.urlopen(link) as response:
         assert response.read() == SHARED
-    add_and_retire_a_spare(console, cluster)
+    add_and_retire_a_drive(console, cluster)
     prepare_a_node_for_a_stop(console)
     lose_nodes(console, cluster)
 
@@ -109,7 +109,7 @@ def replace_a_failed_drive(console, cluster):
     console.check("history")
 
 
-def add_and_retire_a_spare(console, cluster):
+def add_and_retire_a_drive(console, cluster):
     page, directory = console.page, cluster.nodes[2].drive(3)
     directory.mkdir()
     console.visit("/nodes?view=drives")

@@ -34,6 +34,7 @@ QUEUE_LIMIT_FAMILIES = {
     "feed_queue_bytes",
     "feed_queue_limit_ratio",
 }
+MOVE_FAMILIES = {name for name in METERS if name.startswith("move_")}  # see tests/console/
 GRPC_FAMILIES = {name for name in METERS if name.startswith("grpc_")}  # see tests/grpc_api/
 
 

@@ -13,6 +13,7 @@ import { table } from "../../ui/table.js";
 import { message } from "../../ui/text.js";
 import { repairCard, scrubCard } from "./background.js";
 import { addDrive, replaceDrive } from "./drive-actions.js";
+import { showForecast } from "./forecast.js";
 import { erasureSets } from "./grid.js";
 import { addNode } from "./node-actions.js";
 import { fullName, loadSnapshot } from "./snapshot.js";
@@ -41,6 +42,7 @@ export function render({ query, signal }) {
     pageHeader({
       title: "Nodes and drives",
       actions: [
+        may("admin:PlanLayout") && button("Plan a change", { onclick: showForecast }),
         may("admin:CreateJoinToken") && button("Add a node", { icon: "plus", onclick: addNode }),
         may("admin:AddDrive") && button("Add a drive", { icon: "plus", onclick: addDrive }),
       ],
