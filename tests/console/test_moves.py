@@ -44,7 +44,7 @@ def test_a_move_is_planned_and_shows_its_progress(console, tmp_path):
         expect(page.get_by_text("It waits, because background work is paused")).to_be_visible()
         console.check("moving")
 
-        run(node, "heal", "throttle", "0.1")
+        run(node, "heal", "speed", "0.1")
         run(node, "heal", "resume")
         metrics.has("move_left_seconds", pytest.approx(60, abs=59.9))
         metrics.has("move_waiting", 0)
