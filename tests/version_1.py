@@ -131,3 +131,11 @@ def begin_move(layout, target, to, *, force=False):
     if len(others) < Quorum(len(others) + 1).accept:
         raise TooFewRemainError(f"the set of {target} needs all its drives")
     return change_positions(layout, {target: lambda *_: replace(old, learner=to)})
+
+
+def cancel_move(layout, target):
+    """Takes back `begin_move`, as `drive keep` did."""
+    old = position_at(layout, target)
+    if old.learner is None:
+        raise WrongStepError(f"no move of {target} can be cancelled")
+    return change_positions(layout, {target: lambda *_: replace(old, learner=None)})

@@ -11,7 +11,7 @@ from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.known_drives import list_named_drives
 from cluster.admin.moves import OBSTACLES
 from cluster.drives.drive import FULL, DriveState, DriveStatus
-from cluster.healing.rebalance.progress import MoveProgress, has_moves
+from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import EXCLUDED, REMOVED
 from cluster.layout.names import node_names
 from cluster.node.core import Core
@@ -46,7 +46,7 @@ def list_warnings(
     ]
     if moves.refusal:
         warnings.append(moves.refusal)
-    if moves.obstacle and has_moves(layout):
+    if moves.obstacle and layout.has_moves:
         warnings.append(f"data cannot move, because {OBSTACLES[moves.obstacle]}")
     if node.waits is None and (suspicion := core.outbound.describe_suspicion()):
         warnings.insert(0, suspicion)
@@ -69,7 +69,7 @@ def list_warnings(
     warnings += list_recovery_warnings(layout, core.describe_lost_quorum())
     down, gone = core.layout_drives.find_down(), core.layout_drives.find_dropped()
     warnings += list_stall_warnings(layout, down, gone)
-    if any(layout.code_of(one.set_id).m == 0 for one in layout.partitions):
+    if any(layout.code_of(set_id).m == 0 for set_id in layout.by_set):
         warnings.append("this layout has no parity: the loss of any drive loses data")
     elif len({layout.machines[entry.node] for entry in layout.nodes}) == 1:
         warnings.append("all drives are on one node: the store is down whenever this machine is")
@@ -113,7 +113,7 @@ def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
     """Yields a warning for each drive that is not active although its node is up."""
     names = node_names(core.layout.nodes)
     hosts = {ref.drive: ref.node for ref in list_named_drives(core.layout)}
-    placed = {position.drive for one in core.layout.partitions for position in one.positions}
+    placed = {ref.drive for ref in core.layout.holders}
     may_have_failed = False
     for drive in drives:
         host = hosts.get(drive.drive, core.me)

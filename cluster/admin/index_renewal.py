@@ -16,7 +16,7 @@ from cluster.admin.replacement import plan_replacement, start_replacement
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.node.running import Node
-from cluster.topology.changes.positions import find_positions, position_at
+from cluster.topology.changes.positions import find_positions
 
 _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 86_400.0  # a disk that corrupts its data more often needs an operator
@@ -54,7 +54,7 @@ class IndexRenewal:
         planned = await plan_replacement(self._node, drive.hex(), path)
         if not planned.renews_index:
             return  # another disk is mounted there: the operator decides what becomes of it
-        if position_at(self._node.layout, planned.position).recovery == "lost":
+        if drive in self._node.layout.given_up:
             return  # a forced recovery has given it up, and `storectl salvage` may still need its index
         positions = find_positions(self._node.layout, drive)
         members = [self._node.table.members_of(one.partition) for one in positions]

@@ -81,7 +81,7 @@ async def known_drives(node: Node) -> list[KnownDrive]:
 def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list[KnownDrive]:
     roles: dict[DriveId, Role] = {ref.drive: "leaving" for ref in layout.all_drives()}
     positions, names = dict[DriveId, PositionRef](), node_names(layout.nodes)
-    for partition in layout.partitions:
+    for partition in layout.representatives:
         for number, position in enumerate(partition.positions):
             positions.setdefault(position.drive, PositionRef(partition.id, number))
             if position.learner is not None:

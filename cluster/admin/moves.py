@@ -6,7 +6,7 @@ import trio
 
 from cluster.admin.api.status import MoveInfo
 from cluster.base.errors import ClusterError
-from cluster.healing.rebalance.progress import MoveProgress, has_moves, progress_document
+from cluster.healing.rebalance.progress import MoveProgress, progress_document
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
 
@@ -28,7 +28,7 @@ async def read_move_progress(core: Core) -> MoveProgress:
 
 def describe_moves(core: Core, progress: MoveProgress) -> MoveInfo | None:
     """Returns None if no data is moving or being rebuilt on other drives."""
-    if core.layout.feature_level < SECOND_LEVEL or not has_moves(core.layout):
+    if core.layout.feature_level < SECOND_LEVEL or not core.layout.has_moves:
         return None
     if not progress.since:
         return MoveInfo(moved_bytes=None, left_bytes=None, seconds_left=None, waits_because="")

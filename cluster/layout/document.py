@@ -121,6 +121,11 @@ class Position(_Document, frozen=True):
         """Whether the position's drive votes and has all its shards, and no other drive holds any of them."""
         return self.voting and self.data_complete and not self.handover
 
+    @property
+    def is_moving(self) -> bool:
+        """Whether the position is about to get a new drive, or its new drive lacks some of its data."""
+        return self.learner is not None or not self.is_settled
+
 
 class Code(_Document, frozen=True):
     """An erasure code: k data shards and m parity shards."""
@@ -315,7 +320,9 @@ class Layout(_Document, frozen=True, dict=True):
     @property
     def given_up(self) -> set[DriveId]:
         """The drives abandoned in a forced recovery and not yet replaced. Computed on every access."""
-        return {p.drive for one in self.partitions for p in one.positions if p.recovery == "lost"}
+        return {
+            p.drive for one in self.representatives for p in one.positions if p.recovery == "lost"
+        }
 
     def takes_back(self, drive: DriveId) -> bool:
         """Returns whether the last forced recovery readmitted this drive with its rows, which may be outdated."""
@@ -342,6 +349,27 @@ class Layout(_Document, frozen=True, dict=True):
         for one in self.partitions:
             found.setdefault(one.set_id, []).append(one)
         return found
+
+    @cached_property
+    def representatives(self) -> Sequence[Partition]:
+        """The first of each group of partitions that have the same set and positions, and so the same health.
+
+        The planner keeps these groups few, so in a large store there are far fewer of them than partitions.
+        """
+        first: dict[tuple[int, tuple[Position, ...]], Partition] = {}
+        for one in self.partitions:
+            first.setdefault((one.set_id, one.positions), one)
+        return list(first.values())
+
+    @cached_property
+    def has_moves(self) -> bool:
+        """Whether any position is moving."""
+        return any(p.is_moving for one in self.representatives for p in one.positions)
+
+    @cached_property
+    def holders(self) -> Sequence[DriveRef]:
+        """The drives that hold positions, in document order."""
+        return list(dict.fromkeys(p.ref for one in self.representatives for p in one.positions))
 
     @property
     def used_sets(self) -> tuple[int, ...]:
@@ -408,7 +436,7 @@ class Layout(_Document, frozen=True, dict=True):
     @cached_property
     def _all_drives(self) -> tuple[DriveRef, ...]:
         found: dict[DriveRef, None] = {}
-        for partition in self.partitions:
+        for partition in self.representatives:
             for position in partition.positions:
                 for ref in (position.ref, position.learner, position.previous):
                     if ref is not None:

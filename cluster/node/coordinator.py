@@ -181,7 +181,7 @@ class Coordinator(abc.ABC):
     def describe_lost_quorum(self, *partitions: PartitionId) -> str:
         """Describes the first of these partitions (by default, of all) that has lost a quorum. Empty if none has."""
         layout = self.layout
-        for partition in partitions or (*(one.id for one in layout.partitions), SYSTEM):
+        for partition in partitions or (*(one.id for one in layout.representatives), SYSTEM):
             members = self.table.members_of(partition)
             unable, electorate = members.unable(), members.electorate
             if electorate.cannot_accept(unable):
@@ -196,7 +196,7 @@ class Coordinator(abc.ABC):
     def describe_faults(self) -> str:
         """Describes the first few nodes and drives that this process cannot use. Empty if there are none."""
         reasons = [peer.reason for peer in self.peers.known() if not peer.is_up]
-        holders = dict.fromkeys(p.ref for one in self.layout.partitions for p in one.positions)
+        holders = self.layout.holders
         drives = (self.layout_drives.drive(ref) for ref in holders if self.is_up(ref.node))
         reasons += [
             f"drive {drive.drive_id.hex()[:8]} is {drive.state.value}"

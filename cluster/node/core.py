@@ -40,7 +40,6 @@ from cluster.node.queries import ProcessQuery
 from cluster.node.stop_gate import StopGate
 from cluster.objects.write_counts import WriteCounts
 from cluster.topology.changes.history import LayoutAdopted, describe_change
-from cluster.topology.changes.positions import list_positions
 from cluster.transport.base import Transport
 
 STATUS_SECONDS = 5.0  # timeout for the status of a drive
@@ -173,8 +172,9 @@ class Core(Coordinator):
         """
         layout, own = self.layout, self._own()
         first: dict[DriveRef, tuple[int, int]] = {}
-        for target, position in list_positions(layout):
-            first.setdefault(position.ref, (target.set_id, target.position))
+        for partition in layout.representatives:
+            for number, position in enumerate(partition.positions):
+                first.setdefault(position.ref, (partition.set_id, number))
         dropped = self.layout_drives.find_dropped()
         # The health of a retired drive that holds nothing does not matter.
         idle = {one.drive for one in layout.drives if one.state == "retiring"} | dropped

@@ -42,7 +42,7 @@ class WriteCounts:
             self._layout = layout
             self._local_sets = {SYSTEM, *layout.by_set} - {
                 set_of(partition)
-                for partition in (SYSTEM, *(one.id for one in layout.partitions))
+                for partition in (SYSTEM, *(one.id for one in layout.representatives))
                 if any(ref.node != self._node for ref in voters_of(layout, partition).refs)
             }
         if SYSTEM not in self._local_sets or set_id not in self._local_sets:

@@ -56,13 +56,17 @@ def remaining_tolerance(
     if set_id is None:
         placed = {ref.drive for ref in layout.all_drives()}
     else:
-        placed = {p.drive for one in layout.by_set[set_id] for p in one.positions}
+        placed = {
+            p.drive for one in layout.representatives if one.set_id == set_id for p in one.positions
+        }
     drives = [drive for drive in drives if drive.drive in placed]
     down = placed - {drive.drive for drive in drives if drive.state in VOTING}
     full = {drive.drive for drive in drives if drive.state in FULL}
-    proven = count(replace(layout, partitions=_as_proven(layout.partitions, drives, down)), down)
+    known = _as_proven(layout.representatives, drives, down)
     best = count(layout, down)
-    writes = count(layout, down | full)
+    is_proven = known == tuple(layout.representatives)
+    proven = best if is_proven else count(replace(layout, partitions=known), down)
+    writes = count(layout, down | full) if full else best
     return RemainingTolerance(
         read_drives=_known_or_none(proven.read_drives, best.read_drives) if can_read else -1,
         read_nodes=_known_or_none(proven.read_nodes, best.read_nodes) if can_read else -1,

@@ -57,5 +57,6 @@ def describe_shortfall(
 
 def _takes_shards(layout: Layout, unusable: Collection[DriveId]) -> bool:
     return any(
-        partition_tolerates(layout, one.id, unusable).write_drives >= 0 for one in layout.partitions
+        partition_tolerates(layout, one.id, unusable).write_drives >= 0
+        for one in layout.representatives
     )

@@ -44,7 +44,7 @@ class Threshold(msgspec.Struct, frozen=True):
 def tolerates(layout: Layout, down: Collection[DriveId] = ()) -> Tolerance:
     """Returns the tolerance of the weakest partition, including the system set, beyond the drives that are `down`."""
     needs = _needs_of_the_system_set(layout, down)
-    for partition in layout.partitions:
+    for partition in layout.representatives:
         needs.add(_needs_of_a_partition(layout, partition, down))
     return needs.tolerance(layout.machines)
 
@@ -59,10 +59,11 @@ def partition_tolerates(
 
 
 def set_tolerates(layout: Layout, set_id: int, down: Collection[DriveId] = ()) -> Tolerance:
-    """Returns the tolerance of a set's weakest partition. Raises KeyError for an unknown set."""
+    """Returns the tolerance of a set's weakest partition."""
     needs = _Needs()
-    for partition in layout.by_set[set_id]:
-        needs.add(_needs_of_a_partition(layout, partition, down))
+    for partition in layout.representatives:
+        if partition.set_id == set_id:
+            needs.add(_needs_of_a_partition(layout, partition, down))
     return needs.tolerance(layout.machines)
 
 

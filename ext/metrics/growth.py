@@ -120,7 +120,7 @@ def _document(node: Node, bucket_id: bytes = b"") -> Document[SizeHistory]:
 
 async def _measure_store(node: Node, usage: BucketCounts) -> DailySize:
     """The space on the drives is unknown while one of them does not answer, because the sum would show a dip."""
-    placed = {position.drive for one in node.layout.partitions for position in one.positions}
+    placed = {ref.drive for ref in node.layout.holders}
     statuses = [one for one in await node.core.drive_statuses() if one.drive in placed]
     spaces = [one.usage for one in divide_shared_space(statuses)]
     known = [space for space in spaces if space is not None]

@@ -8,7 +8,6 @@ import trio
 from msgspec.structs import replace
 
 from cluster.admin.moves import describe_moves, read_move_progress
-from cluster.healing.rebalance.progress import has_moves
 from cluster.register.anti_entropy import Sync, SyncPage
 from cluster.register.messages import Scan
 from tests.sim.content import put_request
@@ -81,9 +80,9 @@ def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
                 moved[drive] = len(request.partitions)
 
         overhear(world, note)
-        await wait_until(lambda: has_moves(core.layout))
+        await wait_until(lambda: core.layout.has_moves)
         await core.background.change(partial(replace, is_paused=False))
-        await wait_until(lambda: not has_moves(core.layout))
+        await wait_until(lambda: not core.layout.has_moves)
         assert max(moved.values()) > 1
         assert set(passes.values()) == {1}
 
@@ -100,7 +99,7 @@ def test_every_node_tells_the_progress_and_the_end_of_a_move():
 
         await core.background.change(partial(replace, is_paused=True))
         await fill(world, 40, 400_000)
-        await wait_until(lambda: has_moves(core.layout))
+        await wait_until(lambda: core.layout.has_moves)
         await trio.sleep(12)
         paused = await look()
         assert (paused.moved_bytes, paused.seconds_left) == (0, None)

@@ -8,7 +8,6 @@ from cluster.admin.api.layout_plan import LayoutPlan, PlanLayout
 from cluster.admin.known_drives import find_known_drive, known_drives
 from cluster.admin.layout_plan import plan_layout
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.healing.rebalance.progress import is_moving
 from cluster.layout.document import DriveRef, Layout, Position
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import NodeNames, node_names
@@ -17,7 +16,7 @@ from cluster.layout.names import NodeNames, node_names
 async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout) -> api.LayoutInfo:
     core, layout = context.node.core, context.node.layout
     names = node_names(layout.nodes)
-    placed = {position.ref for one in layout.partitions for position in one.positions}
+    placed = set(layout.holders)
     return api.LayoutInfo(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
@@ -56,7 +55,7 @@ def _describe_set(layout: Layout, set_id: int, names: NodeNames) -> api.SetInfo:
             )
             for ref, some in held.items()
         ],
-        moves=sum(map(is_moving, positions)),
+        moves=sum(one.is_moving for one in positions),
     )
 
 

@@ -51,7 +51,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         None if status.holds_hints else 0 if status.drive in receiving else status.missing_shards
         for status in statuses
     ]
-    placed = {position.drive for one in layout.partitions for position in one.positions}
+    placed = {ref.drive for ref in layout.holders}
     shares = divide_shared_space([status for status in statuses if status.drive in placed])
     sets = [_describe_set(node, layout, set_id, statuses, shares) for set_id in layout.by_set]
     remaining = remaining_tolerance(
@@ -88,7 +88,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
 
 def _find_receiving(layout: Layout) -> set[DriveId]:
     """Returns the drives whose repair queues list shards that are moving to them, and that other drives still have."""
-    positions = [position for one in layout.partitions for position in one.positions]
+    positions = [position for one in layout.representatives for position in one.positions]
     copying = {one.learner.drive for one in positions if one.learner and one.handover == "copying"}
     incomplete = [one for one in positions if not one.data_complete]
     rebuilding = {one.drive for one in incomplete if not one.was_handed_over}
@@ -141,7 +141,8 @@ def _describe_set(
     shares: Sequence[DriveStatus],
 ) -> api.SetHealth:
     """Describes a set by its weakest partition. It is full when the first of them is."""
-    code, partitions, loads = layout.code_of(set_id), layout.by_set[set_id], _find_loads(layout)
+    code, loads = layout.code_of(set_id), _find_loads(layout)
+    partitions = [one for one in layout.representatives if one.set_id == set_id]
     members = {position.drive for one in partitions for position in one.positions}
     refusals = (_find_refusal(node, one.id) for one in partitions)
     refusal, is_full = next((found for found in refusals if found[0]), ("", False))

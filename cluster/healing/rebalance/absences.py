@@ -28,7 +28,7 @@ class Absences:
     def update(self, layout: Layout, down: Collection[DriveId], now: float) -> dict[DriveId, float]:
         """Records which drives are down, and returns for how many seconds each has been."""
         counted = set(down)
-        for partition in layout.partitions if down else ():
+        for partition in layout.representatives if down else ():
             drives = [one.drive for one in partition.positions if one.recovery != "lost"]
             needed = min(len(drives), Quorum(len(partition.positions)).accept)
             if sum(drive not in down for drive in drives) < needed:

@@ -67,7 +67,7 @@ class Inventory:
     def _densities(self) -> Mapping[DriveId, float]:
         """For each drive with positions, the bytes that it stores for each unit of their weights."""
         weights = defaultdict[DriveId, float](float)
-        for drive in {one.drive for part in self.layout.partitions for one in part.positions}:
+        for drive in (ref.drive for ref in self.layout.holders):
             for target in find_positions(self.layout, drive):
                 weights[drive] += self._weight(self.layout.partition(target.partition))
         return {drive: self.stored_bytes(drive) / weight for drive, weight in weights.items()}

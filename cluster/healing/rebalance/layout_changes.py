@@ -36,7 +36,7 @@ from cluster.topology.changes.positions import (
     PositionRef,
     activated,
     change_positions,
-    list_positions,
+    list_moving,
     position_at,
 )
 from cluster.topology.changes.refilling import refill_sources
@@ -59,7 +59,7 @@ class Rebuild(msgspec.Struct, frozen=True):
 def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
     """Lists the positions that are being rebuilt on a node's drives, or handed over to them."""
     found = []
-    for target, position in list_positions(layout):
+    for target, position in list_moving(layout):
         learner = position.learner
         if position.handover == "copying" and learner is not None and learner.node == node:
             found.append(Rebuild(target, learner, position.handover_since, {position.ref: 0}, 1))
@@ -86,9 +86,7 @@ def moves_to(layout: Layout, node: NodeId) -> list[PositionRef]:
     """Lists the positions that wait to move to a node's drives at feature level 1. Later, the rebalancer moves them."""
     return [
         target
-        for target, position in (
-            list_positions(layout) if layout.feature_level < SECOND_LEVEL else ()
-        )
+        for target, position in (list_moving(layout) if layout.feature_level < SECOND_LEVEL else ())
         if position.learner is not None and position.learner.node == node
     ]
 

@@ -19,7 +19,7 @@ from cluster.topology.changes.handover import begun, cancelled
 from cluster.topology.changes.positions import (
     PositionRef,
     PositionStep,
-    list_positions,
+    list_moving,
     position_at,
     replacing,
 )
@@ -39,7 +39,7 @@ def plan_endings(
 ) -> dict[PositionRef, PositionStep]:
     """Cancels the handovers that a drive's absence has stalled, or that are in the way of a rebuild or not wanted."""
     usable, steps = {one.drive for one in usable_drives(layout)}, dict[PositionRef, PositionStep]()
-    for target, position in list_positions(layout):
+    for target, position in list_moving(layout):
         if position.handover == "copying" and position.learner is not None:
             learner, partition = position.learner.drive, layout.partition(target.partition)
             # A partition of one or two drives cannot accept writes without the learner.
@@ -61,7 +61,7 @@ def plan_rebuilds(
 ) -> dict[PositionRef, PositionStep]:
     """Gives the positions of dead drives to their learners, where the partition allows it."""
     steps = dict[PositionRef, PositionStep]()
-    for target, position in list_positions(layout):
+    for target, position in list_moving(layout):
         learner = position.learner
         if position.drive in dead and learner is not None and states[learner.drive] in STAGING:
             # The planner has spread the drives, and what the code cannot rebuild is lost whatever happens here.
@@ -80,11 +80,11 @@ def find_movable(
     """Returns the positions, with their learners, whose handover could begin as far as the layout and the states tell."""
     busy = {
         (p.learner if p.handover == "copying" and p.learner else p).drive
-        for _, p in list_positions(layout)
+        for _, p in list_moving(layout)
         if not p.is_settled
     }
     usable, found = {one.drive for one in usable_drives(layout)}, dict[PositionRef, DriveRef]()
-    for partition in layout.partitions:
+    for partition in layout.partitions if layout.has_moves else ():
         if not all(one.is_settled and states[one.drive] in VOTING for one in partition.positions):
             continue
         holders = {one.drive for one in partition.positions}

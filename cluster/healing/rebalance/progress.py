@@ -20,7 +20,7 @@ from cluster.base.runtime import Runtime
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.next_steps import find_movable, plan_wave
 from cluster.healing.rebalance.rebalancer import Rebalancer
-from cluster.layout.document import Layout, Position
+from cluster.layout.document import Position
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
 
@@ -50,16 +50,6 @@ _decoder = msgspec.msgpack.Decoder(MoveProgress)
 def progress_document(table: Table) -> Document[MoveProgress]:
     """Returns the document with the last measurement. It exists from feature level 2 on."""
     return Document(table, b"moves", _decoder, MoveProgress())
-
-
-def is_moving(position: Position) -> bool:
-    """Returns whether a position is about to get a new drive, or its new drive lacks some of its data."""
-    return position.learner is not None or not position.is_settled
-
-
-def has_moves(layout: Layout) -> bool:
-    """Returns whether any position is moving."""
-    return any(is_moving(one) for partition in layout.partitions for one in partition.positions)
 
 
 def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
@@ -137,7 +127,7 @@ class MoveRecorder:
     async def _record(self) -> None:
         last = self._last = self._last or await self._document.read()
         now = MoveProgress()
-        if has_moves(self._table.layout()):
+        if self._table.layout().has_moves:
             inventory = await self._rebalancer.take_inventory()
             if inventory.layout is not self._table.layout():
                 return  # the drives have refused to report under the old epoch

@@ -41,7 +41,7 @@ from cluster.topology.changes.positions import (
     PositionRef,
     PositionStep,
     change_positions,
-    list_positions,
+    list_moving,
 )
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner.assignment import assign
@@ -236,14 +236,14 @@ class Rebalancer:
 
     async def _plan(self, layout: Layout) -> None:
         """Runs the planner if the disks have changed, a planned move cannot be made, or all moves have ended."""
-        disks, positions = disks_of(layout), [position for _, position in list_positions(layout)]
+        disks = disks_of(layout)
+        positions = [position for one in layout.representatives for position in one.positions]
         if any(one.drive not in layout.entries for one in positions):
             return  # they are listed first
         usable = {disk.id for disk in disks}
         is_stranded = any(one.drive not in usable and one.learner is None for one in positions)
         needs_plan = is_stranded or _has_impossible_move(layout, usable)
-        is_quiet = all(one.is_settled and one.learner is None for one in positions)
-        situation = tuple(disks), is_quiet, layout.epoch if needs_plan else 0
+        situation = tuple(disks), not layout.has_moves, layout.epoch if needs_plan else 0
         if situation == self._planned_for:
             return
         set_bytes = (await self.take_inventory()).set_bytes if len(layout.by_set) > 1 else {}
@@ -262,7 +262,7 @@ class Rebalancer:
         self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
     ) -> None:
         steps = plan_endings(layout, states, dead)
-        switched = [target for target, one in list_positions(layout) if one.handover == "switched"]
+        switched = [target for target, one in list_moving(layout) if one.handover == "switched"]
         drives = {
             drive.drive_id: drive
             for target in switched
@@ -296,7 +296,7 @@ class Rebalancer:
 
 def _has_impossible_move(layout: Layout, usable: Collection[bytes]) -> bool:
     """Returns whether a learner is not usable any more, or holds another position of its partition and stays there."""
-    for partition in layout.partitions:
+    for partition in layout.representatives:
         staying = {one.drive for one in partition.positions if one.handover != "copying"}
         waiting = (one.learner for one in partition.positions if one.handover != "copying")
         if any(

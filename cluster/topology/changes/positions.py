@@ -322,6 +322,14 @@ def list_positions(layout: Layout) -> Iterator[tuple[PositionRef, Position]]:
             yield PositionRef(partition.id, number), position
 
 
+def list_moving(layout: Layout) -> Iterator[tuple[PositionRef, Position]]:
+    """Yields the positions that are moving. It costs nothing if there are none."""
+    for partition in layout.partitions if layout.has_moves else ():
+        for number, position in enumerate(partition.positions):
+            if position.is_moving:
+                yield PositionRef(partition.id, number), position
+
+
 def position_at(layout: Layout, target: PositionRef) -> Position:
     """Returns the referenced position. Raises NotInLayoutError if it does not exist."""
     partition = layout.find_partition(target.partition)
