@@ -119,17 +119,19 @@ def begin_move(layout, target, to, *, force=False):
     """Designates the successor of a working drive, as `drive retire` did, under the conditions that it had."""
     old = position_at(layout, target)
     if old.learner is not None:
-        raise ChangeInFlightError(f"{target} is about to move to another drive")
+        raise ChangeInFlightError(f"{target} is about to move to another drive: wait")
     refuse_used(layout, to)
     if not force and exceeds_machine_limit(layout, target, to.node):
-        raise TooManyPositionsError(f"{target} would share a machine with too many others")
+        raise TooManyPositionsError(
+            f"{target} would share a machine with too many others: force it"
+        )
     if old.previous is not None or not old.data_complete:
-        raise WrongStepError(f"{target} is not complete")
+        raise WrongStepError(f"{target} is not complete: wait")
     others = [one for one in layout.partition(target.partition).positions if one is not old]
     if not all(one.is_settled for one in others):
-        raise ChangeInFlightError(f"the set of {target} is not complete")
+        raise ChangeInFlightError(f"the set of {target} is not complete: wait")
     if len(others) < Quorum(len(others) + 1).accept:
-        raise TooFewRemainError(f"the set of {target} needs all its drives")
+        raise TooFewRemainError(f"the set of {target} needs all its drives: copy the objects")
     return change_positions(layout, {target: lambda *_: replace(old, learner=to)})
 
 
@@ -137,5 +139,5 @@ def cancel_move(layout, target):
     """Takes back `begin_move`, as `drive keep` did."""
     old = position_at(layout, target)
     if old.learner is None:
-        raise WrongStepError(f"no move of {target} can be cancelled")
+        raise WrongStepError(f"no move of {target} can be cancelled: begin one")
     return change_positions(layout, {target: lambda *_: replace(old, learner=None)})

@@ -1,0 +1,125 @@
+"""When an absent drive is given up, and which of the planned moves begin."""
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.base.ids import NodeId
+from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
+from cluster.healing.rebalance.absences import Absences, find_overdue
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.healing.rebalance.next_steps import find_movable, plan_wave
+from cluster.healing.rebalance.progress import MoveProgress, measure_moves
+from cluster.healing.rebalance.removal import find_shortage
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import DriveEntry
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.register.anti_entropy import HoldingsReport
+from cluster.topology.changes.positions import change_positions, list_moving
+from cluster.topology.changes.system_set import list_system_drives
+from cluster.topology.planner.assignment import assign
+from cluster.topology.planning import disks_of, key_spaces, with_plan
+from tests.topology.layouts import drive_ref, make_layout
+
+TB, MINUTE = 10**12, 60
+FIRST, NEW = drive_ref(1, 0), drive_ref(4, 0)
+
+
+def listed(nodes):
+    """Returns a store of 2+1 on the drives of three nodes, which lists a drive of each of `nodes` nodes."""
+    layout = make_layout(4, 1, 2, 1)
+    entries = (DriveEntry(drive_ref(n + 1, 0).drive, NodeId(n + 1), TB) for n in range(nodes))
+    return list_system_drives(replace(layout, feature_level=SECOND_LEVEL, drives=tuple(entries)))
+
+
+def growing():
+    layout = listed(4)
+    return with_plan(layout, assign(disks_of(layout), key_spaces(layout, {})))
+
+
+def inventory(layout, *, used=0.5, new_available=TB, without=None, stale=()):
+    """Returns the reports of drives whose holders are `used` full."""
+    statuses, reports = {}, {}
+    for entry in layout.drives:
+        if entry.ref != without:
+            stored = round(used * TB) if entry.ref in layout.holders else 0
+            available = new_available if entry.ref == NEW else TB - stored
+            statuses[entry.drive] = DriveStatus(
+                drive=entry.drive, path="", set_id=0, position=0, state=DriveState.ACTIVE, reason="",
+                usage=DriveUsage(total=TB, free=TB - stored, available=available), missing_shards=0,
+            )  # fmt: skip
+            old = stale if entry.ref == NEW else ()
+            reports[entry.drive] = HoldingsReport(0, old, False, [0], [2 * stored])
+    return Inventory(layout, [entry.ref for entry in layout.drives], statuses, reports)
+
+
+def next_wave(found):
+    states = {ref.drive: found.state_of(ref.drive) for ref in found.refs}
+    return plan_wave(found, find_movable(found.layout, states))
+
+
+@pytest.mark.parametrize(
+    ("minutes", "absent", "spared", "is_overdue"),
+    [
+        (29, (), (), False),
+        (30, (), (), True),
+        (359, (1,), (), False),
+        (360, (1,), (), True),
+        (10_000, (1,), (1,), False),
+    ],
+)
+def test_a_node_may_be_away_longer_than_a_drive_and_in_maintenance_for_ever(
+    minutes, absent, spared, is_overdue
+):
+    absences = {FIRST.drive: minutes * MINUTE}
+    overdue = find_overdue(listed(4), absences, absent, spared, HealingSettings())
+    assert overdue == [FIRST.drive] * is_overdue
+
+
+def test_an_absence_counts_only_while_it_is_unbroken_and_the_others_have_a_quorum():
+    absences, layout, second = Absences(), listed(4), drive_ref(2, 0).drive
+    assert absences.update(layout, {FIRST.drive}, 0) == {FIRST.drive: 0}
+    assert absences.update(layout, {FIRST.drive}, 100) == {FIRST.drive: 100}
+    assert absences.update(layout, set(), 101) == {}
+    assert absences.update(layout, {FIRST.drive}, 102) == {FIRST.drive: 0}
+    assert absences.update(layout, {FIRST.drive, second}, 200) == {}
+    assert absences.update(layout, {FIRST.drive}, 5000) == {FIRST.drive: 0}
+
+
+def test_a_drive_may_leave_only_if_the_others_have_the_room_and_the_number():
+    assert find_shortage(inventory(listed(4), used=0.9), [FIRST.drive]) is None
+    assert find_shortage(inventory(listed(4), used=0.99), [FIRST.drive]).unit == "bytes"
+    assert find_shortage(inventory(listed(3)), [FIRST.drive]).unit == "drives"
+
+
+def test_a_wave_fills_a_new_drive_only_as_far_as_it_has_room():
+    layout = growing()
+    assert len(next_wave(inventory(layout))) == len(list(list_moving(layout))) == 3
+    assert len(next_wave(inventory(layout, new_available=TB // 5))) == 1
+    assert not next_wave(inventory(layout, new_available=TB // 10))
+
+
+def test_a_partition_does_not_return_to_a_drive_that_still_has_its_old_rows():
+    layout = growing()
+    first, *others = next_wave(inventory(layout))
+    assert list(next_wave(inventory(layout, stale=[first.partition]))) == others
+
+
+def test_a_drive_begins_no_second_wave_before_it_has_finished_the_first():
+    layout = growing()
+    begun = change_positions(layout, next_wave(inventory(layout, new_available=TB // 5)))
+    assert not next_wave(inventory(begun))
+
+
+@pytest.mark.parametrize(
+    ("trouble", "obstacle"),
+    [
+        ({}, ""),
+        ({"without": FIRST}, "drives"),
+        ({"without": NEW}, "drives"),
+        ({"new_available": 0}, "space"),
+    ],
+)
+def test_the_progress_says_why_nothing_moves(trouble, obstacle):
+    progress = measure_moves(MoveProgress(), inventory(growing(), **trouble))
+    assert (progress.obstacle, progress.moved_bytes) == (obstacle, 0)
+    assert progress.left_bytes == pytest.approx(0.5 * TB * 3 / 4)
