@@ -97,7 +97,7 @@ class Position(_Document, frozen=True):
     # `previous` ("switched") in this position.
     handover: Literal["", "copying", "switched"] = ""
     handover_since: int = 0  # the epoch in which that step began
-    floor_ms: int = 0  # hybrid time; `previous` has promised nothing above it
+    floor_ms: int = 0  # hybrid time; the drive that last handed over has promised nothing above it
 
     @property
     def ref(self) -> DriveRef:
@@ -114,7 +114,7 @@ class Position(_Document, frozen=True):
     @property
     def was_handed_over(self) -> bool:
         """Whether `previous` had all shards when it gave up the position, and keeps them until this drive has them."""
-        return self.handover == "switched" or self.floor_ms > 0
+        return self.handover == "switched" or (self.voting and self.floor_ms > 0)
 
     @property
     def is_settled(self) -> bool:

@@ -206,7 +206,17 @@ class Acceptor:
             return Nack(low)
         ceiling = self._raise_ceiling(message.ballot)
         self._promise(message.row, message.ballot)
-        return GivePromise(reply=Promise(held), ceiling_ms=ceiling)
+        return GivePromise(reply=Promise(self.show(held)), ceiling_ms=ceiling)
+
+    def show(self, held: Register) -> Register:
+        """Returns a state as it is sent to a reader, who must not count it as an accept if it is below the floor (I11).
+
+        The floor may stand for the promises of a drive that held the position before. That drive may have promised a
+        higher ballot instead of accepting this one, so a majority with this drive does not make the state chosen.
+        """
+        if held.chosen or not BALLOT_ZERO < held.ballot <= self.control.gc_floor:
+            return held
+        return Register(held.ballot, held.state, is_below_floor=self.holdings.record is not None)
 
     def _raise_ceiling(self, ballot: Ballot) -> int | None:
         """Raises the ceiling to cover `ballot`, and returns the new ceiling, or None if it is unchanged.
@@ -437,10 +447,9 @@ def _own_parts(holding: Holding, parts: Iterable[Part]) -> tuple[Part, ...]:
     """Returns the parts whose shard belongs on this drive.
 
     `Part.staged` does not prove that the drive has a shard. It may describe the previous drive at this position, or a
-    file whose index row was lost in a crash. A drive that has handed its position over gets no more shards.
+    file whose index row was lost in a crash. A drive that is handing its position over queues them too, because
+    a forced recovery may give the position back to it.
     """
-    if holding.role is Role.FORMER:
-        return ()
     return tuple(part for part in parts if part.set_id == holding.set_id)
 
 

@@ -189,6 +189,15 @@ class ListMissingShards(msgspec.Struct, frozen=True, kw_only=True):
     set_id: int = -1  # that of the shards
 
 
+class ListShards(msgspec.Struct, frozen=True, kw_only=True):
+    """Requests about `limit` bodies after `after` whose shards the drive stores for these partitions (level 2)."""
+
+    after: DataId
+    limit: int
+    epoch: int
+    partitions: Sequence[int]
+
+
 class FindLacking(msgspec.Struct, frozen=True, kw_only=True):
     """Asks for which of these bodies the drive's shard is missing or corrupt."""
 
@@ -307,7 +316,7 @@ class MissingShard(NamedTuple):
 
 
 class MissingShardPage(msgspec.Struct, frozen=True):
-    """The reply to ListMissingShards. `next` is where the next page starts, or None after the last page."""
+    """The reply to ListMissingShards and ListShards. `next` is where the next page starts, or None after the last page."""
 
     repairs: Sequence[MissingShard]
     next: DataId | None

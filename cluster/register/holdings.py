@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterator, Mapping
 import msgspec
 from msgspec.structs import replace
 
+from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.layout.document import SET_BITS, SYSTEM, Layout, Position, set_of
 from cluster.layout.levels import SECOND_LEVEL
@@ -188,6 +189,14 @@ class Holdings:
             old.tagged if old.held or old.stale else masks, old.is_mixed or bool(sets),
         )  # fmt: skip
         return Holdings(drive, roles.values(), layout, record)
+
+    @property
+    def inherited_floor(self) -> Ballot:
+        """The bound on the promises of the drives that have handed their positions to this one."""
+        places = () if self.layout is None else self.layout.positions_of(self.drive)
+        positions = (one.positions[number] for one, number in places)
+        floor_ms = max((one.floor_ms for one in positions if one.drive == self.drive), default=0)
+        return floor_at(floor_ms) if floor_ms else BALLOT_ZERO
 
     def _first_record(self, roles: Collection[Holding]) -> HoldingsRecord:
         """Describes the rows of a drive before level 2. Version 1.0 never deleted those of a set that had left it."""

@@ -35,6 +35,7 @@ from cluster.register.anti_entropy import (
     ListMissing,
     ListMissingShards,
     ListRows,
+    ListShards,
     MissingRows,
     MissingShardPage,
     Purge,
@@ -223,6 +224,7 @@ Request = (
     | FindLacking
     | DropMissingShards
     | ListChecks
+    | ListShards
     | ReadCounts
     | DropChanges
     | ReadHoldings

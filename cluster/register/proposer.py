@@ -346,5 +346,6 @@ def newest_register(
         if register.ballot == best.ballot:
             if register.chosen:
                 return best, True
-            same |= 1 << index
+            if not register.is_below_floor:
+                same |= 1 << index
     return best, electorate.have_accepted(same)

@@ -258,6 +258,7 @@ class Register(_Record, frozen=True):
     ballot: Ballot = BALLOT_ZERO
     state: KeyState = EMPTY
     chosen: bool = False
+    is_below_floor: bool = False  # level 2, only in replies; see Acceptor.show
 
 
 BOTTOM = Register()

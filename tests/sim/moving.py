@@ -11,10 +11,10 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, NotFoundError
+from cluster.drives.drive import ANSWERING
 from cluster.erasure.profile import Profile
 from cluster.layout.document import SYSTEM, NodeEntry
 from cluster.layout.levels import SECOND_LEVEL
-from cluster.layout.quorum import fewest_shards
 from cluster.layout.votes import voters_of
 from cluster.objects.model import VersionPosition
 from cluster.objects.write import sharded_put
@@ -33,11 +33,19 @@ from tests.sim.partition_oracle import PartitionOracle
 from tests.sim.workload import STILL_BUCKET
 from tests.sim.world import persist
 
-PROFILES = (Profile(4, 2), Profile(4, 2), Profile(2, 1), Profile(1, 0))
-CHANGES = ("add", "add", "retire", "retire", "keep", "keep", "kill", "join", "drain")
+PROFILES = (
+    Profile(4, 2),
+    Profile(4, 2),
+    Profile(2, 1),
+    Profile(2, 1),
+    Profile(1, 1),
+    Profile(1, 0),
+)
+CHANGES = ("add", "add", "retire", "retire", "keep", "keep", "kill", "kill", "join", "drain")
 STILL = {b"%d" % number: (number, size) for number, size in enumerate((100, 70_000) * 4)}
 MOST_ADDED = 4  # drives beyond those that the code needs
-REST_SECONDS = 400
+REST_SECONDS = 200
+HARM_SHARE = 0.25  # of the seeds with parity, in which a drive is damaged and none is destroyed
 
 
 def upgraded(layout):
@@ -61,6 +69,9 @@ class MovingWorld(ChangingWorld):
         self.oracle.sets = lambda: [self.oracle.drives]
         self.clients.habits.pauses = (0, 0.1, 0.5, 1.5, 4)
         self.still = self._still_usage = None
+        self._held, self._left = set(), set()  # pairs of a partition and a drive
+        self.may_harm = self.profile.n > 2 and rng.random() < HARM_SHARE
+        self.checks_space = not self.may_harm  # damage that no read has found would remain
 
     def first_node_of(self, drive):
         return NODES[drive.drive_id[0] % len(NODES)]
@@ -71,6 +82,10 @@ class MovingWorld(ChangingWorld):
         self.drives = list(self.hosted)
         seen = {one.handover or one.voting or "rebuild" for _, one in list_positions(layout)}
         seen |= {one.state for one in layout.drives} | {"split" for _ in layout.masks}
+        held = {(target.partition, one.drive) for target, one in list_positions(layout)}
+        seen |= {"return" for _ in held & self._left}
+        self._left |= self._held - held
+        self._held = held
         self.changes += sorted(seen - {True, *self.changes})
         return layout
 
@@ -148,8 +163,26 @@ class MovingWorld(ChangingWorld):
             await getattr(self, left.pop())(self.follow())
 
     def _usable(self, layout):
+        working = {drive.drive_id for drive in self.hosted if drive.state in ANSWERING}
+        return [one for one in usable_drives(layout) if one.drive in working]
+
+    def _survives_a_loss(self, layout):
+        """Whether the code and the system set are sure to survive the loss of any drive, also in a handover."""
         hosted = {drive.drive_id for drive in self.hosted}
-        return [one for one in usable_drives(layout) if one.drive in hosted]
+        system = voters_of(layout, SYSTEM)
+        return (
+            layout.n > 2
+            and all(ref.drive in hosted for ref in layout.all_drives())
+            and all(one.members.bit_count() > one.needed for one in system.electorate.accept)
+            and all(
+                one.is_settled or one.handover or one.was_handed_over
+                for _, one in list_positions(layout)
+            )
+        )
+
+    @property
+    def harms_drives(self):
+        return self.may_harm and self._survives_a_loss(self.follow())
 
     async def add(self, layout):
         if len(self._usable(layout)) < layout.n + MOST_ADDED:
@@ -190,19 +223,8 @@ class MovingWorld(ChangingWorld):
             await self.change("drain", partial(set_node_state, node=node, state="draining"))
 
     async def kill(self, layout):
-        """Destroys a drive, also in the middle of handovers, if the code and the system set are sure to survive that."""
-        hosted = {drive.drive_id for drive in self.hosted}
-        system = voters_of(layout, SYSTEM)
-        is_redundant = (
-            fewest_shards(layout.k, layout.n) > layout.k
-            and all(ref.drive in hosted for ref in layout.all_drives())
-            and all(one.members.bit_count() > one.needed for one in system.electorate.accept)
-            and all(
-                one.is_settled or one.handover or one.was_handed_over
-                for _, one in list_positions(layout)
-            )
-        )
-        if is_redundant:
+        """Destroys a drive, for which no spare is waiting."""
+        if not self.may_harm and self._survives_a_loss(layout):
             drive = self.rng.choice(self.hosted)
             self.trace.say("kill", drive.drive_id.hex())
             self.changes.append("kill")
@@ -224,7 +246,7 @@ class MovingWorld(ChangingWorld):
 
     def _on_active_nodes(self, layout):
         active = {one.node for one in layout.nodes if one.state == "active"}
-        return [drive for drive in self.hosted if self.node_of(drive) in active]
+        return [d for d in self.hosted if self.node_of(d) in active and d.state in ANSWERING]
 
     # -- the end
 

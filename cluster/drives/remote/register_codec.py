@@ -108,6 +108,7 @@ _REQUESTS: dict[int, type] = {
     40: counts.ReadCounts,
     41: DropChanges,
     42: anti_entropy.ReadHoldings,
+    43: anti_entropy.ListShards,
 }
 _REPLIES: dict[int, type] = {
     1: messages.Promise,

@@ -59,12 +59,10 @@ class LayoutCopy:
         batch.recheck_garbage |= (
             layout.recovery is not None and layout.recovery.epoch > control.epoch
         )
-        # The drive takes over the promises of those that have handed their positions to it.
-        positions = (one.positions[number] for one, number in layout.positions_of(self._drive))
-        floor_ms = max((one.floor_ms for one in positions if one.drive == self._drive), default=0)
-        if floor_ms and self._acceptor.raise_floor(floor_at(floor_ms)):
+        holdings = self._written.under(self._drive, layout)
+        if self._acceptor.raise_floor(holdings.inherited_floor):
             batch.ctl["gc_floor"] = control.gc_floor.pack()
-        await self._store(self._written.under(self._drive, layout))
+        await self._store(holdings)
 
     async def finish_cleanup(self, begun: Holdings, deleted: Collection[PartitionId]) -> None:
         """Records the end of a pass over all rows, after its changes. See Holdings.after_cleanup. Raises DriveError."""

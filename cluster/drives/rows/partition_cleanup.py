@@ -107,7 +107,16 @@ class PartitionCleanup:
             return after  # the new layout may want them
         if strays:
             await remove(strays)
+            self._queue_wanted(strays, holdings)
         return shards[-1].data_id if len(shards) >= _AT_A_TIME else None
+
+    def _queue_wanted(self, removed: Sequence[ShardRow], before: Holdings) -> None:
+        """Queues the shards for repair that a layout has given back to the drive while they were being removed."""
+        holdings = self._registers.holdings
+        for shard in removed if holdings is not before else ():
+            if holdings.sets_for_shard(shard.owner, shard.position):
+                self._commits.batch.repair[shard.data_id, shard.position] = shard.owner
+                self._commits.schedule()
 
     async def _drop_repairs(self, after: DataId) -> DataId | None:
         holdings = self._registers.holdings

@@ -18,7 +18,7 @@ from cluster.drives.rows.deleted_buckets import DeletedBuckets
 from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.listing_pages import ListingPages
-from cluster.drives.rows.queues.repair_queue import RepairQueue
+from cluster.drives.rows.queues.repair_queue import RepairQueue, RepairRequest
 from cluster.drives.rows.register_rows import LOST, RegisterRows
 from cluster.drives.rows.scan_cursors import ScanCursors
 from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
@@ -29,12 +29,6 @@ from cluster.register.acceptor import (
     GivePromise,
     MarkChosen,
     WriteRow,
-)
-from cluster.register.anti_entropy import (
-    DropMissingShards,
-    FindLacking,
-    ListChecks,
-    ListMissingShards,
 )
 from cluster.register.changes import DropChanges
 from cluster.register.counts import ReadCounts
@@ -155,7 +149,7 @@ class Registers:
             reply(Done())
         elif isinstance(request, Fence):
             self._fence(request, reply)
-        elif isinstance(request, ListMissingShards | FindLacking | DropMissingShards | ListChecks):
+        elif isinstance(request, RepairRequest):
             self.repair_queue.handle(request, reply)
         else:
             self._comparison.handle(request, reply)
@@ -193,6 +187,8 @@ class Registers:
             reply(NotVoting("the row is corrupt"))
             return
         self._cache.note_use(request.row)
+        if not register.chosen:
+            register = self._acceptor.show(register)
         live = register.state.live
         wants_body = request.bodies and live is not None and live.tiered is None
         if wants_body and live is not None and live.body is not None and not live.body.count:

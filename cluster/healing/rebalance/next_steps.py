@@ -19,6 +19,7 @@ from cluster.topology.changes.handover import begun, cancelled
 from cluster.topology.changes.positions import (
     PositionRef,
     PositionStep,
+    find_fallback,
     list_moving,
     position_at,
     replacing,
@@ -59,17 +60,16 @@ def plan_endings(
 def plan_rebuilds(
     layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
 ) -> dict[PositionRef, PositionStep]:
-    """Gives the positions of dead drives to their learners, where the partition allows it."""
+    """Gives the positions of dead drives to their fallbacks or learners, where the partition allows it."""
     steps = dict[PositionRef, PositionStep]()
     for target, position in list_moving(layout):
-        learner = position.learner
-        if position.drive in dead and learner is not None and states[learner.drive] in STAGING:
+        choices = (find_fallback(position), position.learner) if position.drive in dead else ()
+        new = next((ref for ref in choices if ref and states[ref.drive] in STAGING), None)
+        if new is not None:
             # The planner has spread the drives, and what the code cannot rebuild is lost whatever happens here.
-            step = partial(
-                replacing, new=learner, force=True, accept_data_loss=bool(position.recovery)
-            )
+            step = partial(replacing, new=new, force=True, accept_data_loss=bool(position.recovery))
             with suppress(ConfigError):
-                if step(layout, target).drive == learner.drive:
+                if step(layout, target).drive == new.drive:
                     steps[target] = step
     return steps
 

@@ -271,8 +271,9 @@ class Rebalancer:
         }
         reports = await ask_holdings(self._table, list(drives.values()), layout.epoch)
         floors = {drive: report.floor_ms for drive, report in reports.items()}
-        steps |= dict.fromkeys(switched, partial(finished, epoch=layout.epoch, floors=floors))
-        await self._take_steps(steps)
+        gone = self._drives.find_dropped() if switched else ()
+        finish = partial(finished, epoch=layout.epoch, floors=floors, gone=gone)
+        await self._take_steps(steps | dict.fromkeys(switched, finish))
 
     async def _begin_moves(
         self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]

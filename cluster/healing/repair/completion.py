@@ -5,25 +5,30 @@ it began to vote, and added the missing shards to its repair queue. Remote bodie
 other drives of the partition keep reference checks for them. The new drive copies and runs these checks, which adds the
 remaining shards to its repair queue.
 
-The previous drive deletes its shards once the position is complete (I32).
+The previous drive deletes its shards once the position is complete (I32). In a handover it was the only source of rows,
+and it may have a shard without its row, if neither that nor a hint has reached it. So the new drive finally goes
+through the shards of the previous one, and looks up each that it does not have.
 """
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
+from typing import TypeAlias
 
 import msgspec
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.errors import ClusterError, StaleBucketError, UnavailableError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey, data_id_hlc
-from cluster.drives.drive import ANSWERING, Drive, DriveError
+from cluster.drives.drive import ANSWERING, SHARD_MISSING, Drive, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.rows.queues.reference_checks import CHECKS_AT_A_TIME
+from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.anti_entropy.missing_rows import find_missed_rows
+from cluster.healing.references import find_queued_part
 from cluster.healing.repair.undecodable import Survey
-from cluster.healing.row_repair import Copier
+from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveRef, Layout, Position, set_of
 from cluster.layout.quorum import fewest_shards
@@ -32,9 +37,11 @@ from cluster.register.anti_entropy import (
     CheckPage,
     ListChecks,
     ListMissingShards,
+    ListShards,
     MissingShard,
     MissingShardPage,
 )
+from cluster.register.partitions import partition_of
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import (
     PositionRef,
@@ -45,6 +52,10 @@ from cluster.topology.changes.positions import (
     position_at,
 )
 from cluster.topology.changes.refusals import WrongStepError
+
+_Cursors: TypeAlias = dict[
+    tuple[DriveId, int, DriveId], tuple[set[tuple[PositionRef, int]], DataId | None]
+]
 
 
 def incomplete_positions(layout: Layout, drive: DriveId) -> dict[int, dict[PositionRef, Position]]:
@@ -94,9 +105,9 @@ class Completion:
         self._layout_drives, self._own, self._settings = layout_drives, own, settings
         # By (new drive, set, source drive): the positions whose checks are being copied, each with the epoch in which
         # the drive got it, and the last check that was copied, or None when all have been.
-        self._cursors: dict[
-            tuple[DriveId, int, DriveId], tuple[set[tuple[PositionRef, int]], DataId | None]
-        ] = {}
+        self._cursors: _Cursors = {}
+        # The same for the shards of previous drives, with the last one that the new drive has or does not need.
+        self._compared: _Cursors = {}
 
     async def step(self, unnamed: Collection[DataId]) -> None:
         """Advances each new position. No record refers to the bodies in `unnamed`, so their shards are not required."""
@@ -114,6 +125,7 @@ class Completion:
                         steps[target] = partial(_complete, seen=positions[target])
         if is_idle:
             self._cursors.clear()
+            self._compared.clear()
         # After a split, the keys that were searched under a partition's id may have been only a part of it.
         if steps and self._agreement.current.masks == layout.masks:
             with suppress(ClusterError):
@@ -145,10 +157,81 @@ class Completion:
             peers = [one for one in copier.peers_of(drive.drive_id) if one.state in ANSWERING]
             if not left or await find_missed_rows(copier, drive, peers):
                 return []
+            left = await self._compare_with_previous(copier, layout, drive, left)
         if drive.reference_checks is None or await drive.reference_checks.has_undecided():
             return []
         await self._drop_lacking(copier, drive, left, unnamed)
         return list(left.values())
+
+    async def _compare_with_previous(
+        self,
+        copier: Copier,
+        layout: Layout,
+        drive: HostedDrive,
+        left: Mapping[PartitionId, PositionRef],
+    ) -> dict[PartitionId, PositionRef]:
+        """Returns those of `left` whose previous drive has no needed shard that the new one lacks, or is down.
+
+        The drives that respond have just shown that they hold the current epoch. If they include a read quorum, no
+        write that counts on a shard of the previous drive can be chosen any more. Raises ClusterError.
+        """
+        found, by_previous = dict(left), dict[DriveRef, dict[PartitionId, PositionRef]]()
+        for partition, target in left.items():
+            position, members = position_at(layout, target), copier.table.members_of(partition)
+            if position.was_handed_over and position.previous is not None:
+                by_previous.setdefault(position.previous, {})[partition] = target
+                if members.electorate.read.is_lost(members.unable()):
+                    return {}
+        for previous, some in by_previous.items():
+            source = self._layout_drives.drive(previous)
+            key = drive.drive_id, copier.set_id, previous.drive
+            wanted = {(target, position_at(layout, target).since) for target in some.values()}
+            covered, after = self._compared.get(key, (set(), None))
+            if not wanted <= covered:
+                after = NO_DATA_ID
+            while after is not None and source.state in ANSWERING:
+                request = ListShards(
+                    after=after, limit=self._settings.rows, epoch=layout.epoch, partitions=tuple(some)
+                )  # fmt: skip
+                page = await copier.ask(source, request)
+                if not isinstance(page, MissingShardPage):
+                    raise UnavailableError("the previous drive does not answer")
+                has = partial(self._has_or_queues, copier, layout, drive, some)
+                if await for_each(page.repairs, self._settings.at_once, has):
+                    found = {one: target for one, target in found.items() if one not in some}
+                    break
+                after = page.next
+                self._compared[key] = wanted, after
+        return found
+
+    async def _has_or_queues(
+        self,
+        copier: Copier,
+        layout: Layout,
+        drive: HostedDrive,
+        targets: Mapping[PartitionId, PositionRef],
+        shard: MissingShard,
+    ) -> bool:
+        """Returns True if the drive has a shard or does not need it. Otherwise it queues the shard for repair."""
+        target = targets.get(partition_of(layout.masks, copier.set_id, shard.owner))
+        try:
+            if target is None or await drive.stat_shard(shard.data_id, target.position) is not None:
+                return True
+            part = await find_queued_part(self._table, shard, copier.set_id)
+        except StaleBucketError:  # background work gets this only for deleted buckets
+            return True
+        except DriveError:
+            return False
+        if part is None or await self._is_lost_for_good(target.partition, shard):
+            return True
+        if shard.home is None:  # on a drive with several sets, the row tells the set of the shard
+            await copier.install_chosen(drive, shard.owner)
+        header = ShardHeader(
+            data_id=part.data_id, owner=shard.owner, position=target.position, k=part.k, m=part.m,
+            block=part.block, codec=part.codec,
+        )  # fmt: skip
+        drive.report_bad_shard(header, SHARD_MISSING)
+        return False
 
     async def _copy_checks(
         self,

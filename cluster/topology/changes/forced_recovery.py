@@ -88,20 +88,18 @@ def plan_recovery(
     # Of two recoveries from the same layout, the later one has the higher epoch.
     epoch = max(layout.epoch + _EPOCH_GAP, now_ms)
     lost = [node for node in layout.members if node not in survivors.nodes]
+    recovery = Recovery(
+        epoch, now_ms, (*layout.excluded, *lost), rolled_back=tuple(sorted(survivors.rolled_back))
+    )
     forced = replace(
         _force_system_set(layout, survivors),
         epoch=epoch,
         # The lost nodes may have started to use a set without the survivors' knowledge.
         partitions=tuple(
-            replace(_force_partition(layout, one, survivors, epoch, stalled), is_used=True)
+            replace(_force_partition(layout, one, survivors, recovery, stalled), is_used=True)
             for one in layout.partitions
         ),
-        recovery=Recovery(
-            epoch,
-            now_ms,
-            (*layout.excluded, *lost),
-            rolled_back=tuple(sorted(survivors.rolled_back)),
-        ),
+        recovery=recovery,
     )
     check_layout(forced)
     return ForcedRecovery(
@@ -192,12 +190,12 @@ def _force_partition(
     layout: Layout,
     partition: Partition,
     survivors: Survivors,
-    epoch: int,
+    recovery: Recovery,
     stalled: Collection[int],
 ) -> Partition:
     """Abandons the dead drives of a set. A set that has lost nothing and is not `stalled` keeps its quorums."""
     is_working = partition.id not in stalled and _can_write(layout, partition.id, survivors)
-    ended = tuple(_end_handover(one, survivors) for one in partition.positions)
+    ended = tuple(_end_handover(one, survivors, recovery) for one in partition.positions)
     is_whole = is_working and all(
         p.drive in survivors.intact and (p.voting or p.previous == survivors.keep(p.previous))
         for p in ended
@@ -209,22 +207,22 @@ def _force_partition(
         )
         if is_whole or (old.voting and old.drive in survivors.intact):
             return kept
-        kept = replace(kept, voting=False, data_complete=False, vote_since=epoch)
+        kept = replace(kept, voting=False, data_complete=False, vote_since=recovery.epoch)
         if old.drive in survivors.drives:
-            return replace(kept, recovery="refilling", since=epoch)
+            return replace(kept, recovery="refilling", since=recovery.epoch)
         return replace(kept, recovery="lost")
 
     return replace(partition, positions=tuple(map(force, ended)))
 
 
-def _end_handover(position: Position, survivors: Survivors) -> Position:
+def _end_handover(position: Position, survivors: Survivors, recovery: Recovery) -> Position:
     """Leaves a position to one of the two drives of its handover. The forced layout's floor covers their promises."""
     ended, old = replace(position, handover="", handover_since=0), position.previous
     is_new_lost = position.handover == "switched" and position.drive not in survivors.intact
     if is_new_lost and old is not None and old.drive in survivors.intact:
         # Every ACCEPT has needed a majority with the old drive. It gets the shards that went to the new one by repair.
         return Position(old.drive, old.node, vote_since=position.vote_since)
-    return ended
+    return replace(ended, floor_ms=recovery.floor_ms) if position.handover == "switched" else ended
 
 
 def _force_system_set(layout: Layout, survivors: Survivors) -> Layout:

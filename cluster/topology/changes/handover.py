@@ -77,9 +77,17 @@ def switched(
 
 
 def finished(
-    layout: Layout, target: PositionRef, epoch: int, floors: Mapping[DriveId, int]
+    layout: Layout,
+    target: PositionRef,
+    epoch: int,
+    floors: Mapping[DriveId, int],
+    gone: Collection[DriveId] = (),
 ) -> Position:
-    """Returns the position without the old drive's vote. `floors` are those that drives have reported in `epoch`."""
+    """Returns the position without the old drive's vote. `floors` are those that drives have reported in `epoch`.
+
+    If the old drive is `gone`, as in Evidence, the floors of all of N do as well. No other drive can have accepted
+    what it promised, and a partition of one or two drives has no Qw others.
+    """
     new = position_at(layout, target)
     if new.handover != "switched" or new.previous is None or epoch < new.handover_since:
         raise WrongStepError(f"reads do not use the new drive at {target} yet")
@@ -89,6 +97,8 @@ def finished(
         floor_ms = floors[new.previous.drive]
     elif len(others) >= Quorum(len(positions)).accept:
         floor_ms = max(others)
+    elif new.previous.drive in gone and all(one.drive in floors for one in positions):
+        floor_ms = max(floors[one.drive] for one in positions)
     else:
         raise NotAdoptedError(f"too few of the drives that held {target} respond: {STALL_REMEDY}")
     return replace(new, handover="", handover_since=0, floor_ms=max(floor_ms, 1))

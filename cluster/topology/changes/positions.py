@@ -152,14 +152,23 @@ def replace_drive(
     return _with_position(layout, target, _rebuilding(layout, position_at(layout, target), new))
 
 
+def find_fallback(position: Position) -> DriveRef | None:
+    """Returns the drive that still has the shards of an incomplete position, and would delete them in its rebuild.
+
+    If the position's drive dies, that one should get it back. It then copies the rows again, but keeps its shards (I32).
+    """
+    return position.previous if position.voting and not position.handover else None
+
+
 def _check_replacement(
     layout: Layout, target: PositionRef, new: DriveRef, *, accept_data_loss: bool, force: bool
 ) -> None:
     others = _others(layout, target)
-    if layout.feature_level >= SECOND_LEVEL:
+    if layout.feature_level < SECOND_LEVEL:
+        if new != position_at(layout, target).learner:
+            refuse_used(layout, new)
+    elif new != find_fallback(position_at(layout, target)):
         refuse_member(layout, target, new)
-    elif new != position_at(layout, target).learner:
-        refuse_used(layout, new)
     _require_spread(layout, target, new, force=force)
     if position_at(layout, target).recovery:
         return  # the loss of this position was accepted with the forced recovery
@@ -202,6 +211,7 @@ def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
         # The drive that voted last is the one whose vote must be fenced, even if several others came after it.
         previous=old.ref if old.voting else old.previous,
         vote_since=epoch if old.voting else old.vote_since,
+        floor_ms=old.floor_ms,  # the replaced drive may not have stored it
     )
 
 
@@ -235,7 +245,7 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
     if old.recovery:
         partition = layout.partition(target.partition)
         require_refilled(partition, target.position, evidence.synced, evidence.epochs)
-        return replace(old, voting=True, vote_since=layout.epoch + 1, recovery="")
+        return replace(old, voting=True, vote_since=layout.epoch + 1, recovery="", floor_ms=0)
     quorum = Quorum(layout.code_of(target.set_id).n)
     sources = {p.drive for p in _others(layout, target) if p.voting}
     if old.previous is not None:
@@ -264,7 +274,7 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
             f"{hold} of the drives that voted in set {target.set_id} before epoch {old.vote_since} hold it, and "
             f"{quorum.accept} must: {STALL_REMEDY}"
         )
-    return replace(old, voting=True, vote_since=layout.epoch + 1)
+    return replace(old, voting=True, vote_since=layout.epoch + 1, floor_ms=0)
 
 
 def completed(layout: Layout, target: PositionRef) -> Position:

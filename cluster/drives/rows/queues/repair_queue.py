@@ -3,16 +3,18 @@
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import product
+from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
-from cluster.base.ids import NO_DATA_ID, DataId, data_id_hlc
+from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, data_id_hlc
 from cluster.drives.drive import Backlog
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, IndexReads
 from cluster.drives.index.sets import sets_of_bodies
+from cluster.layout.document import set_of
 from cluster.register.acceptor import Acceptor, all_parts
 from cluster.register.anti_entropy import (
     CheckPage,
@@ -21,6 +23,7 @@ from cluster.register.anti_entropy import (
     Lacking,
     ListChecks,
     ListMissingShards,
+    ListShards,
     MissingShard,
     MissingShardPage,
 )
@@ -30,7 +33,12 @@ from cluster.register.records import decode_state
 from cluster.register.remote_bodies import ReferenceCheck
 
 _DATED_ENTRIES = 64  # at most, for one status
+_PAGES_PASSED = 8  # of shards, for one page of those that are in the requested partitions
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
+
+RepairRequest: TypeAlias = (
+    ListMissingShards | FindLacking | DropMissingShards | ListChecks | ListShards
+)
 
 
 class QueuePage(msgspec.Struct, frozen=True):
@@ -42,7 +50,7 @@ class QueuePage(msgspec.Struct, frozen=True):
 
 
 class RepairQueue:
-    """The handler of healing's requests about the repair queue and the drive's own reference checks."""
+    """The handler of healing's requests about the drive's shards, its repair queue and its own reference checks."""
 
     def __init__(
         self,
@@ -55,17 +63,15 @@ class RepairQueue:
         self._reply_when_durable = reply_when_durable
         self._nothing_missing = KnownEmpty(commits)
 
-    def handle(
-        self,
-        request: ListMissingShards | FindLacking | DropMissingShards | ListChecks,
-        reply: ReplyTo,
-    ) -> None:
+    def handle(self, request: RepairRequest, reply: ReplyTo) -> None:
         """Handles one request."""
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None:
             reply(refusal)
         elif isinstance(request, ListMissingShards):
             self._list(request, reply)
+        elif isinstance(request, ListShards):
+            self._list_stored(request, reply)
         elif isinstance(request, DropMissingShards):
             for shard in product(request.data, self._acceptor.holdings.positions):
                 self._commits.batch.heal[shard] = None
@@ -98,6 +104,18 @@ class RepairQueue:
             partial(read_queue_page, holdings, request.after, request.limit), on_read
         )
 
+    def _list_stored(self, request: ListShards, reply: ReplyTo) -> None:
+        """Replies once the index shows all shards that were reported as durable."""
+        work = partial(_read_stored, self._acceptor.holdings, request)
+
+        def read(is_durable: bool) -> None:
+            if is_durable:
+                self._reads.submit(work, lambda found, error: reply(found or Failed(error)))
+            else:
+                reply(Failed(self._commits.failed))
+
+        self._commits.when_durable(self._commits.newest, read)
+
     def drop(self, shards: Sequence[tuple[DataId, int]]) -> None:
         """Removes entries in the open batch."""
         for shard in shards:
@@ -124,6 +142,27 @@ def read_queue_page(holdings: Holdings, after: DataId, limit: int, index: IndexR
             home = None if found.home == found.shards else found.home
             page.wanted.append((MissingShard(data_id, owner, home), found.shards))
     return page
+
+
+def _read_stored(holdings: Holdings, request: ListShards, index: IndexReads) -> MissingShardPage:
+    """Reads a page of the shards of some partitions. One whose set is unknown counts for each set that may have it."""
+    wanted, listed, after = set(request.partitions), list[MissingShard](), request.after
+    asked = {set_of(PartitionId(one)) for one in wanted}
+    for _ in range(_PAGES_PASSED):
+        shards = index.shards_after(after, request.limit)
+        sets = sets_of_bodies(index, holdings, {one.data_id: one.owner for one in shards})
+        for shard in shards:
+            found = sets.get(shard.data_id)
+            candidates = asked if found is None else {found.shards}
+            if any(holdings.locate(one, shard.owner) in wanted for one in candidates):
+                home = None if found is None or found.home == found.shards else found.home
+                listed.append(MissingShard(shard.data_id, shard.owner, home))
+        if len(shards) < request.limit:
+            return MissingShardPage(listed, None)
+        after = shards[-1].data_id
+        if len(listed) >= request.limit:
+            break
+    return MissingShardPage(listed, after)
 
 
 def measure_backlog(index: IndexReads, without: Collection[DataId]) -> Backlog:

@@ -1,0 +1,475 @@
+"""Moves of partitions, each in the one situation where a safeguard shows. Every scenario fails with its mutants."""
+
+import math
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError, NotFoundError, StaleBucketError
+from cluster.drives.rows import listing_pages
+from cluster.drives.rows.partition_cleanup import PartitionCleanup
+from cluster.drives.rows.queues.hints import HintedHandoff
+from cluster.erasure.profile import Profile
+from cluster.healing import settings as healing_settings
+from cluster.healing.anti_entropy import full_sync, scan
+from cluster.healing.rebalance import layout_changes, next_steps
+from cluster.healing.repair.completion import Completion
+from cluster.healing.repair.shards import ShardRepair
+from cluster.metadata import usage
+from cluster.metadata.cover import CoverQuery
+from cluster.objects.write import moved_shards
+from cluster.register import partitions
+from cluster.register.holdings import Holdings
+from cluster.register.keys import object_row
+from cluster.register.messages import Accept, Learn
+from cluster.topology.changes.drive_list import list_drives, set_drive_state
+from cluster.topology.changes.positions import list_positions
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.planner import assignment
+from tests.drives.memory.drive import MemoryDrive
+from tests.objects.local_store import read_all
+from tests.sim.checkers import ViolationError
+from tests.sim.cluster import NODES
+from tests.sim.content import Bytes, content, put_request
+from tests.sim.feed import WithFeed, list_all
+from tests.sim.moving import STILL, MovingWorld, upgraded
+from tests.sim.mutants import edited, replaced
+from tests.sim.partition_oracle import holdings_of
+from tests.sim.quiet import quiet_world
+from tests.sim.run import simulate
+from tests.sim.seeds import find_violation
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+FIRST = NODES[0]
+LARGE = (1, 70_000)
+
+
+class QuietMoves(MovingWorld):
+    """No faults, and only the test adds and retires drives."""
+
+    shares = (0.0,)
+    grow_after_seconds = rebuild_seconds = math.inf
+    kept = ()  # the drives that put off their cleanup
+
+    @property
+    def core(self):
+        return self.processes[FIRST].core
+
+    @property
+    def store(self):
+        return self.core.store
+
+    @property
+    def positions(self):
+        return [one for _, one in list_positions(self.follow())]
+
+    async def collect(self):
+        while True:
+            for drive in self.hosted:
+                if drive not in self.kept and not drive.faults.hung:
+                    await drive.collect()
+            await trio.sleep(0.2)
+
+    async def until(self, condition):
+        with trio.fail_after(120):
+            while not condition():
+                await trio.sleep(0.05)
+                self.oracle.look()
+        self.oracle.look()
+
+    async def use(self, new, retired=()):
+        """Lets the planner use some drives and empty others, in one epoch."""
+        known = set(self.follow().entries)
+        entries = []
+        while not {one.drive_id for one in new} <= known | {one.drive for one in entries}:
+            await trio.sleep(0.2)  # until the node of a new drive has given it the layout
+            await self.core.peers.refresh_drives()
+            entries = (await self.core.rebalancer.take_inventory()).entries()
+            known = set(self.follow().entries)
+
+        def change(layout):
+            changed = layout
+            with suppress(WrongStepError):
+                changed = list_drives(changed, entries)
+            for drives, state in ((new, "active"), (retired, "retiring")):
+                with suppress(WrongStepError):
+                    changed = set_drive_state(changed, [one.drive_id for one in drives], state)
+            return replace(changed, epoch=layout.epoch + 1)
+
+        await self.core.agreement.propose(self.core.table, change)
+
+    async def begin_move(self, old, new=None):
+        """Retires a drive in favour of another one, by default a new one on the same node, and returns that."""
+        new = new or self.add_drive(self.node_of(old))
+        await self.use([new], [old])
+        return new
+
+    async def until_left(self, old):
+        await self.until(lambda: not self.follow().positions_of(old.drive_id))
+
+    async def until_clean(self, old):
+        await self.until_left(old)
+        await self.until(lambda: not holdings_of(old).roles and not holdings_of(old).stale)
+
+    async def grow(self, count):
+        nodes = [NODES[(len(self.hosted) + number) % len(NODES)] for number in range(count)]
+        await self.use([self.add_drive(node) for node in nodes])
+        await self.until(lambda: self.follow().masks)
+
+    async def until_moved(self):
+        await self.until(lambda: not self.unfinished())
+
+    async def purge(self, row):
+        """Lets a tombstone grow old, and returns whether its drives have purged it within some seconds."""
+        self.oracle.look()
+        self.calendar.leap(1)
+        for _ in range(30):
+            await trio.sleep(1)
+            self.oracle.look()
+            holders = {one.drive for one in self.positions}
+            drives = (
+                one for one in self.hosted if one.drive_id in holders and one not in self.kept
+            )
+            if all(row not in drive.disk.index.rows for drive in drives):
+                return True
+        return False
+
+
+@asynccontextmanager
+async def moves(rng, trace, k, m, *, base=QuietMoves):
+    """Yields a world at level 2 and a bucket. The set has one partition until there are more drives than it needs."""
+    make_world = type("Moves", (base,), {"profiles": (Profile(k, m),)})
+    with replaced(assignment, "POSITIONS_PER_DISK", lambda _: 2):
+        async with (
+            quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=make_world) as found,
+            trio.open_nursery() as nursery,
+        ):
+            world = found[0]
+            world.links = "calm"
+            await world.core.agreement.propose(world.core.table, upgraded)
+            nursery.start_soon(world.collect)
+            yield found
+            nursery.cancel_scope.cancel()
+
+
+def without(owner, name):
+    """For a while, an async method does nothing."""
+
+    async def nothing(*_):
+        await trio.lowlevel.checkpoint()
+
+    return replaced(owner, name, lambda _: nothing)
+
+
+def no_switch():
+    """For a while, handovers stay in their first epoch."""
+
+    def refuse(*_):
+        raise WrongStepError("not yet")
+
+    return replaced(layout_changes, "switched", lambda _: refuse)
+
+
+@contextmanager
+def missed_by(drive):
+    """For a while, the drive hears of no write, and no other drive keeps a hint of that."""
+
+    def lossy(usual):
+        def submit(self, request, reply):
+            if self.drive_id != drive.drive_id or not isinstance(request, Accept | Learn):
+                usual(self, request, reply)
+
+        return submit
+
+    with (
+        replaced(MemoryDrive, "submit", lossy),
+        replaced(HintedHandoff, "put", lambda _: lambda *_: None),
+    ):
+        yield
+
+
+async def require_readable(world, bucket):
+    try:
+        assert await read_all(world.store, bucket, b"key") == content(LARGE)
+    except ClusterError as error:
+        raise ViolationError("the object is lost") from error
+
+
+async def partition_that_returns(rng, trace):
+    """The drive has not deleted its rows when it gets the partition back, and the others have purged a tombstone."""
+    async with moves(rng, trace, 2, 1) as (world, bucket):
+        await world.store.put(bucket, b"key", put_request((1, 1), rng))
+        old = world.hosted[1]
+        world.kept = [old]
+        new = await world.begin_move(old)
+        await world.until_left(old)
+        await world.store.delete(bucket, b"key")
+        assert await world.purge(object_row(bucket.bucket_id, b"key"))
+        await world.begin_move(new, old)
+        await trio.sleep(5)
+        world.kept = []
+        await world.until_left(new)
+
+
+async def listing_beside_stale_rows(rng, trace):
+    """Drives that are asked for some partitions still have rows of others, whose tombstones have been purged."""
+    async with moves(rng, trace, 1, 0) as (world, bucket):
+        keys = [b"%d" % number for number in range(8)]
+        for key in keys:
+            await world.store.put(bucket, key, put_request((1, 1), rng))
+        old = world.hosted[0]
+        await world.grow(1)
+        await world.until(lambda: any(one.handover for one in world.positions))
+        world.kept = [old]
+        await world.until_moved()
+        moved = [k for k in keys if holdings_of(world.hosted[1]).find(0, object_row(bucket.bucket_id, k))]  # fmt: skip
+        await world.store.delete(bucket, moved[0])
+        assert await world.purge(object_row(bucket.bucket_id, moved[0]))
+        if {key for key, _ in await list_all(world.store, bucket)} != set(keys) - {moved[0]}:
+            raise ViolationError("the listing is not exact")
+
+
+async def deletion_that_the_learner_misses(rng, trace):
+    """The new drive has copied an object. If the others purged its tombstone, nothing would ever remove that copy."""
+    async with moves(rng, trace, 2, 1) as (world, bucket):
+        row, old = object_row(bucket.bucket_id, b"key"), world.hosted[1]
+        await world.store.put(bucket, b"key", put_request((1, 1), rng))
+        with no_switch():
+            new = await world.begin_move(old)
+            await world.until(lambda: row in new.disk.index.rows)
+            with missed_by(new):
+                await world.store.delete(bucket, b"key")
+                await world.purge(row)
+        await world.until_left(old)
+
+
+async def write_to_a_deleted_bucket(rng, trace, *, is_fence_dropped):
+    """Only the fence of the bucket, or later that of its era, stops a coordinator that has looked it up before."""
+    async with moves(rng, trace, 1, 0) as (world, bucket):
+        old = world.hosted[0]
+        world.kept = [] if is_fence_dropped else [old]
+        await world.store.delete_bucket(bucket)
+        while is_fence_dropped and bucket.bucket_id in old.disk.index.control().fences:
+            await trio.sleep(2)
+            world.calendar.leap(1)
+        await world.begin_move(old)
+        await world.until_left(old)
+        with suppress(NotFoundError, StaleBucketError):
+            await world.store.put(bucket, b"key", put_request((1, 1), rng))
+            raise ViolationError("a write has passed a fence")
+
+
+async def still_bucket_during_growth(rng, trace):
+    """Listings and usage are exact at all times, although the drives have some partitions in common."""
+    async with moves(rng, trace, 1, 1) as (world, _):
+        await world.prepare(has_two_sets=False)
+        await world.grow(1)
+        while world.unfinished():
+            await trio.sleep(0.1)
+            with suppress(ClusterError):
+                await world.check_still(world.store, [])
+        await world.check_still(world.store, STILL)
+
+
+async def listing_without_a_partition(rng, trace):
+    async with moves(rng, trace, 1, 0) as (world, _):
+        await world.prepare(has_two_sets=False)
+        await world.grow(1)
+        await world.until_moved()
+        world.hosted[1].faults.hung = True
+        with suppress(ClusterError):
+            await world.check_still(world.store, [])
+            pytest.fail("the listing needs both drives")
+
+
+async def upload_that_spans_a_move(rng, trace):
+    """The only shard is written to a drive that has given up the partition when the upload ends."""
+    async with moves(rng, trace, 1, 0) as (world, bucket):
+        old, is_moved = world.hosted[0], trio.Event()
+
+        class Slow(Bytes):
+            async def readinto(self, buffer):
+                if self.at == len(self.data) and not is_moved.is_set():
+                    await world.begin_move(old)
+                    await world.until_left(old)
+                    is_moved.set()
+                return await super().readinto(buffer)
+
+        source = Slow(content(LARGE), rng)
+        await world.store.put(bucket, b"key", put_request(LARGE, rng, source=source))
+        assert is_moved.is_set()
+        await require_readable(world, bucket)
+
+
+async def slow_copy(rng, trace):
+    """The new drive votes long before it has the only shard."""
+    async with moves(rng, trace, 1, 0) as (world, bucket):
+        await world.store.put(bucket, b"key", put_request(LARGE, rng))
+        old = world.hosted[0]
+        with without(ShardRepair, "repair_all"):
+            await world.begin_move(old)
+            await world.until(lambda: any(one.was_handed_over for one in world.positions))
+            await trio.sleep(10)
+        await world.until_clean(old)
+        await require_readable(world, bucket)
+
+
+async def shard_without_its_row(rng, trace):
+    """The old drive has stored a shard, but missed the record, and the coordinator has died before it sent hints.
+
+    Anti-entropy may take a day to get to the row.
+    """
+
+    async def find_nothing(*_):
+        await trio.lowlevel.checkpoint()
+        return scan.ScannedPage()
+
+    async with moves(rng, trace, 2, 1) as (world, bucket):
+        old = world.hosted[1]
+        with replaced(scan, "compare_rows", lambda _: find_nothing):
+            with missed_by(old):
+                await world.store.put(bucket, b"key", put_request(LARGE, rng))
+                await trio.sleep(3)
+            (shard,) = old.disk.index.shards
+            new = await world.begin_move(old)
+            await world.until_left(old)
+        if shard not in new.disk.index.shards:
+            raise ViolationError("I32: a shard is left behind")
+
+
+async def new_drive_that_dies(rng, trace):
+    """It has no shards yet. If a third drive got the position, the old one would delete the shards that it has."""
+    async with moves(rng, trace, 2, 1) as (world, bucket):
+        await world.store.put(bucket, b"key", put_request(LARGE, rng))
+        old = world.hosted[1]
+        with without(ShardRepair, "repair_all"):
+            new = await world.begin_move(old)
+            await world.until(lambda: any(one.floor_ms for one in world.positions))
+            world.discard(new)
+            await world.use([world.add_drive(world.node_of(old))])
+            await world.until(lambda: new.drive_id not in {one.drive for one in world.positions})
+            await trio.sleep(5)
+            if not old.disk.index.shards:
+                raise ViolationError("I32: a shard is deleted that no other drive has")
+        await world.until_clean(old)
+        await require_readable(world, bucket)
+
+
+class QuietFeed(WithFeed, QuietMoves):
+    """The subscribers are served only after `serves` is set."""
+
+    def __init__(self, *arguments):
+        self.serves = trio.Event()
+        super().__init__(*arguments)
+
+    async def _serve(self, process):
+        await self.serves.wait()
+        await super()._serve(process)
+
+
+async def queues_that_move(rng, trace):
+    """Changes wait in their queues while the set is split, and while all its partitions go to other drives."""
+    async with moves(rng, trace, 1, 0, base=QuietFeed) as (world, _):
+        clients, old = world.clients, world.hosted[0]
+        clients.habits.patience = (10,)
+        await clients.set_up(world.store)
+        for number in range(6):
+            await clients.put(world.store, clients.buckets["plain"], b"%d" % number)
+            await trio.sleep(0.3)
+        await world.grow(2)
+        await world.use([], [old])
+        await world.until_clean(old)
+        world.serves.set()
+        await world.check(world.store)
+
+
+def keeping_stale_rows():
+    return edited(Holdings.under, "stale.add(now)", "pass")
+
+
+def copying_no_fences():
+    return edited(full_sync._copy_fences, "for_each(page.fences,", "for_each((),")
+
+
+def ignoring_moved_shards():
+    return replaced(moved_shards, "_has_stayed", lambda _: lambda *_: True)
+
+
+@contextmanager
+def completing_at_once():
+    with without(Completion, "_drop_lacking"), not_comparing_shards():
+        yield
+
+
+def not_comparing_shards():
+    return edited(Completion._compare_with_previous, "in by_previous.items()", "in ()")
+
+
+# Each with its scenario, and the words of the violation.
+MUTANTS = {
+    "a drive keeps the rows of a partition that returns": (
+        partition_that_returns, keeping_stale_rows, "I31",
+    ),
+    "a drive lists the rows of partitions in which it has no vote": (
+        listing_beside_stale_rows,
+        lambda: edited(listing_pages._scan_voted, " and holdings.votes_on(home, row.row)", ""),
+        "listing",
+    ),
+    "tombstones are purged during a handover": (
+        deletion_that_the_learner_misses,
+        lambda: edited(healing_settings.is_settled, " and not one.handover", ""),
+        "I31",
+    ),
+    "the fence of a bucket is not copied": (
+        partial(write_to_a_deleted_bucket, is_fence_dropped=False), copying_no_fences, "fence",
+    ),
+    "the fence of an era is not copied": (
+        partial(write_to_a_deleted_bucket, is_fence_dropped=True), copying_no_fences, "fence",
+    ),
+    "the usage of a partition is counted twice": (
+        still_bucket_during_growth,
+        lambda: edited(usage._read_set, "len(partitions) == len(cover.voted[index])", "True"),
+        "usage",
+    ),
+    "the usage of a partition is not counted": (
+        still_bucket_during_growth,
+        lambda: without(PartitionCleanup, "_update_tags"),
+        "usage",
+    ),
+    "a listing does without the quorum of a partition": (
+        listing_without_a_partition,
+        lambda: replaced(CoverQuery, "require_quorum", lambda _: lambda _: None),
+        "listing",
+    ),
+    "a shard counts on a drive that has lost its position": (
+        upload_that_spans_a_move, ignoring_moved_shards, "lost",
+    ),
+    "a position is complete without its shards": (slow_copy, completing_at_once, "I32"),
+    "the shards of the old drive are not compared": (
+        shard_without_its_row, not_comparing_shards, "I32",
+    ),
+    "the position of a dead successor does not fall back": (
+        new_drive_that_dies,
+        lambda: replaced(next_steps, "find_fallback", lambda _: lambda _: None),
+        "I32",
+    ),
+    "the segments of a queue are in several partitions": (
+        queues_that_move, lambda: edited(partitions._hash, "is_segment(row)", "False"), "feed",
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_scenario_is_safe(name):
+    simulate(MUTANTS[name][0], seed=1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_mutant_is_caught(name):
+    scenario, mutant, words = MUTANTS[name]
+    with mutant():
+        find_violation(scenario, [1], words)
