@@ -128,7 +128,7 @@ class Drive:
                 return None
             case Query():
                 held = self.held(message.row)
-                refusal = acceptor.check_request(message.row, message.epoch, message.bucket_epoch)
+                refusal = acceptor.check_request(message)
                 return refusal or (Value(held) if isinstance(held, Register) else None)
             case _:
                 return acceptor.check_epoch(message.epoch) or self._help(message)

@@ -319,10 +319,12 @@ class ClusterWorld(World):
         return self.rng.choice([0.05, 0.5, 2, 8])
 
     async def crash(self, node, seconds=None):
-        if not self.processes[node].died.is_set():
-            self.processes[node].die()
+        process = self.processes[node]
+        if not process.died.is_set():
+            process.die()
             await trio.sleep(self._how_long() if seconds is None else seconds)
-            self.start(node)
+            if self.processes[node] is process:  # otherwise `calm` has started the node already
+                self.start(node)
 
     async def come_back_late(self, node):
         """After months, in which the others were used."""

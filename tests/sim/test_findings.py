@@ -14,9 +14,10 @@ from cluster.base.ids import BucketId, DataId, DriveId
 from cluster.healing import scheduler as service
 from cluster.healing.anti_entropy.missing_rows import DeliveredHints, FilledRows
 from cluster.layout.document import SYSTEM
+from cluster.metadata.cover import Cover
 from cluster.objects.buckets.fence import fence_set
 from cluster.objects.model import PutRequest, Seal
-from cluster.register.keys import bucket_of, object_row, system_row
+from cluster.register.keys import bucket_of, object_row
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -37,7 +38,7 @@ from tests.sim.run import SimRuntime, simulate
 from tests.sim.single_node import SingleNode
 
 pytestmark = pytest.mark.sim
-ROW, BALLOT = system_row(b"x"), Ballot(1, 0, 1)
+ROW, BALLOT = object_row(b"b" * 16, b"x"), Ballot(1, 0, 1)
 
 
 def test_drives_that_break_under_a_body_fail_the_put_and_nothing_else():
@@ -215,6 +216,10 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
         drive: object
         refusals: list
 
+        @property
+        def drive_id(self):
+            return self.drive.drive_id
+
         def submit(self, request, reply):
             if self.refusals:
                 reply(self.refusals.pop())
@@ -225,6 +230,10 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
         async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, _):
             table = world.processes[NODES[0]].core.table
             members = table.members_of(0)
+
+            def cover(drives):
+                return Cover(0, {}, {0: attrs.evolve(members, drives=drives)})
+
             busy = [Failed("too many operations wait")] * 3
             drives = [
                 Busy(drive, list(busy) if position < 3 else [])
@@ -232,11 +241,11 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
             ]
             fence = Fence(bucket=BucketId(b"b" * 16), bucket_epoch=2)
             began = trio.current_time()
-            await fence_set(attrs.evolve(members, drives=drives), fence, table.timer)
+            await fence_set(cover(drives), fence, table.timer)
             assert trio.current_time() - began < 1
             broken = [Busy(drive, busy * 1000) for drive in members.drives]
             with pytest.raises(QuorumError):
-                await fence_set(attrs.evolve(members, drives=broken), fence, table.timer)
+                await fence_set(cover(broken), fence, table.timer)
             assert trio.current_time() - began < 7
 
     simulate(main, seed=1)

@@ -67,6 +67,10 @@ def test_a_node_is_emptied_while_clients_go_on(is_dead):
     simulate(lambda rng, trace: retire(rng, trace, is_dead=is_dead), seed=1)
 
 
+def is_at_rest(layout):
+    return all(one.is_settled and not one.learner for _, one in list_positions(layout))
+
+
 async def stop_a_retirement(rng, trace):
     async with quiet_changes(rng, trace) as (world, _):
 
@@ -85,7 +89,11 @@ async def stop_a_retirement(rng, trace):
                 await trio.sleep(0.01)
         await cancel_node_retirement(world.processes[FIRST].core, THIRD)
         kept = {one.drive for one in own_positions()}
-        await trio.sleep(60)
+        with trio.fail_after(300):
+            while not world.newest_layout.masks or not is_at_rest(world.newest_layout):
+                await trio.sleep(0.5)
+                for drive in world.hosted:  # moves wait for their cleanup
+                    await drive.collect()
         assert kept
         assert {one.drive for one in own_positions()} == kept
 

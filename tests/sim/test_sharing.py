@@ -124,7 +124,11 @@ async def scene(rng, trace, *, sets=1, checks=True, limits=LIMITS):
     plan = make_plan(rng)
     healing = attrs.evolve(plan.healing, limits=limits, reference_seconds=1 if checks else math.inf)
     plan = attrs.evolve(plan, profile=Profile(2, 1), sets=sets, healing=healing, limits=limits)
-    with replaced(Table, "query", _stepped), replaced(Table, "commit", _stepped):
+    with (
+        replaced(Table, "_read_newest", _stepped),
+        replaced(Table, "query_set", _stepped),
+        replaced(Table, "commit", _stepped),
+    ):
         async with trio.open_nursery() as nursery:
             world = Scene(rng, nursery, plan, trace.say)
             await world.settle()
@@ -318,7 +322,7 @@ async def a_lost_body(rng, trace):
             drive.report_bad_shard(header, "missing")
         await trio.sleep(1)
         lost, copier = [], Copier(world.store.context.table, 0, world.plan.healing)
-        await find_lost_data(copier, world.store.context.drives_of(0), 2, 10, lost)
+        await find_lost_data(copier, world.store.context.drives_of, 2, 10, lost)
         assert {object_key(one.owner) for one in lost} == {b"old", b"older"}
 
 

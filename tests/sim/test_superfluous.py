@@ -140,7 +140,7 @@ def test_debt_for_a_body_that_no_record_names_goes_though_the_first_drive_does_n
         await world.lives[world.nodes[0]].store.create_bucket("sim", "me", b"")
         drive, owner = world.bare[0][1], b"b" * 16 + b"okey"
         data_id = (1000).to_bytes(6, "big") + bytes(10)
-        drive._rows.add_lacking({data_id: owner}, 1)
+        drive._rows.add_lacking(data_id, owner, 1)
         await trio.sleep(0.5)
         assert drive.disk.index.heal
         await trio.sleep(15)

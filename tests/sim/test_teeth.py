@@ -11,8 +11,8 @@ from cluster.drives.rows.superseded import SupersededData
 from cluster.healing.anti_entropy import scan as anti_entropy_scan
 from cluster.healing.anti_entropy.scan import ScannedPage
 from cluster.healing.row_repair import Copier
-from cluster.objects.write import put, staging
-from cluster.register.acceptor import Acceptor
+from cluster.objects.write import moved_shards, staging
+from cluster.register import acceptor
 from cluster.register.anti_entropy import GetBallots, HeldBallots
 from tests.drives.memory import drive
 from tests.drives.memory.drive import MemoryDrive
@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def test_a_body_that_is_named_before_enough_shards_are_durable(monkeypatch):
-    for module in (put, staging):
+    for module in (moved_shards, staging):
         monkeypatch.setattr(module, "needed_shards", lambda *_: 1)
     find_violation(cluster.scenario, range(20), "I4")
 
@@ -89,7 +89,7 @@ def test_a_drive_that_answers_though_it_has_failed(monkeypatch):
 
 
 def test_a_shard_that_nobody_owes(monkeypatch):
-    monkeypatch.setattr(Acceptor, "_own_parts", lambda self, parts: ())
+    monkeypatch.setattr(acceptor, "_own_parts", lambda holding, parts: ())
     find_violation(cluster.scenario, range(20), "I17")
 
 
