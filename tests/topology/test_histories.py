@@ -5,6 +5,7 @@ import pytest
 
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes import positions as changes
+from tests import version_1
 from tests.topology.histories import History, stale
 
 HISTORIES = 3000
@@ -51,5 +52,6 @@ class _Lax:
     ids=["sync", "activation"],
 )
 def test_without_a_rule_a_read_is_stale(monkeypatch, name, mutant):
-    monkeypatch.setattr(changes, name, mutant)
+    for module in (changes, version_1):
+        monkeypatch.setattr(module, name, mutant)
     assert stale(range(HISTORIES)) is not None

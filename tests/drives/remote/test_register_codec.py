@@ -42,6 +42,7 @@ from cluster.register.anti_entropy import (
     ListMissing,
     ListMissingShards,
     ListRows,
+    ListShards,
     MissingRow,
     MissingRows,
     MissingShard,
@@ -168,6 +169,7 @@ REQUESTS = [
     ReadCounts(buckets=[BucketId(b"b" * 16)], epoch=1),
     DropChanges(rows=[RowAt(ROW, BALLOT)]),
     ReadHoldings(epoch=1, sizes=True),
+    ListShards(after=DataId(bytes(16)), limit=10, epoch=1, partitions=(1 << 16,)),
 ]  # fmt: skip
 REPLIES = [
     Promise(REGISTER),
@@ -227,7 +229,7 @@ def test_every_message_has_a_number_and_its_bytes_are_pinned():
     assert {type(m) for m in REPLIES} == set(messages.Reply.__args__)
     stream = b"".join(request_codec.encode(pack_request(m)) for m in REQUESTS)
     stream += b"".join(reply_codec.encode(pack_reply(m)) for m in REPLIES)
-    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "4eb251b161bbe2eb"
+    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "98df4a01c751248f"
 
 
 def damaged_ballots():
