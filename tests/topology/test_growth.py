@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import NodeEntry
+from cluster.layout.document import SYSTEM, DriveEntry, NodeEntry
 from cluster.topology.changes.system_set import begin_system_change, choose_system_drives
 from cluster.topology.growth import find_system_size
 from tests.topology.layouts import drive_ref, make_layout
@@ -38,3 +38,18 @@ def test_the_system_set_grows_when_it_survives_more_machines_then():
     assert (
         find_system_size(make_layout(3, 2, 4, 2)) is None
     )  # all of the first set: it survives a node
+
+
+def test_a_forced_system_set_on_two_machines_becomes_one_that_either_can_read():
+    layout = make_layout(2, 2, 2, 2)
+    refs = layout.system_drives
+    entries = tuple(DriveEntry(ref.drive, ref.node, 1) for ref in refs)
+    forced = replace(
+        layout,
+        feature_level=2,
+        drives=entries,
+        system_set=SYSTEM,
+        system=refs[:2],
+        system_forced=True,
+    )
+    assert find_system_size(forced) == 4

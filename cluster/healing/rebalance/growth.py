@@ -21,6 +21,7 @@ from cluster.metadata.table import Table
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.growth import FreeDrives, find_system_size
 
@@ -45,17 +46,26 @@ class ClusterGrowth:
         self._settings = settings
 
     async def run(self) -> None:
-        """Runs until cancelled. Acts only once the layout stops changing, since nodes often join together."""
+        """Runs until cancelled. Acts only once the members and their drives stop changing, since nodes often join together.
+
+        A forced system set tolerates no failure at all, so it is replaced at once.
+        """
         seen, since = None, 0.0
         while True:
             await trio.sleep(_CHECK_SECONDS)
             layout = self._agreement.current
-            now = layout, self._layout_drives.free_drives()
+            # A move makes new epochs for hours, so from level 2 on only the list of drives counts.
+            now = (
+                (layout.members, usable_drives(layout))
+                if layout.drives
+                else (layout, self._layout_drives.free_drives())
+            )
             if now != seen:
                 seen, since = now, trio.current_time()
-            elif len(layout.nodes) == 1 and layout.recovery is None and layout.system_set != SYSTEM:
+            if len(layout.nodes) == 1 and layout.recovery is None and layout.system_set != SYSTEM:
                 continue  # a single node has no other machine to spread to
-            elif trio.current_time() - since >= self._settings.grow_after_seconds:
+            is_quiet = trio.current_time() - since >= self._settings.grow_after_seconds
+            if is_quiet or (layout.system_forced and layout.drives):
                 with suppress(ClusterError):  # no quorum: the next check tries again
                     await self._spread_system_set()
 
