@@ -121,6 +121,9 @@ def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
         if not drive.reason or is_unused or not core.is_up(host):
             continue
         line = drive.reason if drive.path in drive.reason else f"{drive.path}: {drive.reason}"
+        listed = core.layout.entries.get(drive.drive)
+        if listed is not None and listed.state == "failed" and drive.drive not in placed:
+            line += ". The other drives have taken over its data: `storectl drive replace` or `storectl drive retire` it"
         yield line if host == core.me or names[host] in line else f"{names[host]}: {line}"
         if drive.drive in placed and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
             may_have_failed = True

@@ -46,10 +46,12 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     statuses, catching_up = node.recent_writes.discount(await node.core.drive_statuses())
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)
-    receiving = _find_receiving(layout)
+    receiving, in_use = _find_receiving(layout), {ref.drive for ref in layout.all_drives()}
     missing = [
         None if status.holds_hints else 0 if status.drive in receiving else status.missing_shards
         for status in statuses
+        if status.drive
+        in in_use  # a failed drive that has been rebuilt on the others lacks nothing
     ]
     placed = {ref.drive for ref in layout.holders}
     shares = divide_shared_space([status for status in statuses if status.drive in placed])
