@@ -169,6 +169,12 @@ class Holdings:
         places = ((self.locate(set_id, owner), position) for set_id in self.layout.by_set)
         return [set_of(place[0]) for place in places if place in self._places]
 
+    def has_given_up(self, partition: PartitionId) -> bool:
+        """Returns whether a partition's shards are deleted. They are kept while the drive is about to get it back."""
+        if self.layout is None or self.record is None or self.stale:
+            return False
+        return all(one.id != partition for one, _ in self.layout.positions_of(self.drive))
+
     # -- changes
 
     def under(self, drive: DriveId, layout: Layout) -> "Holdings":

@@ -26,7 +26,7 @@ from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.rows.queues.reference_checks import CHECKS_AT_A_TIME
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.anti_entropy.missing_rows import find_missed_rows
-from cluster.healing.references import find_queued_part
+from cluster.healing.references import find_queued_part, is_in_set
 from cluster.healing.repair.undecodable import Survey
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
@@ -216,6 +216,9 @@ class Completion:
         target = targets.get(partition_of(layout.masks, copier.set_id, shard.owner))
         try:
             if target is None or await drive.stat_shard(shard.data_id, target.position) is not None:
+                return True
+            is_uncertain = shard.home is None and len(layout.by_set) > 1
+            if is_uncertain and not await is_in_set(self._table, copier.set_id, shard.owner):
                 return True
             part = await find_queued_part(self._table, shard, copier.set_id)
         except StaleBucketError:  # background work gets this only for deleted buckets

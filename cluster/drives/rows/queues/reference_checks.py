@@ -235,11 +235,10 @@ class ReferenceChecks:
         data_id = DataId(check.data_id)
         self._unnamed.discard(data_id)
         holdings = self._acceptor.holdings
-        place = holdings.roles.get(holdings.locate(check.set_id, RowKey(check.owner)))
-        if place is None and holdings.record is not None and not holdings.stale:
-            self._replace(
-                CheckKind.OWN, due, None, 0
-            )  # the partition has left, and its shards are gone
+        partition = holdings.locate(check.set_id, RowKey(check.owner))
+        place = holdings.roles.get(partition)
+        if place is None and holdings.has_given_up(partition):
+            self._replace(CheckKind.OWN, due, None, 0)
             return
         if verdict is BodyVerdict.UNNAMED and len(self._unnamed) < _UNNAMED_KEPT:
             self._unnamed.add(data_id)
