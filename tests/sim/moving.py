@@ -41,7 +41,7 @@ PROFILES = (
     Profile(1, 1),
     Profile(1, 0),
 )
-CHANGES = ("add", "add", "retire", "retire", "keep", "keep", "kill", "kill", "join", "drain")
+CHANGES = ("add", "add", "retire", "retire", "keep", "keep", "kill", "kill", "join", "empty")
 STILL = {b"%d" % number: (number, size) for number, size in enumerate((100, 70_000) * 4)}
 MOST_ADDED = 4  # drives beyond those that the code needs
 REST_SECONDS = 200
@@ -216,7 +216,7 @@ class MovingWorld(ChangingWorld):
                 self.nodes = (*NODES, GUEST)
                 self.add_drive(GUEST)
 
-    async def drain(self, layout):
+    async def empty(self, layout):
         node = self.rng.choice(layout.members)
         is_first = all(one.state == "active" for one in layout.nodes)
         if is_first and sum(one.node != node for one in self._usable(layout)) >= layout.n:

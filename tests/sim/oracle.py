@@ -20,6 +20,7 @@ from cluster.register.messages import (
     CHOSEN,
     Accept,
     Accepted,
+    Fence,
     Page,
     Prepare,
     Promise,
@@ -45,6 +46,9 @@ class Oracle:
         self._prints = {}  # drive: {(data id, position): fingerprint}
         self._damaged = {}  # (drive, (data id, position)): what a bad disk has made of it
         self._buried = {}  # row: the highest ballot at which a tombstone was proposed
+        self._deleted = (
+            set()
+        )  # buckets of whose deletion a drive was told; it may forget that between two looks
         self._ballots = {}  # drive: {row: ballot} at the last look
         self._placed = None  # the ids of the drives that had a position at the last look
 
@@ -81,6 +85,10 @@ class Oracle:
         for part in introduced_parts(message.state, message.ballot):
             if part.intro == message.ballot:
                 self._check_staged(message, part)
+
+    def on_fence_sent(self, message):
+        if message.dead:
+            self._deleted.add(message.bucket)
 
     def _check_staged(self, message, part):
         held = {p for p in range(part.k + part.m) if (part.data_id, p) in self._durable}
@@ -193,7 +201,7 @@ class Oracle:
                     raise ViolationError(f"I9: {row!r} went back from {ballot} to {now[row]}")
             elif self._durable_ballot(drive, row, ballot) < ballot:
                 raise ViolationError(f"I9: {row!r} at {ballot} is gone from {drive.drive_id[0]}")
-            elif not is_part(row) and bucket_of(row) not in index.control().dead:
+            elif not is_part(row) and bucket_of(row) not in self._deleted:
                 if self._buried.get(row, BALLOT_ZERO) < ballot:
                     raise ViolationError(f"I9: {row!r} at {ballot} was purged, and is no tombstone")
                 for other in self.holders(drive, row):
@@ -282,13 +290,17 @@ class Oracle:
                 known = newest.get(shard.owner)
                 # Superseded parts stay with their upload.
                 is_open = known is not None and decode_state(known[0].state).uploads
-                if data_id not in referred and not is_open:
+                if data_id not in referred and not is_open and self._can_check(drive, shard):
                     found.append(f"{data_id.hex()} of {shard.owner!r} on drive {position}")
             used = {s.body for s in index.shards.values() if s.body is not None}
             for head in index.rows.values():
                 used.update(unpack_bodies(head.bodies).values())
             found += [f"body {b} on {drive.drive_id[0]}" for b in index._bodies.keys() - used]
         return found
+
+    def _can_check(self, _drive, _shard):
+        """Whether a drive can find out that a shard is garbage."""
+        return True
 
     def strays(self):
         """Rows of parts whose upload is closed, in words."""
@@ -341,6 +353,8 @@ class WatchedDrive:
     def submit(self, request, reply):
         if isinstance(request, Accept):
             self._oracle.on_accept_sent(request)
+        elif isinstance(request, Fence):
+            self._oracle.on_fence_sent(request)
 
         asked = self._bare.state
 

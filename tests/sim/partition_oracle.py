@@ -2,6 +2,7 @@
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import SYSTEM_BUCKET
+from cluster.drives.index.sets import sets_of_bodies
 from cluster.layout.document import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.register.holdings import Role
@@ -59,7 +60,7 @@ class PartitionOracle(Oracle):
         for row, (set_id, ballot) in before.items():
             holding, head = holdings.find(set_id, row), index.rows.get(row)
             has_left = holding is None or holding.since > epoch
-            if has_left or is_part(row) or bucket_of(row) in index.control().dead:
+            if has_left or is_part(row) or bucket_of(row) in self._deleted:
                 continue
             if head is not None:
                 if head.ballot < ballot:
@@ -124,6 +125,11 @@ class PartitionOracle(Oracle):
     def _holds(self, ref, part, number):
         drives = (one for one in self.drives if ref is not None and one.drive_id == ref.drive)
         return any(is_sound(one.disk, part.data_id, number) for one in drives)
+
+    def _can_check(self, drive, shard):
+        """A drive with several sets keeps a shard if neither a row nor a check tells its set (ADR 55)."""
+        sets = sets_of_bodies(drive.disk.index, holdings_of(drive), {shard.data_id: shard.owner})
+        return bool(sets) or not holdings_of(drive).sets_for_shard(shard.owner, shard.position)
 
     def differences(self):
         """Rows and shards that are missing from a drive of their partition, or are on another drive, in words."""

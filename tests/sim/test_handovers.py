@@ -3,25 +3,29 @@
 import math
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
+from itertools import product
 
 import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.admin.forced_recovery import force_recovery, prepare_recovery
 from cluster.base.errors import ClusterError, NotFoundError, StaleBucketError
+from cluster.drives.drive import ANSWERING
 from cluster.drives.rows import listing_pages
 from cluster.drives.rows.partition_cleanup import PartitionCleanup
 from cluster.drives.rows.queues.hints import HintedHandoff
 from cluster.erasure.profile import Profile
 from cluster.healing import settings as healing_settings
 from cluster.healing.anti_entropy import full_sync, scan
-from cluster.healing.rebalance import layout_changes, next_steps
+from cluster.healing.rebalance import layout_changes, next_steps, rebalancer
+from cluster.healing.repair import completion
 from cluster.healing.repair.completion import Completion
 from cluster.healing.repair.shards import ShardRepair
 from cluster.metadata import usage
 from cluster.metadata.cover import CoverQuery
 from cluster.objects.write import moved_shards
-from cluster.register import partitions
+from cluster.register import acceptor, partitions
 from cluster.register.holdings import Holdings
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Learn
@@ -69,7 +73,7 @@ class QuietMoves(MovingWorld):
     async def collect(self):
         while True:
             for drive in self.hosted:
-                if drive not in self.kept and not drive.faults.hung:
+                if drive not in self.kept and not drive.faults.hung and drive.state in ANSWERING:
                     await drive.collect()
             await trio.sleep(0.2)
 
@@ -164,13 +168,18 @@ def without(owner, name):
     return replaced(owner, name, lambda _: nothing)
 
 
-def no_switch():
-    """For a while, handovers stay in their first epoch."""
+def refused(module, step):
+    """For a while, a module cannot take this step of a handover."""
 
-    def refuse(*_):
+    def refuse(*_, **__):
         raise WrongStepError("not yet")
 
-    return replaced(layout_changes, "switched", lambda _: refuse)
+    return replaced(module, step, lambda _: refuse)
+
+
+no_switch = partial(refused, layout_changes, "switched")
+no_finish = partial(refused, rebalancer, "finished")
+no_completion = partial(refused, completion, "completed")
 
 
 @contextmanager
@@ -358,6 +367,38 @@ async def new_drive_that_dies(rng, trace):
         await require_readable(world, bucket)
 
 
+async def forced_recovery_in_a_handover(rng, trace, *, step, lost):
+    """One of the two drives of a handover dies with a third one, and the system set loses its quorum."""
+    holds = {"copying": no_switch, "switched": no_finish, "finished": no_completion}
+    async with moves(rng, trace, 2, 2) as (world, bucket):
+        await world.store.put(bucket, b"before", put_request(LARGE, rng))
+        old, third = world.hosted[1:3]
+        with holds[step]():
+            new = await world.begin_move(old)
+            await world.until(lambda: step in map(step_of, world.positions))
+            await trio.sleep(3)
+            await world.store.put(bucket, b"key", put_request(LARGE, rng))
+            await trio.sleep(1)
+            dead = {"old": old, "new": new}[lost], third
+            for drive in dead:
+                drive.fail("dead")
+            await trio.sleep(2)
+            planned, _ = await prepare_recovery(world.core)
+            await force_recovery(world.core, planned)
+        await trio.sleep(10)
+        holder = next(d for d in world.hosted if d.drive_id == world.positions[1].drive)
+        if holder.state in ANSWERING and len(holder.disk.index.shards) < 2:
+            raise ViolationError("I17: a drive lacks a shard, and does not know it")
+        await world.use([world.add_drive(node) for node in NODES], dead)
+        await world.until_moved()
+        await require_readable(world, bucket)
+        assert await read_all(world.store, bucket, b"before") == content(LARGE)
+
+
+def step_of(position):
+    return position.handover or (position.was_handed_over and "finished")
+
+
 class QuietFeed(WithFeed, QuietMoves):
     """The subscribers are served only after `serves` is set."""
 
@@ -456,6 +497,11 @@ MUTANTS = {
         lambda: replaced(next_steps, "find_fallback", lambda _: lambda _: None),
         "I32",
     ),
+    "the old drive does not queue the shards that go to the new one": (
+        partial(forced_recovery_in_a_handover, step="switched", lost="new"),
+        lambda: edited(acceptor._own_parts, "if part.set_id", "if holding.role is not Role.FORMER and part.set_id"),
+        "I17",
+    ),
     "the segments of a queue are in several partitions": (
         queues_that_move, lambda: edited(partitions._hash, "is_segment(row)", "False"), "feed",
     ),
@@ -473,3 +519,11 @@ def test_the_mutant_is_caught(name):
     scenario, mutant, words = MUTANTS[name]
     with mutant():
         find_violation(scenario, [1], words)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("step", "lost"), [*product(["copying", "switched"], ["old", "new"]), ("finished", "new")]
+)
+def test_a_forced_recovery_ends_a_handover_without_loss(step, lost):
+    simulate(partial(forced_recovery_in_a_handover, step=step, lost=lost), seed=1)
