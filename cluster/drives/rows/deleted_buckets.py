@@ -40,7 +40,7 @@ class DeletedBuckets:
         """
         dead = self._acceptor.control.dead
         unswept = dead - self._swept
-        for bucket in unswept:
+        for bucket in sorted(unswept):
             accepted = self._accepted.setdefault(bucket, self._commits.newest)
             is_durable = accepted <= self._commits.durable
             heads = await self._reads.run(partial(_read_some, bucket))
