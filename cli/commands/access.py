@@ -23,6 +23,7 @@ from cli.commands.options import (
 from cli.exits import fail
 from cli.output import access as output
 from cli.output.console import paragraph, show, warn
+from cli.output.text import format_time
 from cluster.admin.api import iam as api, inline_policies as inline
 from cluster.admin.api.buckets import SetUserQuota
 
@@ -383,6 +384,29 @@ def encryption_key_disable(name: str, state: Path | None) -> None:
     """Disable a key. Within 2 seconds, its objects can be neither read nor written."""
     call_node(state, api.DisableEncryptionKey(name))
     paragraph(f"encryption key {name} disabled")
+
+
+@encryption_key.command("schedule-deletion")
+@click.argument("name")
+@click.option(
+    "--days", default=30, show_default=True, help="The waiting period, from 7 to 30 days."
+)
+@STATE
+def encryption_key_schedule_deletion(name: str, days: int, state: Path | None) -> None:
+    """Disable a key now, and delete it after a waiting period. Its objects can then never be read again."""
+    delete_ms = call_node(state, api.ScheduleEncryptionKeyDeletion(name, days))
+    paragraph(
+        f"encryption key {name} is disabled, and will be deleted at {format_time(delete_ms)} UTC"
+    )
+
+
+@encryption_key.command("cancel-deletion")
+@click.argument("name")
+@STATE
+def encryption_key_cancel_deletion(name: str, state: Path | None) -> None:
+    """Keep a key whose deletion is scheduled. It stays disabled until you enable it."""
+    call_node(state, api.CancelEncryptionKeyDeletion(name))
+    paragraph(f"encryption key {name} will not be deleted")
 
 
 @encryption_key.command("enable")

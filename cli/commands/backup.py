@@ -3,7 +3,7 @@
 import copy
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -46,18 +46,32 @@ def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None
     With this file and the drives, the cluster can be restored on new machines. One backup, made on any node, serves all
     nodes, including those that join later. It holds no objects. The node need not be running.
     """
+    prepare_backup(file, passphrase_file, state)()
+
+
+def prepare_backup(
+    file: Path, passphrase_file: Path | None, state: Path | None
+) -> Callable[[], None]:
+    """Checks the arguments of a backup, asks for its passphrase, and returns the function that writes it."""
     from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
-    from cluster.state.backup import collect_backup, encrypt_backup, note_backup  # noqa: PLC0415 - slow to load
+    from cluster.state import backup as backups  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
     with _exit_on_error():
         if file.exists():
             fail(f"{file} exists: name another file", exits.FAILED)
-        found = collect_backup(directory, system_ms())
-        write_private(file, encrypt_backup(found, _read_passphrase(passphrase_file, is_new=True)))
-    note_backup(found, directory)
-    print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")
-    print("Keep it, and the passphrase, apart from the nodes and their drives.")
+        backups.collect_backup(directory, system_ms())
+        passphrase = backups.check_passphrase(_read_passphrase(passphrase_file, is_new=True))
+
+    def write() -> None:
+        with _exit_on_error():
+            found = backups.collect_backup(directory, system_ms())
+            write_private(file, backups.encrypt_backup(found, passphrase))
+        backups.note_backup(found, directory)
+        print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")
+        print("Keep it, and the passphrase, apart from the nodes and their drives.")
+
+    return write
 
 
 @click.command("restore")

@@ -16,6 +16,7 @@ from cli.commands.backup import BACKUP_COMMANDS
 from cli.commands.fork import fork, promote
 from cli.commands.options import CONFIG_FILE, JSON, STATE, YES, confirm
 from cli.commands.recovery import recover, resume_collection
+from cli.commands.rotation import rotate, secrets
 from cli.exits import fail
 from cli.output.console import paragraph, print_warning, show, table
 from cli.output.status import print_cluster_status, print_object
@@ -31,9 +32,12 @@ from cluster.state.locations import is_url, parse_location
 _WATCH_SECONDS = 2.0
 
 
-@click.group("cluster", commands=[*BACKUP_COMMANDS, recover, resume_collection, fork, promote])
+@click.group(
+    "cluster",
+    commands=[*BACKUP_COMMANDS, recover, resume_collection, fork, promote, rotate, secrets],
+)
 def cluster_group() -> None:
-    """Show the state of the cluster, back it up, restore or fork it, and finish an upgrade."""
+    """Show the state of the cluster, back it up, restore or fork it, rotate its secrets, and finish an upgrade."""
 
 
 @cluster_group.command("status")

@@ -171,8 +171,17 @@ def _granted(settings: providers.ProviderSettings) -> str:
 def print_encryption_keys(rows: list[iam.EncryptionKeyInfo]) -> None:
     """Prints the output of `encryption-key list`."""
     table(
-        ("encryption key", "state", "created", "rotations"),
-        [(row.encryption_key, _state(row), _date(row.created_ms), row.secrets - 1) for row in rows],
+        ("encryption key", "state", "created", "rotations", "deletion"),
+        [
+            (
+                row.encryption_key,
+                _state(row),
+                _date(row.created_ms),
+                row.secrets - 1,
+                _date(row.delete_ms) if row.delete_ms else "-",
+            )
+            for row in rows
+        ],
     )
 
 

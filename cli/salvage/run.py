@@ -122,11 +122,12 @@ def _given_keys(
             raise ConfigError(
                 f"the backup is from cluster {backup.cluster.hex()[:8]}, but the drives belong to {cluster.hex()[:8]}"
             )
-        master_keys.append(backup.master_key)
+        master_keys += backup.master_keys
         authority_keys.append(backup.authority.key)
     if state is not None:
+        master_keys += state.list_keys()
         try:
-            master_keys.append(state.read_key())
+            state.read_key()
         except SealedError as error:  # STORECTL_STATE may name the directory that was lost
             warnings.append(str(error))
         if (authority := state.read_authority()) is not None:

@@ -49,6 +49,7 @@ _WARNINGS = frozenset({
     "NodeStaysRoot",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "EventsNeverSent", "CopySuspected",
+    "RotationStalled", "EncryptionKeyDeleted",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

@@ -1,6 +1,6 @@
 """Manages the access keys of users, and the root key pair."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -17,8 +17,17 @@ from cluster.access.records import (
     user_name,
 )
 from cluster.access.registers import list_records
-from cluster.base.errors import ConfigError, ExistsError, OutcomeUnknownError
-from cluster.state.secrets import KeyPair, draw_key_pair
+from cluster.base.errors import (
+    ConfigError,
+    ExistsError,
+    OutcomeUnknownError,
+    PreconditionError,
+    UnavailableError,
+)
+from cluster.register.mutations import HeadIs
+from cluster.state.secrets import KeyPair, draw_key_pair, unseal
+
+_MAX_TRIES = 8
 
 
 class AccessKeys:
@@ -126,9 +135,35 @@ class AccessKeys:
 
     async def write_root(self, sealed: bytes) -> None:
         """Stores an encrypted root key pair, overwriting any concurrent change."""
-        try:
-            await self._editor.table.write_document(ROOT, sealed)
-        except OutcomeUnknownError:
-            await self._editor.announce(ROOT, certain=False)
-            raise
-        await self._editor.announce(ROOT)
+        await self._change_root(lambda _: sealed)
+
+    async def rewrap_root(self) -> None:
+        """Encrypts the root key pair with the current master key, if the previous one has encrypted it."""
+        await self._change_root(lambda stored: stored)
+
+    async def check_master_key(self) -> None:
+        """Raises SealedError unless this process's master key is the cluster's, which decrypts the root key pair."""
+        found = await self._editor.table.read_document(ROOT)
+        unseal(b"" if found is None else found[0], self._editor.vault.key)
+
+    async def _change_root(self, change: Callable[[bytes], bytes]) -> None:
+        # A compare-and-set, so that a slow write with an old master key cannot undo the rewrapping.
+        editor = self._editor
+        for _ in range(_MAX_TRIES):
+            found = await editor.table.read_document(ROOT)
+            old, ballot = (b"", None) if found is None else (found[0], found[1].version_ballot)
+            new = editor.vault.rewrap(change(old), editor.runtime.rng)
+            if new == old:
+                return
+            try:
+                await editor.table.write_document(
+                    ROOT, new, expect=(HeadIs(version_ballot=ballot),)
+                )
+            except PreconditionError:
+                continue
+            except OutcomeUnknownError:
+                await editor.announce(ROOT, certain=False)
+                raise
+            await editor.announce(ROOT)
+            return
+        raise UnavailableError("the root key pair is being changed concurrently: try again")

@@ -6,10 +6,13 @@ received the notification, and on all other nodes when their lease expires (ADR 
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
+from random import Random
+from typing import Any, cast
 
 import attrs
 import msgspec
 import trio
+from msgspec.structs import asdict, replace
 
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.records import AccessKey, R, Record, document_name, second_level_feature
@@ -54,6 +57,21 @@ def notify_peers(peers: Callable[[], Iterable[RemoteNode]]) -> Notify:
 async def _notify_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
     with suppress(*CALL_ERRORS):
         await peer.invalidate_documents(names)
+
+
+def rewrap_record(record: R, vault: Vault, rng: Random) -> R:
+    """Returns the record with `Vault.rewrap` applied to its fields of bytes at any depth, so that none is forgotten."""
+
+    def visit(value: Any) -> Any:
+        if isinstance(value, bytes):
+            return vault.rewrap(value, rng)
+        if isinstance(value, tuple):
+            return tuple(map(visit, value))
+        if isinstance(value, msgspec.Struct):
+            return replace(value, **{name: visit(one) for name, one in asdict(value).items()})
+        return value
+
+    return cast("R", visit(record)) if vault.is_open and vault.keys.previous else record
 
 
 class AccessChanged(msgspec.Struct, frozen=True):
@@ -137,6 +155,8 @@ class RecordEditor:
         """
         if feature := second_level_feature(record):
             require_level(self.feature_level(), SECOND_LEVEL, feature)
+        # The caller may have encrypted a secret before a rotation activated another master key.
+        record = rewrap_record(record, self.vault, self.runtime.rng)
         try:
             await write_record(self.table, record, over)
         except OutcomeUnknownError:

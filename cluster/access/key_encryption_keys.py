@@ -2,7 +2,9 @@
 
 They are stored in one system register, encrypted with the master key. A key has a name and any number of secrets. New
 objects use the newest secret, and older secrets are kept for existing objects. The keys in `AUTOMATIC` are created on
-first use. All others are created by operators, who can also disable them.
+first use. All others are created by operators, who can also disable and delete them.
+
+A rotation of the master key gives every key a new secret, because the holder of the old master key may know the others.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -24,13 +26,16 @@ from cluster.base.errors import (
 from cluster.base.runtime import Runtime
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
-from cluster.state.secrets import KeyPair, Vault, unseal
+from cluster.state.secrets import KeyPair, MasterKeys, Vault, is_sealed_with, seal, unseal
 
 PLAIN = ""  # the key used when the client does not specify one
 AUTOMATIC = frozenset({PLAIN, "aws/s3"})  # "aws/s3" is the alias of S3's default KMS key
 KIND = "encryption key"  # for NotFoundError
 KEY_ENCRYPTION_KEYS_DOCUMENT = b"key-encryption-keys"
 _MAX_KEYS = 1000
+_MAX_ROTATED_BYTES = 3 << 20  # of the register before a rotation, which adds up to 400 KiB
+MIN_DELETION_DAYS, MAX_DELETION_DAYS = 7, 30  # the waiting period, as in AWS KMS
+_DAY_MS = 86_400_000
 _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
 
 
@@ -48,6 +53,7 @@ class KeyEncryptionKey(msgspec.Struct, frozen=True, array_like=True):
     disabled: bool
     created_ms: int
     secrets: tuple[_Secret, ...]  # oldest first
+    delete_ms: int | None = None  # when its waiting period ends; it is disabled meanwhile
 
 
 _Keys: TypeAlias = dict[str, KeyEncryptionKey]
@@ -64,6 +70,9 @@ class KeyEncryptionKeys:
         self._vault, self._runtime = vault, runtime
         self._keys: _Keys = {}
         self._decrypted: dict[bytes, bytes] = {}  # secrets by their ids
+        self._unusable: set[bytes] = set()  # the ids of those that must not encrypt
+        self._master_keys: MasterKeys | None = None  # to which both apply
+        self._read_with: MasterKeys | None = None  # those held when the last read began
         self._read_at = -_FRESH_SECONDS
         self._reading = trio.Lock()
 
@@ -91,22 +100,25 @@ class KeyEncryptionKeys:
     async def default_secrets(self) -> Sequence[bytes]:
         """Returns all usable secrets of the default key, newest first. Raises the errors of `current`.
 
-        There is exactly one, unless a master key was lost and later recovered.
+        There is one for each master key that the cluster has had. The first is the one that encrypts.
         """
-        await self.current()
-        secrets = reversed(self._keys[PLAIN].secrets)
-        return [self._decrypted[secret.secret_id] for secret in secrets if self._decrypt(secret)]
+        newest, first = await self.current()
+        others = [one for one in reversed(self._keys[PLAIN].secrets) if one.secret_id != newest]
+        return [first, *(self._decrypted[one.secret_id] for one in others if self._decrypt(one))]
 
     async def _newest(self, name: str) -> bytes | None:
         key = await self._find_key(name)
         secrets = key.secrets if key is not None else ()
-        return next((s.secret_id for s in reversed(secrets) if self._decrypt(s)), None)
+        return next((s.secret_id for s in reversed(secrets) if self._may_encrypt(s)), None)
 
     async def find(self, secret_id: bytes, name: str = PLAIN) -> bytes:
         """Returns the secret with this id. Raises the errors of `current`."""
         if not await self._has_secret(secret_id, name):
             await self._read()  # another node may have just created it
             if not await self._has_secret(secret_id, name):
+                known = self._keys[name].secrets if name in self._keys else ()
+                if name not in AUTOMATIC and all(one.secret_id != secret_id for one in known):
+                    raise NotFoundError(KIND, name)  # it was deleted, and its name was used again
                 raise SealedError(
                     "the key-encryption key of this object was encrypted with a master key that is lost"
                 )
@@ -124,23 +136,43 @@ class KeyEncryptionKeys:
 
     async def _find_key(self, name: str) -> KeyEncryptionKey | None:
         """Returns an enabled key, or None for an automatic key that has not been created yet."""
-        is_known = name == PLAIN and name in self._keys  # the default key cannot be disabled
-        if not is_known and trio.current_time() >= self._read_at + _FRESH_SECONDS:
+        if self._is_outdated(name):
             async with self._reading:
-                if trio.current_time() >= self._read_at + _FRESH_SECONDS:
+                if self._is_outdated(name):
+                    await self._read()
+                while self._read_with is not self._held():
                     await self._read()
         key = self._keys.get(name)
         if key is None and name not in AUTOMATIC:
             raise NotFoundError(KIND, name)
         if key is not None and key.disabled:
-            raise DisabledError(f"encryption key {name} is disabled")
+            state = "disabled" if key.delete_ms is None else "pending deletion"
+            raise DisabledError(f"encryption key {name} is {state}")
         return key
+
+    def _is_outdated(self, name: str) -> bool:
+        if self._read_with is not self._held():
+            return True
+        is_known = name == PLAIN and name in self._keys  # the default key cannot be disabled
+        return not is_known and trio.current_time() >= self._read_at + _FRESH_SECONDS
+
+    def _held(self) -> MasterKeys | None:
+        return self._vault.keys if self._vault.is_open else None
+
+    def _may_encrypt(self, secret: _Secret) -> bool:
+        return self._decrypt(secret) and secret.secret_id not in self._unusable
 
     def _decrypt(self, secret: _Secret) -> bool:
         """Decrypts and caches a secret, and returns whether that succeeded."""
-        if secret.secret_id not in self._decrypted and self._vault.can_open(secret.sealed):
-            opened = self._vault.unseal(secret.sealed).secret_key
-            self._decrypted[secret.secret_id] = bytes.fromhex(opened)
+        held = self._held()
+        if held is not self._master_keys:
+            self._master_keys, self._decrypted, self._unusable = held, {}, set()
+        if held is not None and secret.secret_id not in self._decrypted:
+            with suppress(SealedError):
+                opened = held.unseal(secret.sealed).secret_key
+                self._decrypted[secret.secret_id] = bytes.fromhex(opened)
+                if is_sealed_with(secret.sealed, held.pending):  # its rotation may be cancelled
+                    self._unusable.add(secret.secret_id)
         return secret.secret_id in self._decrypted
 
     # -- for operators
@@ -171,34 +203,120 @@ class KeyEncryptionKeys:
         """Disables or enables a key. Raises NotFoundError or UnavailableError."""
 
         def toggle(keys: _Keys) -> _Keys:
-            return keys | {name: replace(_require(keys, name)[name], disabled=disabled)}
+            key = _require(keys, name)[name]
+            if key.delete_ms is not None and not disabled:
+                raise ConfigError(
+                    f"encryption key {name} is pending deletion: run `storectl encryption-key cancel-deletion` first"
+                )
+            return keys | {name: replace(key, disabled=disabled)}
 
         await self._change(toggle)
 
+    async def schedule_deletion(self, name: str, days: int) -> int:
+        """Disables a key, and returns when it will be deleted. Raises ConfigError, NotFoundError, UnavailableError."""
+        if not MIN_DELETION_DAYS <= days <= MAX_DELETION_DAYS:
+            raise ConfigError(
+                f"the waiting period must be {MIN_DELETION_DAYS} to {MAX_DELETION_DAYS} days"
+            )
+        if name in AUTOMATIC:
+            raise ConfigError(f"encryption key {name} is a default, and cannot be deleted")
+        delete_ms = self._runtime.wall_ms() + days * _DAY_MS
+
+        def schedule(keys: _Keys) -> _Keys:
+            key = _require(keys, name)[name]
+            return keys | {name: replace(key, disabled=True, delete_ms=delete_ms)}
+
+        await self._change(schedule)
+        return delete_ms
+
+    async def cancel_deletion(self, name: str) -> None:
+        """Keeps a key, which stays disabled. Raises NotFoundError or UnavailableError."""
+        await self._change(
+            lambda keys: keys | {name: replace(_require(keys, name)[name], delete_ms=None)}
+        )
+
+    async def delete_due(self, now_ms: int) -> Sequence[str]:
+        """Deletes the keys whose waiting period has ended, and returns their names. Raises UnavailableError."""
+        due: Sequence[str] = ()
+
+        def delete(keys: _Keys) -> _Keys:
+            nonlocal due
+            due = [
+                k.name for k in keys.values() if k.delete_ms is not None and k.delete_ms <= now_ms
+            ]
+            return {name: key for name, key in keys.items() if name not in due}
+
+        await self._change(delete)
+        return due
+
+    # -- for a rotation of the master key
+
+    async def prepare_for(self, master_key: bytes) -> None:
+        """Adds a secret to the default key that is used once `master_key` is current. Raises ConfigError if it is full.
+
+        The default key is not read again for each request. This way, a process knows the secret as soon as it holds
+        the new master key, and so before any other process encrypts an ETag with it.
+        """
+
+        def add(keys: _Keys) -> _Keys:
+            if len(msgspec.msgpack.encode(keys)) > _MAX_ROTATED_BYTES:
+                raise ConfigError(
+                    "the encryption keys have too many secrets: delete unused keys first"
+                )
+            return self._with_secret(self._with_first_secret(keys, PLAIN), PLAIN, master_key)
+
+        await self._change(add)
+
+    async def rewrap(self) -> None:
+        """Encrypts all secrets with the current master key, and adds one to each key that would use an old secret."""
+
+        def rewrap(keys: _Keys) -> _Keys:
+            previous, rng, changed = self._vault.keys.previous, self._runtime.rng, {}
+            for name, key in keys.items():
+                newest = next((s for s in reversed(key.secrets) if self._decrypt(s)), None)
+                secrets = (
+                    replace(s, sealed=self._vault.rewrap(s.sealed, rng)) for s in key.secrets
+                )
+                changed[name] = replace(key, secrets=tuple(secrets))
+                if newest is not None and is_sealed_with(newest.sealed, previous):
+                    changed[name] = self._with_secret({name: changed[name]}, name)[name]
+            return changed
+
+        await self._change(rewrap)
+
     def _with_first_secret(self, keys: _Keys, name: str) -> _Keys:
         """Adds a secret unless another node already has, because all nodes must encrypt ETags identically."""
-        if name in keys and any(map(self._decrypt, keys[name].secrets)):
+        if name in keys and any(map(self._may_encrypt, keys[name].secrets)):
             return keys
         return self._with_secret(keys, name)
 
-    def _with_secret(self, keys: _Keys, name: str) -> _Keys:
+    def _with_secret(self, keys: _Keys, name: str, master_key: bytes | None = None) -> _Keys:
         rng = self._runtime.rng
         secret_id, secret = rng.randbytes(8), rng.randbytes(32)
         pair = KeyPair(access_key=secret_id.hex(), secret_key=secret.hex())
-        made = _Secret(secret_id, self._vault.seal(pair, rng))
+        made = _Secret(secret_id, seal(pair, master_key or self._vault.key, rng))
         key = keys.get(name) or KeyEncryptionKey(name, False, self._runtime.wall_ms(), ())
         return keys | {name: replace(key, secrets=(*key.secrets, made))}
 
     # -- the document
 
     async def _read(self) -> None:
-        begun = trio.current_time()
-        self._keys, self._read_at = _by_name(await self._document.read()), begun
+        begun, held = trio.current_time(), self._held()
+        self._keep(await self._document.read(), begun, held)
 
     async def _change(self, change: Callable[[_Keys], _Keys]) -> None:
-        begun = trio.current_time()
+        begun, held = trio.current_time(), self._held()
         keys = await self._document.update(lambda old: tuple(change(_by_name(old)).values()))
-        self._keys, self._read_at = _by_name(keys), begun
+        self._keep(keys, begun, held)
+
+    def _keep(
+        self, keys: Sequence[KeyEncryptionKey], begun: float, held: MasterKeys | None
+    ) -> None:
+        before, self._keys = self._keys, _by_name(keys)
+        self._read_at, self._read_with = begun, held
+        for name in before.keys() - self._keys.keys():
+            for secret in before[name].secrets:
+                self._decrypted.pop(secret.secret_id, None)
 
 
 def _by_name(keys: Sequence[KeyEncryptionKey]) -> _Keys:

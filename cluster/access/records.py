@@ -209,7 +209,7 @@ Record = (
     | RegistryEntries
 )
 _decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Record)
-_PREFIXES: dict[type[Record], bytes] = {
+RECORD_PREFIXES: dict[type[Record], bytes] = {
     Account: ACCOUNTS,
     User: USERS,
     UserGroup: GROUPS,
@@ -255,7 +255,7 @@ def role_name(name: str) -> bytes:
 
 def register_of(kind: type[Record], name: str) -> bytes:
     """Returns the register name of a record of this type."""
-    return _PREFIXES[kind] + name.encode()
+    return RECORD_PREFIXES[kind] + name.encode()
 
 
 def second_level_feature(record: Record) -> str:
@@ -272,12 +272,12 @@ def second_level_feature(record: Record) -> str:
 def document_name(record: Record) -> bytes:
     """Returns the register name of a record, which ends with its first field."""
     own = "" if isinstance(record, Providers) else getattr(record, record.__struct_fields__[0])
-    return _PREFIXES[type(record)] + own.encode()
+    return RECORD_PREFIXES[type(record)] + own.encode()
 
 
 def record_type(name: bytes) -> type[Record]:
     """Returns the type of the record that a register other than ROOT holds."""
-    return next(kind for kind, prefix in _PREFIXES.items() if name.startswith(prefix))
+    return next(kind for kind, prefix in RECORD_PREFIXES.items() if name.startswith(prefix))
 
 
 def is_name(text: str) -> bool:

@@ -36,7 +36,7 @@ from cluster.access.session_tokens import (
 )
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id, role_principal
-from cluster.state.secrets import KeyPair
+from cluster.state.secrets import KeyPair, identify_sealed
 
 
 @attrs.frozen(kw_only=True, cache_hash=True)
@@ -114,7 +114,7 @@ def resolve_last_known(
 
 def user_origin(user: User, *, by_password: bool) -> UserOrigin:
     """Returns the origin of a user's sessions. With `by_password`, they end when the password is set again."""
-    password = _fingerprint(user.password) if by_password else None
+    password = identify_sealed(user.password) if by_password else None
     return UserOrigin(user.name, user.user_id, user.generation, password)
 
 

@@ -56,6 +56,10 @@ def list_warnings(
     if settings is not None and settings.is_paused:
         warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
+    if node.rotation.record.rotation is not None:
+        warnings.append(
+            "a rotation of the cluster's secrets has not ended: `storectl cluster secrets` shows what it waits for"
+        )
     if node.waits is not None:
         warnings.append(node.waits.reason)
     warnings += list_recovery_warnings(layout, core.describe_lost_quorum())

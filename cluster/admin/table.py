@@ -10,6 +10,7 @@ from cluster.admin.handlers.iam import IAM_OPERATIONS, PolicyHandlers
 from cluster.admin.handlers.layout import LAYOUT_OPERATIONS
 from cluster.admin.handlers.nodes import NODE_OPERATIONS
 from cluster.admin.handlers.recovery import RECOVERY_OPERATIONS
+from cluster.admin.handlers.rotation import ROTATION_OPERATIONS
 from cluster.admin.handlers.status import STATUS_OPERATIONS
 from cluster.admin.handlers.upgrades import UPGRADE_OPERATIONS
 from cluster.admin.handlers.vitals import VitalsHandler
@@ -21,5 +22,6 @@ def built_in_operations(policies: PolicyHandlers) -> OperationTable:
     return OperationTable([
         *STATUS_OPERATIONS, *DRIVE_OPERATIONS, *NODE_OPERATIONS, *LAYOUT_OPERATIONS, *HEALING_OPERATIONS,
         *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *GROUP_OPERATIONS, *policies.operations(),
-        *DETAIL_OPERATIONS, *UPGRADE_OPERATIONS, *FORK_OPERATIONS, VitalsHandler().operation(),
+        *DETAIL_OPERATIONS, *UPGRADE_OPERATIONS, *FORK_OPERATIONS, *ROTATION_OPERATIONS,
+        VitalsHandler().operation(),
     ])  # fmt: skip

@@ -222,7 +222,7 @@ class Core(Coordinator):
             number=next(self._state_numbers),
             node=self.me,
             layout=self.agreement.encoded if known_epoch < self.layout.epoch else b"",
-            master_key=self.vault.key if self.vault.is_open else None,
+            master_keys=self.vault.keys if self.vault.is_open else None,
             peers_up=tuple(peer.peer for peer in self.peers.known() if peer.is_up),
             hybrid_clock=self.clock.tick(),
             clock_offset_ms=self.clock_watch.own().offset_ms,

@@ -51,9 +51,11 @@ from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.peer_watermarks import PeerWatermarks
 from cluster.node.join.token_uses import add_uses
+from cluster.node.key_deletion import delete_due_keys
 from cluster.node.preparation import open_state_directory, prepare_drives, write_node_record
 from cluster.node.recent_writes import RecentWrites
 from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
+from cluster.node.rotation import SecretRotation, fetch_master_keys
 from cluster.node.space_warnings import log_unequal_drives
 from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.objects.write_counts import WriteCounts
@@ -110,6 +112,9 @@ class Node:
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
+        self.rotation = SecretRotation(
+            core, keyring.directory, keyring.master_key, self._update_joining
+        )
         self._emit = emit
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
         slots.is_given_up = lambda one: one in core.layout.given_up
@@ -160,15 +165,19 @@ class Node:
     async def replace_master_key(self) -> KeyPair | None:
         """See ClusterKeys.replace_key. Nodes that join from now on get the new key."""
         pair = await self.keyring.replace_key()
-        if pair is not None and self.member is not None and self.member.join_server is not None:
-            self.member.open(self.core.vault.key)
+        if pair is not None:
+            self._update_joining()
         return pair
+
+    def _update_joining(self) -> None:
+        if self.member is not None and self.member.join_server is not None:
+            self.member.open(self.core.vault.key)
 
     async def keep_key_shares(self) -> None:
         """Gives each new drive a share of the master key and a copy of the node's key. Runs until cancelled."""
         while True:
             drives = self.slots.by_id
-            await self.keyring.renew_shares()
+            await self.keyring.master_key.renew_shares()
             if self.member is not None:
                 roots = self.slots.find_open_directories()
                 await copy_node_key(self.member.identity, roots, self.core.runtime)
@@ -331,6 +340,7 @@ async def open_node(
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
             state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,
+            ask_peers=partial(fetch_master_keys, core),
         )  # fmt: skip
         await keyring.recall()
         member = (
@@ -343,6 +353,8 @@ async def open_node(
         services: dict[str, Callable[[], Awaitable[object]]] = {
             "root credentials": keyring.follow,
             "key shares": node.keep_key_shares,
+            "rotation": partial(node.rotation.run, lambda: not node.describe_absence()),
+            "deletion of encryption keys": partial(delete_due_keys, core, node.is_assigned),
             "exclusion": node.stop_when_excluded,
             "suspicion of a copy": partial(suspicion.keep, lambda: node.waits is None),
             "drives that left": node_drives.follow_layout,
@@ -404,8 +416,8 @@ class _Start(msgspec.Struct, frozen=True):
             await add_uses(node.table, self.admission.uses)
         await node.suspicion.settle()
         await self.runtime.offload(self._record)
-        if node.member is not None and node.member.join_server is None:
-            node.member.open(await self.runtime.offload(self.state.read_key))
+        if node.member is not None:
+            node.member.open(node.core.vault.key)
         if node.core.excluded.is_set():
             raise UnavailableError(EXCLUDED)
         if warning := warn_of_two_machines(node.layout):

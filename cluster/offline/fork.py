@@ -147,7 +147,7 @@ class CopiedNode:
                 f"{state.path} does not hold the master key: name a copy of the node's state directory, or the file "
                 "of `storectl cluster backup` with --backup"
             )
-        if state.has_key and backup is not None and state.read_key() != backup.master_key:
+        if state.has_key and backup is not None and state.read_key() not in backup.master_keys:
             raise ConfigError(
                 f"{state.key_path} holds a different master key than the backup: leave out --backup, or name a new "
                 "state directory"
@@ -180,6 +180,8 @@ class CopiedNode:
         if identity_file is not None:
             write_fork_identity(identity_file, identity)
         if backup is not None and not state.has_key:
+            if backup.next_key is not None:
+                state.write_next_key(backup.next_key)
             state.write_key(backup.master_key)
         paths = {form.drive: path for path, form in self.formats.items()}
         self._fork_state(identity, paths)

@@ -7,13 +7,14 @@ from random import SystemRandom
 import trio
 
 from cluster.access.key_encryption_keys import KEY_ENCRYPTION_KEYS_DOCUMENT, open_secrets
-from cluster.access.keyring import ESCROW_DOCUMENT
+from cluster.access.master_key import ESCROW_DOCUMENT
+from cluster.access.rotation import ROTATION_DECODER, ROTATION_DOCUMENT
 from cluster.base.errors import SealedError
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.store import OfflineStore
 from cluster.state.directory import derive_members_secret
 from cluster.state.key_shares import KeyShares
-from cluster.state.secrets import unseal
+from cluster.state.secrets import unseal_key
 
 
 def find_data_secrets(
@@ -25,13 +26,19 @@ def find_data_secrets(
     """Returns, by id, the secrets of all key-encryption keys that can be decrypted.
 
     Besides the given master keys, it tries those that a starting node would find: the key reconstructed from the shares
-    on the drives, and the escrowed key, which is decrypted with a secret derived from the CA's private key.
+    on the drives, and the escrowed key, which is decrypted with a secret derived from the CA's private key. During
+    a rotation, the new key also yields the old one.
     """
     shares = KeyShares(lambda: [drive.path for drive in found.drives], 0, SystemRandom())
     keys = [*master_keys, *trio.run(shares.candidates)]
     if replaced := store.read_document(ESCROW_DOCUMENT):
         for key in authority_keys:
             with suppress(SealedError):
-                keys.append(bytes.fromhex(unseal(replaced, derive_members_secret(key)).secret_key))
+                keys.append(unseal_key(replaced, derive_members_secret(key)))
+    stored = store.read_document(ROTATION_DOCUMENT)
+    if stored and (rotation := ROTATION_DECODER.decode(stored).rotation) is not None:
+        for key in list(keys):
+            with suppress(SealedError):
+                keys.append(unseal_key(rotation.sealed_old_key, key))
     document = store.read_document(KEY_ENCRYPTION_KEYS_DOCUMENT)
     return open_secrets(document, set(keys)) if document is not None else {}

@@ -1,7 +1,7 @@
 """The backup of a cluster: the secrets of its state directories, encrypted with a passphrase.
 
 Everything else (the layout, node ids, users, access keys, encryption keys) is stored on the drives. So a backup is the
-same for all nodes, and stays valid while the cluster changes. The format is in docs/formats/state-directory.md. All
+same for all nodes, and stays valid until the secrets are rotated. The format is in docs/formats/state-directory.md. All
 functions block.
 """
 
@@ -14,27 +14,53 @@ from random import SystemRandom
 from typing import Literal
 
 import attrs
+import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId
-from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, LAST_BACKUP_FILE, StateDirectory
+from cluster.state.directory import (
+    AUTHORITY_FILE,
+    KEY_BYTES,
+    LAST_BACKUP_FILE,
+    NEXT_KEY_FILE,
+    StateDirectory,
+)
 from cluster.state.durable_files import create_directory, write_private
+from cluster.state.secrets import identify_key
 from cluster.transport.tls.identity import Authority, make_authority
 
 MIN_PASSPHRASE = 12  # characters
 _KIND = "storectl cluster backup, version 1"
+_KIND_OF_A_ROTATION = "storectl cluster backup, version 2"
 
 
 @attrs.frozen(kw_only=True)
 class Backup:
-    """The secrets that all nodes of a cluster share."""
+    """The secrets that all nodes of a cluster share. During a rotation, it holds both the old and the new ones."""
 
     cluster: ClusterId
     master_key: bytes = attrs.field(repr=False)
     authority: Authority
+    next_key: bytes | None = attrs.field(default=None, repr=False)
+
+    @property
+    def master_keys(self) -> list[bytes]:
+        """The master key, and the next one if there is one."""
+        return [self.master_key, *filter(None, [self.next_key])]
+
+
+class _RotatingSecrets(msgspec.Struct, frozen=True, array_like=True):
+    """The plaintext of version 2."""
+
+    master_key: bytes
+    authority: tuple[bytes, bytes]
+    next_key: bytes | None
+
+
+_ROTATING_SECRETS = msgspec.msgpack.Decoder(_RotatingSecrets)
 
 
 def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
@@ -54,13 +80,16 @@ def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
             f"no node has finished a start with the state directory {state.path}: specify another one with --state, or "
             "wait until the node is ready"
         )
-    master_key, stored = state.read_key(), state.read_authority()
+    keys, master_key, stored = state.list_keys(), state.read_key(), state.read_authority()
     if stored is not None:
         authority = Authority(*stored)
     else:
         authority = make_authority(record.cluster, now_ms)
         _write_authority(state, authority)
-    return Backup(cluster=record.cluster, master_key=master_key, authority=authority)
+    next_key = next((key for key in keys[1:] if key != master_key), None)
+    return Backup(
+        cluster=record.cluster, master_key=master_key, authority=authority, next_key=next_key
+    )
 
 
 def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
@@ -79,7 +108,7 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
             f"the backup is of cluster {backup.cluster.hex()[:8]}, and {state.path} belongs to cluster "
             f"{record.cluster.hex()[:8]}: specify a new state directory with --state"
         )
-    if state.has_key and state.read_key() != backup.master_key:
+    if state.has_key and state.read_key() not in backup.master_keys:
         raise ConfigError(
             f"{state.key_path} holds a different master key than the backup. If that key is wrong, move it away and "
             "run this command again"
@@ -93,13 +122,20 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
         state.write_key(backup.master_key)
         _hand_to_owner(state.key_path)
         written.append(state.key_path)
+    if backup.next_key is not None and backup.next_key not in state.list_keys():
+        state.write_next_key(backup.next_key)
+        _hand_to_owner(state.path / NEXT_KEY_FILE)
+        written.append(state.path / NEXT_KEY_FILE)
     return written
 
 
 def note_backup(backup: Backup, state: StateDirectory) -> None:
-    """Records for `storectl doctor` that this backup exists. A directory that cannot be written is left alone."""
+    """Records this backup for `storectl doctor` and rotations. A directory that cannot be written is left alone."""
+    lines = [_fingerprint(key) for key in backup.master_keys]
+    if backup.next_key is not None:
+        lines.append(identify_key(backup.next_key).hex().encode())
     with suppress(OSError):
-        write_private(state.path / LAST_BACKUP_FILE, _fingerprint(backup.master_key))
+        write_private(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
         _hand_to_owner(state.path / LAST_BACKUP_FILE)
 
 
@@ -109,7 +145,16 @@ def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "
         noted, key = (state.path / LAST_BACKUP_FILE).read_bytes(), state.read_key()
     except (OSError, SealedError):
         return "none"
-    return "current" if noted == _fingerprint(key) else "outdated"
+    return "current" if _fingerprint(key) in noted.split() else "outdated"
+
+
+def is_backed_up(state: StateDirectory, *ids: bytes) -> bool:
+    """Returns whether the last backup that this directory knows of holds the new secrets with these ids."""
+    try:
+        noted = (state.path / LAST_BACKUP_FILE).read_bytes().split()
+    except OSError:
+        return False
+    return all(one.hex().encode() in noted for one in ids)
 
 
 def _fingerprint(master_key: bytes) -> bytes:
@@ -148,41 +193,67 @@ def _hand_to_owner(path: Path) -> None:
         os.chown(path, directory.st_uid, directory.st_gid, follow_symlinks=False)
 
 
+def check_passphrase(passphrase: str) -> str:
+    """Returns the passphrase of a new backup unchanged. Raises ConfigError if it is too short."""
+    if len(passphrase) < MIN_PASSPHRASE:
+        raise ConfigError(f"the passphrase must have at least {MIN_PASSPHRASE} characters")
+    return passphrase
+
+
 def encrypt_backup(backup: Backup, passphrase: str) -> bytes:
     """Returns the content of a backup file, encrypted with AES-256-GCM.
 
     The key derivation (scrypt) deliberately takes about half a second. Raises ConfigError if the passphrase is too
     short.
     """
-    if len(passphrase) < MIN_PASSPHRASE:
-        raise ConfigError(f"the passphrase must have at least {MIN_PASSPHRASE} characters")
+    check_passphrase(passphrase)
     salt, nonce = SystemRandom().randbytes(16), SystemRandom().randbytes(12)
-    plaintext = backup.master_key + backup.authority.certificate + b"\0" + backup.authority.key
-    sealed = _cipher(passphrase, salt).encrypt(nonce, plaintext, _KIND.encode() + backup.cluster)
+    kind, plaintext = _pack(backup)
+    sealed = _cipher(passphrase, salt).encrypt(nonce, plaintext, kind.encode() + backup.cluster)
     fields = {"cluster": backup.cluster, "salt": salt, "nonce": nonce, "sealed": sealed}
     shown = {name: value.hex() for name, value in fields.items()}
-    return json.dumps({"what": _KIND, **shown}, indent=2).encode() + b"\n"
+    return json.dumps({"what": kind, **shown}, indent=2).encode() + b"\n"
 
 
 def decrypt_backup(data: bytes, passphrase: str) -> Backup:
     """Decrypts a backup file. Raises ConfigError if the passphrase is wrong, or the file is corrupt or unknown."""
     try:
         fields = json.loads(data)
-        if fields["what"] != _KIND:
-            raise ConfigError(f"this version cannot read backups of the format {fields['what']!r}")
+        if (kind := fields["what"]) not in {_KIND, _KIND_OF_A_ROTATION}:
+            raise ConfigError(f"this version cannot read backups of the format {kind!r}")
         cluster, salt, nonce, sealed = (
             bytes.fromhex(fields[name]) for name in ("cluster", "salt", "nonce", "sealed")
         )
-        plaintext = _cipher(passphrase, salt).decrypt(nonce, sealed, _KIND.encode() + cluster)
+        plaintext = _cipher(passphrase, salt).decrypt(nonce, sealed, kind.encode() + cluster)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise ConfigError(f"the file is not a backup of a cluster: {error}") from error
     except InvalidTag:
         raise ConfigError("the passphrase is wrong, or the backup is damaged") from None
-    certificate, _, key = plaintext[KEY_BYTES:].partition(b"\0")
+    return _unpack(kind, ClusterId(cluster), plaintext)
+
+
+def _pack(backup: Backup) -> tuple[str, bytes]:
+    """Returns the oldest format that can hold the backup, and its plaintext."""
+    authority = backup.authority
+    if backup.next_key is None:
+        return _KIND, backup.master_key + authority.certificate + b"\0" + authority.key
+    secrets = _RotatingSecrets(
+        backup.master_key, (authority.certificate, authority.key), backup.next_key
+    )
+    return _KIND_OF_A_ROTATION, msgspec.msgpack.encode(secrets)
+
+
+def _unpack(kind: str, cluster: ClusterId, plaintext: bytes) -> Backup:
+    if kind == _KIND:
+        certificate, _, key = plaintext[KEY_BYTES:].partition(b"\0")
+        authority = Authority(certificate, key)
+        return Backup(cluster=cluster, master_key=plaintext[:KEY_BYTES], authority=authority)
+    secrets = _ROTATING_SECRETS.decode(plaintext)
     return Backup(
-        cluster=ClusterId(cluster),
-        master_key=plaintext[:KEY_BYTES],
-        authority=Authority(certificate, key),
+        cluster=cluster,
+        master_key=secrets.master_key,
+        authority=Authority(*secrets.authority),
+        next_key=secrets.next_key,
     )
 
 

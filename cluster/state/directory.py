@@ -9,20 +9,22 @@ import hmac
 import json
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.state.durable_files import write_private
+from cluster.state.durable_files import sync_directory, write_private
 from cluster.state.locations import DriveLocation, parse_location
-from cluster.state.secrets import KeyPair, read_private
+from cluster.state.secrets import KeyPair, identify_key, read_private
 
 DEFAULT_STATE = "storectl-state"  # the name of a state directory that the operator has not named
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
+NEXT_KEY_FILE = "cluster.key.next"  # the master key of a rotation that has not activated it yet
 CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
 CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
@@ -37,11 +39,12 @@ CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
 ADMISSION_FILE = "admission"
 LAST_TOKEN_FILE = "last-token"  # noqa: S105 - holds the SHA-256 of the last join token
-SECRET_FILES = (KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_KEY_FILE)
+SECRET_FILES = (KEY_FILE, NEXT_KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_KEY_FILE)
 _LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 _FILES_OF_A_STORE = (
     NODE_FILE, KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,
+    NEXT_KEY_FILE,
 )  # fmt: skip
 
 
@@ -159,23 +162,43 @@ class StateDirectory(msgspec.Struct, frozen=True):
 
     def read_key(self) -> bytes:
         """Reads the master key. Raises SealedError if it is missing, unreadable or malformed."""
-        path = self.key_path
-        try:
-            key = bytes.fromhex(path.read_text().strip())
-        except FileNotFoundError:
-            raise SealedError(f"{path} is missing") from None
-        except (OSError, ValueError) as error:
-            raise SealedError(f"{path} cannot be read: {error}") from error
-        if len(key) != KEY_BYTES:
-            raise SealedError(f"{path} does not hold a valid master key")
-        return key
+        return _read_key(self.key_path)
+
+    def list_keys(self) -> list[bytes]:
+        """Returns those of the master key and the next one that can be read, in this order."""
+        # The next key is read first, so that it is not missed while a rotation makes it the master key.
+        following, current = _find_key(self.path / NEXT_KEY_FILE), _find_key(self.key_path)
+        return [key for key in dict.fromkeys((current, following)) if key is not None]
 
     def write_key(self, key: bytes) -> None:
         """Writes the master key. An existing key file is renamed and kept, because some data may still need it."""
-        path = self.key_path
+        self._put_key(self.key_path, key)
+
+    def write_next_key(self, key: bytes) -> None:
+        """Writes the next master key. An existing file is kept as by `write_key`."""
+        self._put_key(self.path / NEXT_KEY_FILE, key)
+
+    def keep_keys(
+        self, current: bytes, following: bytes | None, retired: Collection[bytes]
+    ) -> None:
+        """Makes the files hold these keys, and removes the keys whose ids are `retired`. Any other key is kept."""
+        if (held := _find_key(self.key_path)) != current:
+            if held is not None and identify_key(held) in retired:
+                write_private(self.key_path, _encode_key(current))
+            else:
+                self.write_key(current)
+        if following is not None and _find_key(self.path / NEXT_KEY_FILE) != following:
+            self.write_next_key(following)
+        for path in self.path.glob(f"{KEY_FILE}.*") if retired else ():
+            key = _find_key(path)
+            if key is not None and (key == current or identify_key(key) in retired):
+                path.unlink()
+                sync_directory(self.path)
+
+    def _put_key(self, path: Path, key: bytes) -> None:
         if path.exists():
-            path.rename(_unused(path.with_name(f"{KEY_FILE}.old")))
-        write_private(path, key.hex().encode() + b"\n")
+            path.rename(_unused(self.path / f"{KEY_FILE}.old"))
+        write_private(path, _encode_key(key))
 
     def read_keys(self) -> tuple[bytes, KeyPair] | None:
         """Returns the master key and the root key pair, or None if either is missing or unreadable."""
@@ -220,6 +243,28 @@ class StateDirectory(msgspec.Struct, frozen=True):
 def derive_members_secret(authority_key: bytes) -> bytes:
     """Derives the key that all members share from the private key (PEM) of the cluster's certificate authority."""
     return hmac.digest(authority_key, b"master key", "sha256")
+
+
+def _read_key(path: Path) -> bytes:
+    try:
+        key = bytes.fromhex(path.read_text().strip())
+    except FileNotFoundError:
+        raise SealedError(f"{path} is missing") from None
+    except (OSError, ValueError) as error:
+        raise SealedError(f"{path} cannot be read: {error}") from error
+    if len(key) != KEY_BYTES:
+        raise SealedError(f"{path} does not hold a valid master key")
+    return key
+
+
+def _find_key(path: Path) -> bytes | None:
+    with suppress(SealedError):
+        return _read_key(path)
+    return None
+
+
+def _encode_key(key: bytes) -> bytes:
+    return key.hex().encode() + b"\n"
 
 
 def _unused(path: Path) -> Path:

@@ -1,11 +1,14 @@
 """Generates and reads secret keys, and encrypts them with the cluster's master key before they are stored."""
 
+import hashlib
+import hmac
 import json
 import os
 import re
 import stat
 import string
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 
@@ -17,6 +20,7 @@ from cluster.base.errors import ConfigError, SealedError
 
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _SECRET_ALPHABET = string.ascii_letters + string.digits
+SEALED_PREFIX = b'{"access_key": '  # how every document from `seal` begins
 _WELL_KNOWN = frozenset({"minioadmin", "admin", "password", "secret", "changeme", "storectl"})
 ALLOW_WELL_KNOWN = "STORECTL_ACCESS_ALLOW_WELL_KNOWN_KEYS=true"
 
@@ -138,23 +142,93 @@ def unseal(document: bytes, key: bytes) -> KeyPair:
     return KeyPair(access_key=access, secret_key=secret.decode())
 
 
+def identify_sealed(document: bytes) -> bytes:
+    """Returns a hash that identifies one call of `seal`. It stays the same when the document is rewrapped."""
+    with suppress(ValueError, KeyError, TypeError):
+        return bytes.fromhex(json.loads(document)["first"])
+    return hashlib.sha256(document).digest()[:16]
+
+
+def seal_key(key: bytes, wrapping_key: bytes, rng: Random) -> bytes:
+    """Encrypts a master key with another key."""
+    return seal(KeyPair(access_key="master-key", secret_key=key.hex()), wrapping_key, rng)
+
+
+def unseal_key(document: bytes, wrapping_key: bytes) -> bytes:
+    """Decrypts a document from `seal_key`. Raises SealedError."""
+    return bytes.fromhex(unseal(document, wrapping_key).secret_key)
+
+
+def identify_key(key: bytes) -> bytes:
+    """Returns the public name of a master key."""
+    return hmac.digest(key, b"master key id", "sha256")[:16]
+
+
+@attrs.frozen(repr=False)
+class MasterKeys:
+    """The master key, and during a rotation one more that only decrypts.
+
+    Attributes:
+        current: The key that encrypts.
+        pending: The next key, which other nodes may be using already.
+        previous: The key from before the rotation.
+    """
+
+    current: bytes
+    pending: bytes | None = None
+    previous: bytes | None = None
+
+    @property
+    def all(self) -> tuple[bytes, ...]:
+        """The keys that decrypt, beginning with the current one."""
+        return tuple(key for key in (self.current, self.pending, self.previous) if key is not None)
+
+    def unseal(self, document: bytes) -> KeyPair:
+        """Decrypts a key pair with any of the keys. Raises SealedError."""
+        *others, last = self.all
+        for key in others:
+            with suppress(SealedError):
+                return unseal(document, key)
+        return unseal(document, last)
+
+
+def is_sealed_with(document: bytes, key: bytes | None) -> bool:
+    """Returns whether there is a key, and it decrypts the document."""
+    with suppress(SealedError):
+        return key is not None and bool(unseal(document, key))
+    return False
+
+
 class Vault:
-    """Holds the master key in memory. Until `open` is called, every use of the key raises SealedError."""
+    """Holds the master key in memory. Until it is given one, every use of the key raises SealedError."""
 
     def __init__(self) -> None:
-        self._key: bytes | None = None
+        self._keys: MasterKeys | None = None
 
     def open(self, key: bytes) -> None:
-        """Sets the master key."""
-        self._key = key
+        """Sets the master key, and forgets all others."""
+        self.hold(MasterKeys(key))
+
+    def hold(self, keys: MasterKeys) -> None:
+        """Sets the master keys. `keys` remains the same object for as long as they do not change."""
+        if keys != self._keys:
+            self._keys = keys
+
+    def rewrap(self, document: bytes, rng: Random) -> bytes:
+        """Returns a document of the previous key encrypted with the current one, and any other bytes unchanged."""
+        previous = self.keys.previous if self.is_open else None
+        if not (document.startswith(SEALED_PREFIX) and is_sealed_with(document, previous)):
+            return document
+        fields = json.loads(self.seal(self.unseal(document), rng))
+        return json.dumps(fields | {"first": identify_sealed(document).hex()}).encode()
 
     def seal(self, pair: KeyPair, rng: Random) -> bytes:
         """Encrypts a key pair's secret with the master key."""
         return seal(pair, self.key, rng)
 
     def unseal(self, document: bytes) -> KeyPair:
-        """Decrypts a key pair with the master key. Raises SealedError."""
-        return unseal(document, self.key)
+        """Decrypts a key pair with any of the master keys. Raises SealedError."""
+        return self.keys.unseal(document)
 
     def can_open(self, document: bytes) -> bool:
         """Returns whether `unseal` would succeed."""
@@ -167,11 +241,16 @@ class Vault:
     @property
     def is_open(self) -> bool:
         """Whether the master key is known."""
-        return self._key is not None
+        return self._keys is not None
+
+    @property
+    def keys(self) -> MasterKeys:
+        """The master keys."""
+        if self._keys is None:
+            raise SealedError("the node is waiting for drives or for its master key")
+        return self._keys
 
     @property
     def key(self) -> bytes:
-        """The master key."""
-        if self._key is None:
-            raise SealedError("the node is waiting for drives or for its master key")
-        return self._key
+        """The current master key."""
+        return self.keys.current

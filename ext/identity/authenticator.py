@@ -199,7 +199,7 @@ class Authenticator:
 
     async def is_valid(self, token: AdminToken) -> bool:
         """Returns whether an admin token has neither expired nor lost its origin."""
-        session = open_session(token.session, self._master_key())
+        session, _ = self._open(token.session)
         if session is None or token.expires_ms <= self._now_ms():
             return False
         return await self._core.credentials.find(session) is not None
@@ -231,15 +231,16 @@ class Authenticator:
         if session.kind != "derived":
             allowed = [one for one in self._outage_actions if may_always_administer(identity, one)]
             session = replace(session, outage_actions=tuple(allowed))
-        token = seal_session(session, self._master_key(), self._core.runtime.rng)
+        key = self._master_keys()[0]
+        token = seal_session(session, key, self._core.runtime.rng)
         if len(token) > MAX_TOKEN_LENGTH:
             raise ConfigError("the policies and claims of this session are too long for its token")
-        return session_credential(session, token, session_secret(token, self._master_key()), holder)
+        return session_credential(session, token, session_secret(token, key), holder)
 
     # -- tokens
 
     def _check_token(self, access_key: str, token: str, *, has_begun: bool = False) -> Session:
-        session = open_session(token, self._master_key())
+        session, _ = self._open(token)
         if session is None or session.session_id != access_key:
             raise S3Error("InvalidToken")
         if session.expires_ms <= self._now_ms() and not has_begun:
@@ -249,8 +250,8 @@ class Authenticator:
     def _open_bearer(self, bearer: str) -> tuple[Session | None, str]:
         """Returns the session of a bearer string if that has the right secret and has not expired, and its token."""
         token, _, secret = bearer.partition(BEARER_SEPARATOR)
-        session = open_session(token, self._master_key())
-        if session is None or not _equal(secret, session_secret(token, self._master_key())):
+        session, key = self._open(token)
+        if session is None or not _equal(secret, session_secret(token, key)):
             return None, ""
         return (session, token) if session.expires_ms > self._now_ms() else (None, "")
 
@@ -267,8 +268,10 @@ class Authenticator:
         if session is None:
             found = key_credential(access_key, holder)
         else:
-            secret = session_secret(token, self._master_key())
-            found = session_credential(session, token, secret, holder)
+            opened, key = self._open(token)
+            if opened is None:  # a rotation has dropped its key during the lookup
+                return None
+            found = session_credential(session, token, session_secret(token, key), holder)
         self._known.put(
             access_key,
             found,
@@ -276,10 +279,17 @@ class Authenticator:
         )
         return found
 
-    def _master_key(self) -> bytes:
-        """Returns the master key, or the saved one until a quorum has confirmed it. Raises SealedError."""
+    def _open(self, token: str) -> tuple[Session | None, bytes]:
+        """Returns the session of a token and the master key that has issued it, or None and b""."""
+        for key in self._master_keys():
+            if (session := open_session(token, key)) is not None:
+                return session, key
+        return None, b""
+
+    def _master_keys(self) -> tuple[bytes, ...]:
+        """Returns MasterKeys.all, or the saved key until a quorum has confirmed it. Raises SealedError."""
         vault, saved = self._core.vault, self._core.credentials.saved_keys
-        return vault.key if vault.is_open or saved is None else saved[0]
+        return vault.keys.all if vault.is_open or saved is None else (saved[0],)
 
     def _now_ms(self) -> int:
         return self._core.runtime.wall_ms()

@@ -348,7 +348,7 @@ async def test_a_record_of_a_newer_version_is_no_outage_that_the_old_one_could_b
 async def test_a_node_that_has_not_come_up_yet_says_so(world, make):
     node = make()
     pair = await with_key(node)
-    node.vault._key = None
+    node.vault._keys = None
     node.credentials.invalidate([key_name(pair.access_key)])
     with pytest.raises(UnavailableError, match="waiting for drives"):
         await node.credentials.find(pair.access_key)

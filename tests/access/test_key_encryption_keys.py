@@ -90,3 +90,30 @@ async def test_the_key_that_s3_calls_its_own_is_made_at_its_first_use(world, mak
     name, _ = await key_encryption_keys(node).current("aws/s3")
     assert (await key_encryption_keys(node).current("aws/s3"))[0] == name
     assert [key.name for key in await key_encryption_keys(node).list()] == ["aws/s3"]
+
+
+@over_drives()
+async def test_a_key_is_deleted_only_after_its_waiting_period(world, make):
+    one, two = key_encryption_keys(make()), key_encryption_keys(make())
+    await one.create("shop")
+    secret_id, secret = await two.current("shop")
+    for name, days in ("shop", 6), ("shop", 31), ("aws/s3", 7):
+        with pytest.raises(ConfigError):
+            await one.schedule_deletion(name, days)
+    due_ms = await one.schedule_deletion("shop", 7)
+    with pytest.raises(DisabledError, match="pending deletion"):
+        await one.find(secret_id, "shop")
+    with pytest.raises(ConfigError, match="cancel-deletion"):
+        await one.set_disabled("shop", disabled=False)
+    assert await two.delete_due(due_ms - 1) == []
+
+    await one.cancel_deletion("shop")
+    assert await two.delete_due(due_ms) == []
+    await one.set_disabled("shop", disabled=False)
+    assert await one.find(secret_id, "shop") == secret
+
+    assert await two.delete_due(await one.schedule_deletion("shop", 30)) == ["shop"]
+    assert await one.list() == []
+    await two.create("shop")
+    with pytest.raises(NotFoundError):
+        await two.find(secret_id, "shop")

@@ -26,7 +26,7 @@ def with_keyrings(test):
             def keyring(name, given=None, secret=None):
                 node, directory = make(), StateDirectory(Path(root) / name)
                 directory.path.mkdir(exist_ok=True)
-                node.vault._key = None
+                node.vault._keys = None
                 return ClusterKeys(
                     directory, given, node.table, node.vault, node.credentials, node.directory, node.runtime,
                     members_secret=lambda: secret,

@@ -484,6 +484,22 @@ def test_the_lock_of_an_object_is_edited(console, page, node):
         read(node, "vault", "deed", retention="")
 
 
+def test_encryption_keys_and_rotations_are_managed(console, page, node):
+    assert node.storectl("encryption-key", "create", "doomed").returncode == 0
+    console.visit("/access/encryption")
+    choose(page, "doomed", "Schedule deletion")
+    submit(console, "Schedule")
+    expect(page.get_by_text("Pending deletion")).to_be_visible()
+    choose(page, "doomed", "Cancel deletion")
+    expect(page.get_by_text("Disabled", exact=True)).to_be_visible()
+    choose(page, "Master key", "Rotate")
+    submit(console, "Start")
+    expect(page.get_by_text("A rotation is in progress")).to_be_visible()
+    console.save_picture("encryption")
+    console.press("Cancel the rotation")
+    expect(page.get_by_text("A rotation is in progress")).to_be_hidden()
+
+
 def test_tokens_and_providers_are_managed(console, page, node):
     console.visit("/access/tokens")
     console.press("Create token")

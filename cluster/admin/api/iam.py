@@ -265,8 +265,9 @@ class EncryptionKeyInfo(AdminResponse, frozen=True):
 
     encryption_key: str
     disabled: bool
-    secrets: int  # one, plus one for each rotation
+    secrets: int  # one, plus one for each rotation of this key or of the master key
     created_ms: int
+    delete_ms: int | None = None  # when it will be deleted, if that is scheduled
 
 
 class ListEncryptionKeys(AdminRequest[list[EncryptionKeyInfo]], frozen=True):
@@ -293,6 +294,21 @@ class DisableEncryptionKey(AdminRequest[None], frozen=True):
     """Makes all nodes refuse to read or write objects with an encryption key."""
 
     route = "POST /encryption-key/disable"
+    name: Name
+
+
+class ScheduleEncryptionKeyDeletion(AdminRequest[int], frozen=True):
+    """Disables an encryption key, and deletes it after 7 to 30 days. Returns that time, in ms since 1970."""
+
+    route = "POST /encryption-key/schedule-deletion"
+    name: Name
+    days: int = 30
+
+
+class CancelEncryptionKeyDeletion(AdminRequest[None], frozen=True):
+    """Keeps an encryption key whose deletion is scheduled. It stays disabled."""
+
+    route = "POST /encryption-key/cancel-deletion"
     name: Name
 
 

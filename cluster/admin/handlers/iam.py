@@ -15,8 +15,9 @@ from cluster.admin.api.buckets import SetUserQuota
 from cluster.admin.handlers.buckets import add_up_usage, quota_fields, set_user_quota
 from cluster.admin.handlers.details import shown_details, stored_details
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import NotFoundError
+from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
+from cluster.layout.levels import SECOND_LEVEL, require_level
 
 _HOLDERS: Mapping[str, type[WithPolicies]] = {"user": User, "group": UserGroup, "role": Role}
 
@@ -143,7 +144,9 @@ async def _list_encryption_keys(
     context: AdminContext, _: api.ListEncryptionKeys
 ) -> list[api.EncryptionKeyInfo]:
     return [
-        api.EncryptionKeyInfo(key.name, key.disabled, len(key.secrets), key.created_ms)
+        api.EncryptionKeyInfo(
+            key.name, key.disabled, len(key.secrets), key.created_ms, key.delete_ms
+        )
         for key in await context.node.core.key_encryption_keys.list()
     ]
 
@@ -161,6 +164,20 @@ async def _switch_encryption_key(
 ) -> None:
     disabled = isinstance(request, api.DisableEncryptionKey)
     await context.node.core.key_encryption_keys.set_disabled(request.name, disabled=disabled)
+
+
+async def _schedule_deletion(
+    context: AdminContext, request: api.ScheduleEncryptionKeyDeletion
+) -> int:
+    core = context.node.core
+    require_level(core.layout.feature_level, SECOND_LEVEL, "the deletion of an encryption key")
+    if doubt := core.clock_doubt():
+        raise UnavailableError(f"no waiting period can begin now: {doubt}")
+    return await core.key_encryption_keys.schedule_deletion(request.name, request.days)
+
+
+async def _cancel_deletion(context: AdminContext, request: api.CancelEncryptionKeyDeletion) -> None:
+    await context.node.core.key_encryption_keys.cancel_deletion(request.name)
 
 
 IAM_OPERATIONS = (
@@ -185,6 +202,8 @@ IAM_OPERATIONS = (
     AdminOperation(api.RotateEncryptionKey, _rotate_encryption_key),
     AdminOperation(api.DisableEncryptionKey, _switch_encryption_key),
     AdminOperation(api.EnableEncryptionKey, _switch_encryption_key),
+    AdminOperation(api.ScheduleEncryptionKeyDeletion, _schedule_deletion),
+    AdminOperation(api.CancelEncryptionKeyDeletion, _cancel_deletion),
 )
 
 

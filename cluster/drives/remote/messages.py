@@ -59,6 +59,7 @@ _Lengths = Annotated[
     msgspec.Meta(min_length=1, max_length=MAX_BLOCKS),
 ]
 _Crcs = Annotated[bytes, msgspec.Meta(max_length=CRC_BYTES * MAX_BLOCKS)]  # see block_crcs
+_MasterKey = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 _Name = Annotated[bytes, msgspec.Meta(min_length=1, max_length=256)]
 _Bytes = Annotated[bytes, msgspec.Meta(max_length=1 << 20)]
 # A body of 5 GiB with one data shard has 1.25 MiB of stripe digests, and a little more if it is encrypted.
@@ -216,6 +217,10 @@ class InvalidateDocuments(Wire, frozen=True, tag=9):
     """A request to drop the cached copies of system documents that have changed. It is answered by Invalidated."""
 
     names: Annotated[tuple[_Name, ...], msgspec.Meta(min_length=1, max_length=MAX_NAMES)]
+
+
+class FetchSecrets(Wire, frozen=True, tag=30):
+    """A request for the secrets that all members share (level 2). It is answered by Secrets."""
 
 
 class CheckReferences(Wire, frozen=True, tag=11):
@@ -432,6 +437,15 @@ class Invalidated(Wire, frozen=True, tag=9):
     """The node has dropped its copies of the documents."""
 
 
+class Secrets(Wire, frozen=True, tag=30):
+    """The secrets that a node holds. The caller finds out which of them are the cluster's."""
+
+    master_keys: Annotated[tuple[_MasterKey, ...], msgspec.Meta(max_length=8)] = ()
+
+    def __repr__(self) -> str:
+        return "Secrets(…)"
+
+
 class StopOutlook(Wire, frozen=True, tag=12):
     """A node's view of whether other nodes can stop safely."""
 
@@ -460,6 +474,7 @@ SingleRequest = (
     | AskStatus
     | Ping
     | InvalidateDocuments
+    | FetchSecrets
     | CheckReferences
     | AnnounceStop
     | Forward
@@ -477,6 +492,7 @@ NodeReply = (
     | Pong
     | DriveFailure
     | Invalidated
+    | Secrets
     | StopOutlook
     | Forwarded
 )

@@ -112,6 +112,7 @@ class DriveServer:
         self.invalidate = invalidate
         self.gateway_starts = 0  # of all nodes; the first RPC of a gateway is a ping
         self.on_forward: OnForward = _refuse_forward  # until the node serves admin operations
+        self.share_secrets: Callable[[], Awaitable[rpc.Secrets]] | None = None
         self._cluster, self._node, self._epoch = cluster, node, epoch
         self._drives, self._clock, self._runtime = drives, clock, runtime
         self._settings = settings if settings is not None else ServingSettings()
@@ -230,6 +231,9 @@ class DriveServer:
             if self.invalidate is not None:
                 await self.invalidate(request.names)
             await caller.reply(rpc.Invalidated(), last=True)
+        elif isinstance(request, rpc.FetchSecrets):
+            secrets = await self.share_secrets() if self.share_secrets else rpc.Secrets()
+            await caller.reply(secrets, last=True)
         elif isinstance(request, rpc.TransferShards):
             await serve_transfers(caller, self._drives(), request)
         else:

@@ -95,8 +95,8 @@ class GatewayCore(Coordinator):
             self._state = state
             self.outbound.sign_of_copy = state.sign_of_copy
             notices.replace_all(state.notices, trio.current_time())
-            if state.master_key is not None:
-                self.vault.open(state.master_key)
+            if state.master_keys is not None:
+                self.vault.hold(state.master_keys)
         if state.layout:
             await self.agreement.adopt(state.layout)
         for peer in self.peers.known():

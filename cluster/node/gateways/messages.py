@@ -13,6 +13,7 @@ import msgspec
 from cluster.base.clock import Ballot
 from cluster.base.ids import DriveId, NodeId
 from cluster.objects.stop_notices import NoticeCopy
+from cluster.state.secrets import MasterKeys
 
 
 @attrs.frozen(kw_only=True)
@@ -22,7 +23,7 @@ class NodeState:
     number: int  # a sequence number; an older state is ignored
     node: NodeId
     layout: bytes  # serialized; empty if the gateway already has this epoch
-    master_key: bytes | None = attrs.field(repr=False)  # None until the node has it
+    master_keys: MasterKeys | None  # None until the node has them
     peers_up: tuple[NodeId, ...]  # the other nodes that answer the storage process
     hybrid_clock: Ballot  # a reading; data ids below the clock of the cluster would count as old
     clock_doubt: str  # see ClockWatch.doubt

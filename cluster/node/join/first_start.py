@@ -8,7 +8,7 @@ from functools import partial
 import msgspec
 import trio
 
-from cluster.access.keyring import master_key_made
+from cluster.access.master_key import master_key_made
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime

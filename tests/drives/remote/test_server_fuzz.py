@@ -72,6 +72,7 @@ def requests(drive, rng):
         drive, (ReferenceCheck(shard.data_id, 0, 1, ROW, bytes(16), b"", False, False, 1),)
     )
     yield rpc.InvalidateDocuments((b"access/user/ann",))
+    yield rpc.FetchSecrets()
 
 
 async def call_at_random(network, drive, number, rng, heard):

@@ -6,6 +6,7 @@ import { caller, may } from "../../lib/session.js";
 import { card, pageHeader, tabs } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { accountsTab } from "./accounts.js";
+import { encryptionTab } from "./encryption.js";
 import { groupsTab } from "./groups.js";
 import { keysTab } from "./keys.js";
 import { ownTab } from "./own.js";
@@ -23,6 +24,7 @@ const TABS = [
   { name: "accounts", label: "Accounts", action: "admin:ListAccounts", load: accountsTab },
   { name: "tokens", label: "Admin tokens", action: "admin:ListTokens", load: tokensTab },
   { name: "providers", label: "OpenID Connect", action: "admin:ListProviders", load: providersTab },
+  { name: "encryption", label: "Encryption", action: "admin:GetSecretsStatus", load: encryptionTab },
   { name: "own", label: "Your credentials", action: "admin:ListOwnAccessKeys", load: ownTab },
 ];
 

@@ -1,0 +1,35 @@
+"""Encrypts again, with the current master key, the secrets of all records that the previous one has encrypted."""
+
+from contextlib import suppress
+from functools import partial
+
+from cluster.access.directory import Directory
+from cluster.access.editor import RecordEditor, rewrap_record
+from cluster.access.records import RECORD_PREFIXES, Record, record_type
+from cluster.access.registers import list_names, read_record
+from cluster.base.errors import NotFoundError
+from cluster.base.meters import CounterMeter
+from cluster.base.supervision import run_for_each
+
+_AT_ONCE = 8
+_REWRAPPED = CounterMeter(
+    "rewrapped_records_total",
+    "Records whose secrets a rotation has encrypted with a new master key.",
+)
+
+
+async def rewrap_records(directory: Directory) -> None:
+    """Rewraps the root key pair and all other records. It is idempotent. Raises the errors of RecordEditor."""
+    await directory.access_keys.rewrap_root()
+    for prefix in RECORD_PREFIXES.values():
+        names = await list_names(directory.editor.table, prefix)
+        await run_for_each(names, partial(_rewrap, directory.editor), _AT_ONCE)
+
+
+async def _rewrap(editor: RecordEditor, name: bytes) -> None:
+    kind: type[Record] = record_type(name)
+    found = await read_record(editor.table, name, kind)
+    if found is not None and rewrap_record(found[0], editor.vault, editor.runtime.rng) != found[0]:
+        with suppress(NotFoundError):
+            await editor.change(name, kind, lambda record: record)  # every write rewraps
+            _REWRAPPED.add()

@@ -1,0 +1,120 @@
+"""The register that records how far a rotation of the cluster's secrets has come, and the rules of its steps (ADR 68).
+
+The register holds no secret that an old one decrypts. Every member does what the current step asks of it, and then adds
+itself to `ready`. A step ends only when all members are ready, so no two of them are more than one step apart.
+"""
+
+from collections.abc import Collection
+from typing import Literal, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.ids import NodeId
+from cluster.metadata.document import Document
+from cluster.metadata.table import Table
+
+ROTATION_DOCUMENT = b"rotation"
+
+# prepare:  the members store the new secrets, and one of them backs them up. Nothing depends on them yet.
+# activate: the members use the new secrets, and still accept the old ones.
+# rewrap:   one member encrypts again what the old master key has encrypted.
+# confirm:  the operator decides when the sessions of the old master key end.
+# drop:     the members forget the old secrets.
+Step: TypeAlias = Literal["prepare", "activate", "rewrap", "confirm", "drop"]
+
+
+class Rotation(msgspec.Struct, frozen=True, array_like=True):
+    """A rotation that has not ended. Keys are named by cluster.state.secrets.identify_key."""
+
+    step: Step
+    started_ms: int
+    new_key: bytes = b""
+    old_key: bytes = b""
+    sealed_old_key: bytes = (
+        b""  # the old master key, encrypted with the new one, until it is dropped
+    )
+    ready: tuple[NodeId, ...] = ()  # the members that have done this step
+    problems: tuple[tuple[NodeId, str], ...] = ()  # why other members have not
+    has_backup: bool = False
+    is_confirmed: bool = False
+
+    def waits_for(self, members: Collection[NodeId]) -> list[NodeId]:
+        """Returns the members that have yet to do this step."""
+        return [node for node in members if node not in self.ready]
+
+    def may_advance(self, members: Collection[NodeId]) -> bool:
+        """Returns whether the step may end."""
+        needs_operator = self.step == "confirm" and not self.is_confirmed
+        return self.has_backup and not needs_operator and not self.waits_for(members)
+
+    def with_report(self, node: NodeId, problem: str, *, has_backup: bool) -> "Rotation":
+        """Returns the rotation after a member has done this step, or has failed to for the reason `problem`."""
+        ready, problems = set(self.ready) - {node}, dict(self.problems)
+        problems.pop(node, None)
+        if problem:
+            problems[node] = problem
+        else:
+            ready.add(node)
+        return replace(
+            self,
+            ready=tuple(sorted(ready)),
+            problems=tuple(sorted(problems.items())),
+            has_backup=self.has_backup or has_backup,
+        )
+
+
+class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
+    """The content of the register."""
+
+    rotation: Rotation | None = None
+    retired_keys: tuple[bytes, ...] = ()  # the master keys that no state directory may keep
+    key_rotated_ms: int = 0  # when a rotation last activated a master key; 0 if none has
+
+    @property
+    def position(self) -> tuple[object, ...]:
+        """What identifies the rotation and its step. A report or a decision holds only for one position."""
+        now = self.rotation
+        return () if now is None else (now.started_ms, now.new_key, now.step)
+
+    @property
+    def active_key(self) -> bytes:
+        """The master key that a rotation in progress has activated, or b""."""
+        now = self.rotation
+        return now.new_key if now is not None and now.step != "prepare" else b""
+
+    def advanced(self, now_ms: int) -> "RotationRecord":
+        """Returns the record at the next step."""
+        assert self.rotation is not None
+        fresh = replace(self.rotation, ready=(), problems=())
+        match fresh.step:
+            case "prepare":
+                return replace(
+                    self,
+                    rotation=replace(fresh, step="activate"),
+                    retired_keys=(*self.retired_keys, fresh.old_key),
+                    key_rotated_ms=max(1, now_ms),
+                )
+            case "activate":
+                return replace(self, rotation=replace(fresh, step="rewrap"))
+            case "rewrap":
+                return replace(self, rotation=replace(fresh, step="confirm"))
+            case "confirm":
+                return replace(self, rotation=replace(fresh, step="drop", sealed_old_key=b""))
+            case "drop":
+                return replace(self, rotation=None)
+
+    def cancelled(self) -> "RotationRecord":
+        """Returns the record without its rotation, whose new secrets have not been used."""
+        assert self.rotation is not None
+        assert self.rotation.step == "prepare"
+        retired = (*self.retired_keys, self.rotation.new_key)
+        return replace(self, rotation=None, retired_keys=retired)
+
+
+ROTATION_DECODER = msgspec.msgpack.Decoder(RotationRecord)
+
+
+def rotation_document(table: Table) -> Document[RotationRecord]:
+    """Returns the register. It is written only at feature level 2."""
+    return Document(table, ROTATION_DOCUMENT, ROTATION_DECODER, RotationRecord())

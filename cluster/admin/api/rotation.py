@@ -1,0 +1,68 @@
+"""Messages about the rotation of the cluster's secrets."""
+
+from typing import Annotated, Literal, TypeAlias
+
+import msgspec
+
+from cluster.admin.api.base import AdminRequest, AdminResponse
+
+SecretName: TypeAlias = Literal["master-key"]
+RotationStep: TypeAlias = Literal["distribute", "backup", "activate", "rewrap", "confirm", "drop"]
+
+
+class AwaitedNode(AdminResponse, frozen=True):
+    """A member that has not done the current step of a rotation."""
+
+    node_name: str
+    is_up: bool
+    problem: str  # why it cannot, if it has said so
+
+
+class RotationStatus(AdminResponse, frozen=True):
+    """A rotation that has not ended. In the steps "backup" and "confirm", it waits for the operator."""
+
+    secrets: list[SecretName]
+    step: RotationStep
+    description: str  # of the step, for people
+    started_ms: int
+    waiting_for: list[AwaitedNode]
+
+
+class SecretInfo(AdminResponse, frozen=True):
+    """A secret of the cluster."""
+
+    secret: SecretName
+    fingerprint: str  # of the one that the answering node uses
+    rotated_ms: int | None
+
+
+class SecretsStatus(AdminResponse, frozen=True):
+    """The secrets of the cluster, and the rotation that is in progress."""
+
+    secrets: list[SecretInfo]
+    rotation: RotationStatus | None
+
+
+class GetSecretsStatus(AdminRequest[SecretsStatus], frozen=True):
+    """Shows when the cluster's secrets were rotated, and what a rotation waits for. It reveals no secret."""
+
+    route = "GET /cluster/secrets"
+
+
+class StartRotation(AdminRequest[SecretsStatus], frozen=True):
+    """Makes new secrets and hands them to all members, which use them once a backup holds them."""
+
+    route = "POST /cluster/rotation/start"
+    secrets: Annotated[frozenset[SecretName], msgspec.Meta(min_length=1)]
+
+
+class ConfirmRotation(AdminRequest[SecretsStatus], frozen=True):
+    """Lets a rotation drop the old master key, which ends the sessions and admin tokens that were issued with it."""
+
+    route = "POST /cluster/rotation/confirm"
+
+
+class CancelRotation(AdminRequest[SecretsStatus], frozen=True):
+    """Ends a rotation whose new secrets are not in use yet."""
+
+    route = "POST /cluster/rotation/cancel"

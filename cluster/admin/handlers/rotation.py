@@ -1,0 +1,66 @@
+"""Handles the operations that rotate the cluster's secrets."""
+
+from cluster.access.rotation import Rotation
+from cluster.admin.api import rotation as api
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.layout.names import name_of
+from cluster.node.core import Core
+from cluster.node.rotation import list_members
+from cluster.state.secrets import identify_key
+
+_DESCRIPTIONS = {
+    "distribute": "The members store the new secrets.",
+    "backup": "The new secrets are used once they have a backup: run `storectl cluster backup FILE` on any node.",
+    "activate": "The members begin to use the new secrets.",
+    "rewrap": "What the old master key has encrypted is being encrypted with the new one.",
+    "confirm": "The old master key is only kept for the sessions and admin tokens that were issued with it.",
+    "drop": "The members drop the old secrets.",
+}
+
+
+async def _get_status(context: AdminContext, _: object) -> api.SecretsStatus:
+    core, record = context.node.core, await context.node.rotation.read()
+    key = api.SecretInfo(
+        "master-key", identify_key(core.vault.key).hex(), record.key_rotated_ms or None
+    )
+    rotation = None if record.rotation is None else _describe(core, record.rotation)
+    return api.SecretsStatus([key], rotation)
+
+
+def _describe(core: Core, rotation: Rotation) -> api.RotationStatus:
+    problems = dict(rotation.problems)
+    awaited = [
+        api.AwaitedNode(name_of(core.layout, node), core.is_up(node), problems.get(node, ""))
+        for node in rotation.waits_for(list_members(core.layout))
+    ]
+    step = rotation.step
+    if step == "prepare":
+        shown: api.RotationStep = "distribute" if awaited or rotation.has_backup else "backup"
+    else:
+        shown = "drop" if step == "confirm" and rotation.is_confirmed else step
+    return api.RotationStatus(
+        ["master-key"], shown, _DESCRIPTIONS[shown], rotation.started_ms, awaited
+    )
+
+
+async def _start(context: AdminContext, request: api.StartRotation) -> api.SecretsStatus:
+    await context.node.rotation.start()
+    return await _get_status(context, request)
+
+
+async def _confirm(context: AdminContext, request: api.ConfirmRotation) -> api.SecretsStatus:
+    await context.node.rotation.confirm()
+    return await _get_status(context, request)
+
+
+async def _cancel(context: AdminContext, request: api.CancelRotation) -> api.SecretsStatus:
+    await context.node.rotation.cancel()
+    return await _get_status(context, request)
+
+
+ROTATION_OPERATIONS = (
+    AdminOperation(api.GetSecretsStatus, _get_status),
+    AdminOperation(api.StartRotation, _start),
+    AdminOperation(api.ConfirmRotation, _confirm),
+    AdminOperation(api.CancelRotation, _cancel),
+)

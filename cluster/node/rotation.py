@@ -1,0 +1,257 @@
+"""Starts a rotation of the cluster's secrets, and does this node's part in each of its steps (ADR 68).
+
+All progress is in the rotation register, and every step can be repeated. So any node may crash at any time, and the
+command that has started the rotation need not go on running.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.access.master_key import MasterKeyKeeper
+from cluster.access.rewrap import rewrap_records
+from cluster.access.rotation import Rotation, RotationRecord, rotation_document
+from cluster.base.errors import ClusterError, ConfigError, ExistsError, UnavailableError
+from cluster.base.ids import NodeId
+from cluster.base.meters import GaugeMeter
+from cluster.drives.remote import messages as rpc
+from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.layout.document import Layout
+from cluster.layout.levels import SECOND_LEVEL, require_level
+from cluster.node.core import Core
+from cluster.state.backup import is_backed_up
+from cluster.state.directory import StateDirectory
+
+_IDLE_SECONDS = 5.0  # between two reads of the register
+_BUSY_SECONDS = 0.5  # likewise, during a rotation
+_MAX_PROBLEM = 500  # characters
+_IN_PROGRESS = GaugeMeter(
+    "rotation_in_progress",
+    "1 while a rotation of the cluster's secrets has not ended.",
+    is_summed=False,
+)
+_ROTATED = GaugeMeter(
+    "secret_rotated_timestamp_seconds",
+    "When a secret of the cluster was last rotated, or 0 if it never was.",
+    "secret",
+    is_summed=False,
+)
+
+
+class RotationAdvanced(msgspec.Struct, frozen=True):
+    """Event: this node has done a step of a rotation. The step after the last is "done"."""
+
+    step: str
+
+
+class RotationStalled(msgspec.Struct, frozen=True):
+    """Event: this node cannot do a step of a rotation. It keeps trying."""
+
+    step: str
+    reason: str
+
+
+class SecretRotation:
+    """The rotations of the cluster, as one node takes part in them."""
+
+    def __init__(
+        self,
+        core: Core,
+        state: StateDirectory,
+        master_key: MasterKeyKeeper,
+        on_change: Callable[[], None],
+    ) -> None:
+        """`on_change` is called when the node's secrets may have changed."""
+        self._core, self._state, self._master_key = core, state, master_key
+        self._on_change = on_change
+        self._document = rotation_document(core.table)
+        self.record = RotationRecord()  # as last read
+        self._done: tuple[object, ...] | None = None  # the position whose step this node has done
+        self._problem = ""
+        self._working = trio.Lock()
+        self._woken = trio.Event()
+        core.server.share_secrets = self._share_secrets
+
+    # -- for operators
+
+    async def read(self) -> RotationRecord:
+        """Reads the register from a quorum. Raises UnavailableError."""
+        return await self._document.read()
+
+    async def start(self) -> None:
+        """Starts a rotation. Raises ConfigError, UnavailableError, or ExistsError if one is in progress."""
+        core = self._core
+        require_level(
+            core.layout.feature_level, SECOND_LEVEL, "a rotation of the cluster's secrets"
+        )
+        _refuse_second(await self.read())  # without waiting for a long step
+        async with self._working:
+            before = await self.read()
+            _refuse_second(before)
+            await core.directory.access_keys.check_master_key()
+            await self._master_key.follow(before)
+            try:
+                rotation, key = await self._master_key.begin(
+                    Rotation("prepare", core.runtime.wall_ms())
+                )
+            except OSError as error:
+                raise ConfigError(f"the new secrets cannot be stored: {error}") from error
+            await core.key_encryption_keys.prepare_for(key)
+
+            def begin(now: RotationRecord) -> RotationRecord:
+                if now != before:
+                    raise ExistsError("another rotation has just been started")
+                return replace(now, rotation=rotation)
+
+            await self._change(begin)
+
+    async def confirm(self) -> None:
+        """Allows the old secrets to be dropped. Raises ConfigError or UnavailableError."""
+        await self._change(
+            lambda now: replace(now, rotation=replace(_require(now), is_confirmed=True))
+        )
+
+    async def cancel(self) -> None:
+        """Ends a rotation whose new secrets are not in use yet. Raises ConfigError or UnavailableError."""
+
+        def cancel(now: RotationRecord) -> RotationRecord:
+            if _require(now).step != "prepare":
+                raise ConfigError(
+                    "the new secrets are in use already, so the rotation can only be finished: run "
+                    "`storectl cluster rotate`"
+                )
+            return now.cancelled()
+
+        await self._change(cancel)
+
+    async def _change(self, change: Callable[[RotationRecord], RotationRecord]) -> None:
+        self.record = await self._document.update(change)
+        self._woken.set()
+
+    # -- the steps
+
+    async def run(self, is_serving: Callable[[], bool]) -> None:
+        """Follows the register until cancelled, whenever the node has finished its start."""
+        while True:
+            self._woken = trio.Event()
+            if self._core.layout.feature_level >= SECOND_LEVEL and is_serving():
+                async with self._working:
+                    with suppress(UnavailableError):
+                        await self._take_turn()
+            _IN_PROGRESS.set(self.record.rotation is not None)
+            _ROTATED.set(self.record.key_rotated_ms / 1000, ("master-key",))
+            with trio.move_on_after(_BUSY_SECONDS if self.record.rotation else _IDLE_SECONDS):
+                await self._woken.wait()
+
+    async def _take_turn(self) -> None:
+        record = self.record = await self.read()
+        rotation, problem = record.rotation, ""
+        if record == RotationRecord():
+            return
+        try:
+            await self._do_step(record)
+            if rotation is not None and await self._advance(record, rotation):
+                return
+        except (ClusterError, OSError) as error:
+            problem = str(error)[:_MAX_PROBLEM]
+        if problem and problem != self._problem:
+            self._core.runtime.emit(RotationStalled(rotation.step if rotation else "done", problem))
+        self._problem = problem
+        if rotation is not None:
+            await self._report(record, rotation, problem)
+
+    async def _do_step(self, record: RotationRecord) -> None:
+        position = (*record.position, len(record.retired_keys))
+        if position == self._done:
+            return
+        await self._master_key.follow(record)
+        self._on_change()
+        if None in await self._core.gateways.sync():
+            raise UnavailableError("a gateway of this node does not answer")
+        if record.rotation is not None or self._done is not None:
+            step = record.rotation.step if record.rotation else "done"
+            self._core.runtime.emit(RotationAdvanced(step))
+        self._done = position
+
+    async def _report(self, record: RotationRecord, rotation: Rotation, problem: str) -> None:
+        has_backup = rotation.has_backup or await self._core.runtime.offload(
+            partial(is_backed_up, self._state, rotation.new_key)
+        )
+
+        def report(now: RotationRecord) -> RotationRecord:
+            if now.rotation is None or now.position != record.position:
+                return now
+            reported = now.rotation.with_report(self._core.me, problem, has_backup=has_backup)
+            return replace(now, rotation=reported)
+
+        if report(record) != record:
+            await self._change(report)
+
+    async def _advance(self, record: RotationRecord, rotation: Rotation) -> bool:
+        """Ends the step if that is due and falls to this node, and returns whether it has tried to."""
+        core = self._core
+        others = set(list_members(core.layout)) - {core.me}
+        if not rotation.may_advance(others) or any(n < core.me and core.is_up(n) for n in others):
+            return False
+        if rotation.step in {"rewrap", "confirm"}:
+            # The second time, it finds what was being written during the first.
+            await core.key_encryption_keys.rewrap()
+            await rewrap_records(core.directory)
+            await self._master_key.remove_escrow()
+        # A node that joins after this read of the layout reads this step or a later one before it serves.
+        others = set(list_members(await core.agreement.refresh(core.table))) - {core.me}
+
+        def advance(now: RotationRecord) -> RotationRecord:
+            is_due = now.rotation is not None and now.rotation.may_advance(others)
+            is_same = now.position == record.position
+            return now.advanced(core.runtime.wall_ms()) if is_due and is_same else now
+
+        await self._change(advance)
+        return True
+
+    async def _share_secrets(self) -> rpc.Secrets:
+        vault = self._core.vault
+        held = vault.keys.all if vault.is_open else ()
+        # The node that has started a rotation has stored the new key before it holds it.
+        stored = await self._core.runtime.offload(self._state.list_keys)
+        return rpc.Secrets(tuple(dict.fromkeys((*held, *stored))))
+
+
+def list_members(layout: Layout) -> list[NodeId]:
+    """Returns the nodes that have to do each step."""
+    return [entry.node for entry in layout.nodes if entry.node not in layout.excluded]
+
+
+async def fetch_master_keys(core: Core) -> Sequence[bytes]:
+    """Returns the master keys of all peers that answer."""
+    return [key for secrets in await _fetch_secrets(core) for key in secrets.master_keys]
+
+
+async def _fetch_secrets(core: Core) -> list[rpc.Secrets]:
+    found = []
+
+    async def ask(peer: RemoteNode) -> None:
+        with suppress(*CALL_ERRORS):
+            if isinstance(reply := await peer.ask(rpc.FetchSecrets()), rpc.Secrets):
+                found.append(reply)
+
+    async with trio.open_nursery() as nursery:
+        for peer in core.peers.known():
+            if peer.is_up:
+                nursery.start_soon(ask, peer)
+    return found
+
+
+def _require(record: RotationRecord) -> Rotation:
+    if record.rotation is None:
+        raise ConfigError("no rotation is in progress")
+    return record.rotation
+
+
+def _refuse_second(record: RotationRecord) -> None:
+    if record.rotation is not None:
+        raise ExistsError("a rotation is in progress: `storectl cluster rotate` continues it")
