@@ -72,8 +72,11 @@ _ACCEPTED_EVERYWHERE = _amz(
 # These restrict a change, so ignoring one would change too much (RFC 9110, 13.1 and 14.5).
 _RESTRICTING_HEADERS = ETAG_CONDITIONS | {"content-range", "if-unmodified-since"}
 _RESTRICTING_PARAMETERS = frozenset({"delimiter", "partNumber", "prefix", "versionId"})
-# As parameters, these take effect only in a presigned URL.
-_ONLY_AS_HEADERS = _amz("expected-bucket-owner", "metadata-directive", "tagging-directive")
+# These need no header, because they ask for nothing, or are read from the query.
+_PLAIN_PARAMETERS = _amz("api-version", "cf-id", "request-payer", "security-token", "user-agent")
+_SIGNING_PARAMETERS = _amz(
+    "algorithm", "content-sha256", "credential", "date", "expires", "signature", "signedheaders"
+)
 # With these values, a header asks for the default behaviour.
 _DEFAULT_VALUES = frozenset({b"", b"false"})
 _DEFAULT_HEADERS = frozenset({(b"x-amz-bucket-namespace", b"global")})
@@ -111,7 +114,7 @@ def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
 
     Raises:
         S3Error: NotImplemented for a header or an extension; as in S3, InvalidRequest for a checksum, and
-            InvalidArgument for a parameter of another operation.
+            InvalidArgument for a parameter of another operation, or one that stands for a header.
     """
     is_change = head.method not in {"GET", "HEAD"}
     if not head.headers.are_plain:
@@ -127,12 +130,16 @@ def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
         if is_change and _claims_replica(head):
             message = f"The header {_REPLICATION_STATUS} cannot mark a change as replicated."
             raise S3Error("NotImplemented", message, Header=_REPLICATION_STATUS)
+    is_presigned = any(name in {"Signature", "X-Amz-Signature"} for name, _ in head.parameters)
     for name, text in head.parameters:
         if name in accepted and not name.startswith("x-"):
             continue
         if name in _EXTENSION_PARAMETERS or is_extension(name.lower()):
             raise S3Error("NotImplemented", f"The query parameter {name} is not supported.")
-        if is_change and (name in _RESTRICTING_PARAMETERS or _is_unused_header(name.lower(), head)):
+        if _is_unused_header(name.lower(), text, head, is_presigned=is_presigned):
+            message = f"Send {name} as a header. Only a presigned URL can carry it in the query."
+            raise invalid_argument(name, text, message)
+        if is_change and name in _RESTRICTING_PARAMETERS:
             raise invalid_argument(
                 name, text, f"This operation does not accept the query parameter {name}."
             )
@@ -159,12 +166,16 @@ def _is_default(name: bytes, value: bytes) -> bool:
     return value.lower() in _DEFAULT_VALUES or (name, value) in _DEFAULT_HEADERS
 
 
-def _is_unused_header(name: str, head: RequestHead) -> bool:
+def _is_unused_header(name: str, value: str, head: RequestHead, *, is_presigned: bool) -> bool:
     """Returns whether a parameter stands for a header but was not converted to one, as it is in presigned URLs."""
-    is_harmless = name in _ACCEPTED_EVERYWHERE and name not in _ONLY_AS_HEADERS
-    if not name.startswith("x-amz-") or is_harmless or name in BODY_CHECKSUMS:
+    if not name.startswith("x-amz-") or name in _PLAIN_PARAMETERS:
         return False
-    return name.encode("utf-8", "surrogateescape") not in head.headers
+    if name in _SIGNING_PARAMETERS:
+        return b"authorization" in head.headers
+    header = head.headers.get(name.encode("utf-8", "surrogateescape"))
+    if is_presigned:
+        return header is None and name not in BODY_CHECKSUMS  # see s3.signatures.presigned
+    return header != value
 
 
 def advice_for_path(head: RequestHead) -> str:

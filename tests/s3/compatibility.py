@@ -78,15 +78,16 @@ model.
 | an element or a header of a missing feature: MFA, event holds, grants on access logs, appending, directory buckets | 501 NotImplemented |
 | in a request that changes something, any `x-amz-*` header, precondition or `Content-Range` that the operation does not evaluate | 501 NotImplemented |
 | in such a request, `versionId`, `partNumber`, `prefix` or `delimiter` where it does not apply | 400 InvalidArgument |
+| an `x-amz-*` query parameter outside a presigned URL, unless a header has the same value | 400 InvalidArgument |
 | an extension of MinIO, Ceph, Google Cloud Storage or another server, such as `x-minio-force-delete` on an object | 501 NotImplemented |
 | metadata, tags, a storage class or an encryption algorithm on a part or a completion that differ from those of the upload | 400 InvalidArgument |
 
 Some members are accepted because they cannot change anything here: `x-amz-request-payer`,
 `x-amz-object-annotation-directive`, and a header whose value is empty or `false`.
 A bucket key is stored and reported. As in S3, a copy ignores the metadata
-and the tags of the request unless their directive is `REPLACE`. Unknown headers of GET and HEAD, and unknown query
-parameters, are ignored. So are response headers that a client sends back, and the `x-amz-copy-source-*` headers that
-the AWS Common Runtime repeats with the other requests of a multipart copy.
+and the tags of the request unless their directive is `REPLACE`. Unknown headers of GET and HEAD, and other unknown
+query parameters, are ignored. So are response headers that a client sends back, and the `x-amz-copy-source-*` headers
+that the AWS Common Runtime repeats with the other requests of a multipart copy.
 
 ## Extensions of MinIO
 

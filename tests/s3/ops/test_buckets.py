@@ -44,6 +44,32 @@ async def test_another_owner(client: Client) -> None:
     assert (await client.refused("DELETE", "/theirs", headers=headers)).code == "AccessDenied"
 
 
+@pytest.mark.parametrize(
+    ("method", "path", "name", "value"),
+    [
+        ("GET", "/bkt", "x-amz-expected-bucket-owner", "somebody"),
+        ("HEAD", "/bkt/k", "X-Amz-Expected-Bucket-Owner", "somebody"),
+        ("GET", "/bkt/k", "x-amz-checksum-mode", "ENABLED"),
+        ("GET", "/bkt/k", "x-amz-of-the-future", "1"),
+        ("GET", "/bkt/k", "X-Amz-Expires", "1"),
+        ("PUT", "/bkt/k", "x-amz-checksum-crc32", "AAAAAA"),
+        ("DELETE", "/bkt/k", "x-amz-bypass-governance-retention", "true"),
+    ],
+)
+async def test_a_header_in_the_query_is_refused_outside_a_presigned_url(
+    client: Client, method: str, path: str, name: str, value: str
+) -> None:
+    signed = {"authorization": "AWS4-HMAC-SHA256"}
+    for headers in signed, signed | {name.lower(): "another value"}:
+        error = await client.refused(method, path, f"{name}={value}", headers=headers)
+        assert (error.code, "as a header" in error.message) == ("InvalidArgument", True)
+
+
+async def test_the_query_may_repeat_a_header(client: Client) -> None:
+    headers, query = {"x-amz-expected-bucket-owner": "root"}, "x-amz-expected-bucket-owner=root"
+    assert (await client("HEAD", "/bkt", query, headers=headers)).status == 200
+
+
 async def test_buckets_are_listed_by_page(client: Client) -> None:
     for name in ("aaa", "ab1", "ab2", "zzz"):
         await client("PUT", f"/{name}")
