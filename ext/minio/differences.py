@@ -39,6 +39,7 @@ _ONLY_HERE = (
     "s3:GetBucketWebsite", "s3:PutBucketWebsite", "s3:DeleteBucketWebsite", "s3:GetBucketLogging",
     "s3:PutBucketLogging", "s3:ReplicateObject", "s3:ReplicateDelete", "s3:ReplicateTags",
 )  # fmt: skip
+_OBJECT_ACLS = {"s3:GetBucketPolicy": "s3:GetObjectAcl", "s3:PutBucketPolicy": "s3:PutObjectAcl"}
 _DELETES_VERSIONS = (
     "This policy can allow more here: s3:DeleteObjectVersion is enough to delete a version, while MinIO also required "
     "s3:DeleteObject."
@@ -70,6 +71,16 @@ def describe_differences(there: Covers, here: Covers, *, is_allow: bool) -> Iter
             "This policy can allow more here: it covers actions that MinIO lacks, or uses for other requests. Deny "
             f"those that its users should not have: {', '.join(added)}."
         )
+
+
+def describe_scope(there: Covers, here: Covers) -> Iterator[str]:
+    """Yields the differences of a statement whose resources are not whole buckets."""
+    for checked, needed in _OBJECT_ACLS.items():
+        if there(checked) and here(needed):
+            yield (
+                f"This policy can allow less here: {needed} is checked for the object, while MinIO checked {checked} "
+                "for its bucket."
+            )
 
 
 def describe_pattern(buckets: str, *, permits: bool) -> str:

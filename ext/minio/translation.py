@@ -16,7 +16,7 @@ from typing import Any
 import attrs
 import msgspec
 
-from ext.minio.differences import describe_differences, describe_pattern
+from ext.minio.differences import describe_differences, describe_pattern, describe_scope
 from s3.policies.conditions import PolicyError
 from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy
 
@@ -148,6 +148,8 @@ def _differences(statement: MinioStatement, parts: list[_Json]) -> Iterator[str]
 
     is_allow = statement.effect == "Allow"
     yield from describe_differences(there, here, is_allow=is_allow)
+    if statement.not_resource or not _are_whole_buckets(as_sorted_list(statement.resource)):
+        yield from describe_scope(there, here)
     if any(
         not action.startswith(ADMIN_SERVICE) for one in parts for action in one.get("Action", "*")
     ):
@@ -197,6 +199,15 @@ def _buckets_of(resources: list[str] | str | None) -> set[str]:
     return {
         one.rpartition("/")[0] for one in as_sorted_list(resources) if _ALL_OBJECTS.fullmatch(one)
     }
+
+
+def _are_whole_buckets(resources: list[str]) -> bool:
+    """Returns whether resources cover all objects of the buckets that they are about."""
+    buckets = _buckets_of(resources)
+    return all(
+        one in buckets or _ALL_OBJECTS.fullmatch(one) or (one.endswith("*") and "/" not in one)
+        for one in resources
+    )
 
 
 def _is_loose(buckets: str) -> bool:

@@ -3,8 +3,10 @@
 import io
 import json
 import random
+import re
 import zipfile
 from contextlib import closing
+from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 import pytest
@@ -16,6 +18,7 @@ from tests.migrate.stores import connect, migration, run_to_end
 
 pytestmark = pytest.mark.interop
 POLICIES, GROUPS, SERVICE_ACCOUNTS = 30, 5, 5
+ARN = "arn:aws:s3:::"
 ACTIONS = (
     "s3:*", "s3:*", "s3:Get*", "s3:Put*", "s3:Delete*", "s3:List*", "s3:GetObject*", "s3:*Tagging", "s3:GetObject",
     "s3:GetObjectVersion", "s3:GetObjectAttributes", "s3:PutObject", "s3:DeleteObject", "s3:DeleteObjectVersion",
@@ -58,6 +61,12 @@ OF_BUCKET = (
     Request("PUT", "publicAccessBlock", "s3:PutBucketPublicAccessBlock", body=BLOCK),
     Request("DELETE", "ownershipControls", "s3:PutBucketOwnershipControls"),
 )  # fmt: skip
+# What MinIO checks for the requests, other than listings, that a pattern such as *ta/* allows only there.
+BUCKET_ACTIONS = {
+    ("GET", "policy"): "s3:GetBucketPolicy", ("DELETE", "policy"): "s3:DeleteBucketPolicy",
+    ("GET", "acl"): "s3:GetBucketPolicy", ("PUT", "acl"): "s3:PutBucketPolicy",
+    ("GET", "versioning"): "s3:GetBucketVersioning", ("PUT", "tagging"): "s3:PutBucketTagging",
+}  # fmt: skip
 OF_OBJECT = (
     Request("GET"), Request("GET", "V"), Request("GET", "tagging"),
     Request("GET", "attributes", header=("x-amz-object-attributes", "ETag")),
@@ -81,7 +90,7 @@ def random_policy(rng):
             "Effect": effect,
             "Action": rng.sample(ACTIONS, rng.randint(1, 3)),
             rng.choice(["Resource"] * 7 + ["NotResource"]): [
-                f"arn:aws:s3:::{one}" for one in rng.choice(RESOURCES)
+                ARN + one for one in rng.choice(RESOURCES)
             ],
         } | ({"Condition": rng.choice(CONDITIONS)} if rng.random() < 0.3 else {})
 
@@ -155,13 +164,20 @@ def allowed_to(server, root, access_key):
     return allowed
 
 
-def is_explained(key, request, findings, *, is_gained):
-    if not is_gained and any(one["is_loss"] for one in findings):
+def is_explained(key, request, findings, policies, *, is_gained):
+    """A finding must name the request and the direction of the change, or the pattern through which MinIO allowed it."""
+    direction = "allow more" if is_gained else "allow less"
+    findings = [one for one in findings if direction in one["reason"]]
+    if request.named and any(re.search(rf"{request.named}\b", f["reason"]) for f in findings):
         return True
-    reasons = [one["reason"] for one in findings if "allow more" in one["reason"] or not is_gained]
-    if not is_gained and not key and any("the buckets themselves" in one for one in reasons):
-        return True
-    return bool(request.named) and any(request.named in reason for reason in reasons)
+    action = None if key or is_gained else BUCKET_ACTIONS.get(request[:2])
+    return action is not None and any(
+        f"{resource.removeprefix(ARN)} also covered requests for the buckets" in finding["reason"]
+        and any(fnmatchcase(action, pattern) for pattern in statement["Action"])
+        for finding in findings
+        for statement in policies.get(finding["subject"].split()[1], {}).get("Statement", ())
+        for resource in statement.get("Resource") or statement["NotResource"]
+    )
 
 
 @pytest.mark.parametrize("seed", [1, 2])
@@ -184,6 +200,7 @@ def test_the_report_names_every_difference_in_what_a_user_may_do(tmp_path, seed)
         run_to_end(migration(minio, node, *export, "--report", report))
         findings = [json.loads(line) for line in report.read_text().splitlines()]
         assert {"acl of every bucket", "policy of every bucket"} < {f["subject"] for f in findings}
+        assert not [one for one in findings if one["is_loss"]]
         kept = set()
         for key, names in subjects.items():
             own = [one for one in findings if one["subject"] in names]
@@ -192,7 +209,7 @@ def test_the_report_names_every_difference_in_what_a_user_may_do(tmp_path, seed)
             if wrong := [
                 ("gained" if one in after else "lost", one[0], *one[1][:2], one[1].header)
                 for one in before ^ after
-                if not is_explained(*one, own, is_gained=one in after)
+                if not is_explained(*one, own, policies, is_gained=one in after)
             ]:
                 held = [policies.get(name.split()[1]) for name in names]
                 unexplained.append(f"{key}: {wrong}\n{list(filter(None, held))}")
