@@ -57,6 +57,11 @@ class ChangeFeed(SubscriberQueues):
         self._owners: dict[str, QueueOwner] = {}
         self._limiters: dict[int, tuple[QueueLimiter, trio.CancelScope]] = {}  # of the led sets
 
+    @property
+    def max_queue_bytes(self) -> int:
+        """See FeedSettings."""
+        return self._settings.max_queue_bytes
+
     async def serve(self, prefix: str, deliver: Deliver) -> None:
         """Delivers the changes of the subscribers whose names start with `prefix`, until cancelled.
 

@@ -69,7 +69,9 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
     await _check_remote(context, bucket, new)
 
     def store(settings: BucketSettings) -> BucketSettings:
-        return REPLICATION.set_to(carry_over(REPLICATION.within(settings), new))(settings)
+        old = REPLICATION.within(settings)
+        former = find_former_rules(old, new) if context.has_level(SECOND_LEVEL) else ()
+        return REPLICATION.set_to(replace(carry_over(old, new), former=former))(settings)
 
     objects = context.objects
     bucket = await objects.change_bucket(
@@ -122,6 +124,23 @@ def carry_over(old: Replication | None, new: Replication) -> Replication:
             kept |= {one.rule_id: was.since for was, one in zip(before, after, strict=True)}
     rules = tuple(replace(rule, since=kept.get(rule.rule_id)) for rule in new.rules)
     return replace(new, rules=rules)
+
+
+def find_former_rules(old: Replication | None, new: Replication) -> tuple[ReplicationRule, ...]:
+    """Returns the rules that precede those of `new`, so that the versions that wait under them keep their status.
+
+    What a scan for existing objects has not sent is not inherited, because that scan ends with its rules.
+    """
+    if old is None or old.remote != new.remote:
+        return ()
+    found: list[ReplicationRule] = []
+    for destination in new.destinations:
+        before, after = _in_force(old, destination), _in_force(new, destination)
+        if list(map(_selection, before)) == list(map(_selection, after)):
+            found += (rule for rule in old.former if rule.bucket == destination)
+        else:
+            found += (replace(rule, existing=None) for rule in before)
+    return tuple(found)
 
 
 def _in_force(replication: Replication, destination: str) -> Sequence[ReplicationRule]:

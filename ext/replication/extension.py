@@ -21,7 +21,7 @@ from ext.api import Extension
 from ext.metrics.collector import collector_of
 from ext.replication.configuration import replication_operations
 from ext.replication.overflow import replication_queue_owners
-from ext.replication.queues import ReplicationScan, enqueue_scan
+from ext.replication.queues import ReplicationScan, request_scan
 from ext.site import SiteOfProcess
 from s3.buckets.replication import QUEUE_PREFIX
 
@@ -56,7 +56,7 @@ class _Process:
         # The bucket's drives have just raised this clock above every write that the rules have missed.
         since = core.clock.tick().hlc
         for queue in scan_queues:
-            await enqueue_scan(core, bucket, queue, ReplicationScan())
+            await request_scan(core, bucket, queue, ReplicationScan())
         return since
 
     async def run(self, node: Node, emit: Emit) -> None:

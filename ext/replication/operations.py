@@ -16,8 +16,8 @@ from cluster.objects.model import VersionPosition
 from ext.replication.keys import ReplicationRoute
 from ext.replication.queues import (
     ReplicationScan,
-    enqueue_scan,
     lag_seconds,
+    request_scan,
 )
 from ext.replication.replicator import Replicator
 from ext.replication.verification import verify_key
@@ -112,7 +112,7 @@ async def _resync(
     context.node.core.outbound.require("replication")
     scan = ReplicationScan(is_resync=True, with_replicas=request.replicas)
     for route in routes:
-        await enqueue_scan(context.node.core, route.bucket, scan_queue(route.queue), scan)
+        await request_scan(context.node.core, route.bucket, scan_queue(route.queue), scan)
     return [route.label for route in routes]
 
 

@@ -1,6 +1,6 @@
 """Replaces the writes that overflow a destination's queue by a scan that finds their versions again (ADR 61)."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -10,14 +10,14 @@ from cluster.feed.limit import QueueOwner
 from cluster.feed.model import ObjectChange
 from cluster.node.coordinator import Coordinator
 from cluster.objects.model import Bucket
-from ext.replication.queues import SCAN, ReplicationScan, decode_scan, enqueue_scan
+from ext.replication.queues import ReplicationScan, request_scan
 from s3.buckets.replication import QUEUE_PREFIX, REPLICATION, SCAN_SUFFIX, scan_queue, write_queue
 
 _ADVICE = "storectl replication status"
 
 
 def replication_queue_owners(core: Coordinator) -> dict[str, QueueOwner]:
-    """Returns the owners of both kinds of queue. One of scans has no limit, because a scan waits for its keys."""
+    """Returns the owners of both kinds of queue. One of scans never overflows, because a scan waits for its keys."""
 
     async def describe(queues: Sequence[str]) -> dict[str, str]:
         names = dict[str, str]()
@@ -59,23 +59,4 @@ async def _replace_by_scan(core: Coordinator, queue: str, changes: Sequence[Obje
         bucket = await core.store.get_bucket(changes[0].bucket)
         if queue in _destinations_of(bucket):
             since_ms = min(Ballot.unpack(change.sequencer).hlc for change in changes)
-            await _request_scan(core, bucket, scan_queue(queue), since_ms)
-
-
-async def _request_scan(core: Coordinator, bucket: Bucket, queue: str, since_ms: int) -> None:
-    """Enqueues a scan that takes the place of those which have not begun, so that a long outage leaves only one."""
-    is_enqueued = False
-
-    async def merge(_: str, entries: Sequence[ObjectChange]) -> Collection[ObjectChange]:
-        nonlocal since_ms, is_enqueued
-        scans = {one: decode_scan(one.details) for one in entries if one.cause == SCAN}
-        merged = {one: scan for one, scan in scans.items() if scan.since_ms and not scan.start}
-        if merged:
-            since_ms = min(since_ms, *(scan.since_ms for scan in merged.values()))
-            await enqueue_scan(core, bucket, queue, ReplicationScan(since_ms=since_ms))
-            is_enqueued = True
-        return [one for one in entries if one not in merged]
-
-    await core.feed.drain(queue, merge)
-    if not is_enqueued:
-        await enqueue_scan(core, bucket, queue, ReplicationScan(since_ms=since_ms))
+            await request_scan(core, bucket, scan_queue(queue), ReplicationScan(since_ms=since_ms))

@@ -5,10 +5,11 @@ new ones. A scan is itself an entry of that queue, which lists one page and is t
 It therefore survives crashes, and never runs far ahead of the transfers.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from os.path import commonprefix
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.feed.model import FeedBacklog, ObjectChange
 from cluster.node.coordinator import Coordinator
@@ -65,6 +66,34 @@ def subscribe_to_writes(bucket: Bucket, replication: Replication) -> Resubscribe
             Subscription(name, kinds=(ChangeKind.UPDATED,), causes=causes, prefix=prefix),
         ]
     return Resubscribe(QUEUE_PREFIX, tuple(found))
+
+
+async def request_scan(
+    core: Coordinator, bucket: Bucket, queue: str, scan: ReplicationScan
+) -> None:
+    """Enqueues a scan in the place of those of its kind that have not begun. Raises ClusterError.
+
+    So an outage leaves only one of each kind, however often it is requested.
+    """
+    is_enqueued = False
+
+    async def merge(_: str, entries: Sequence[ObjectChange]) -> Collection[ObjectChange]:
+        nonlocal scan, is_enqueued
+        scans = {one: decode_scan(one.details) for one in entries if one.cause == SCAN}
+        merged = {one: other for one, other in scans.items() if _kind(other) == _kind(scan)}
+        if merged:
+            scan = replace(scan, since_ms=min(one.since_ms for one in (scan, *merged.values())))
+            await enqueue_scan(core, bucket, queue, scan)
+            is_enqueued = True
+        return [one for one in entries if one not in merged]
+
+    await core.feed.drain(queue, merge)
+    if not is_enqueued:
+        await enqueue_scan(core, bucket, queue, scan)
+
+
+def _kind(scan: ReplicationScan) -> ReplicationScan:
+    return replace(scan, since_ms=min(scan.since_ms, 1))
 
 
 async def enqueue_scan(

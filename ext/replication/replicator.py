@@ -27,6 +27,7 @@ from ext.replication.queues import (
     decode_scan,
     enqueue_scan,
     lag_seconds,
+    request_scan,
 )
 from ext.replication.reports import REPLICATION_BACKLOG, REPLICATION_LAG, KeyNotReplicated
 from s3.buckets.replication import QUEUE_PREFIX, REPLICATION, SCAN_SUFFIX, scan_queue
@@ -36,6 +37,8 @@ from s3.request import Context
 
 _KEYS_AT_ONCE = 16  # for each queue and set
 _SCAN_PAGE = 1000  # versions
+# A scan pauses while its queue has one entry for each KiB that the feed's queues may take, within these bounds.
+_LEAST_WAITING, _MOST_WAITING = 32, 10_000
 
 
 class Replicator:
@@ -46,6 +49,9 @@ class Replicator:
         self.links = DestinationLinks(node.core, lambda: node.core.feed.led_share, emit)
         self.attempts: Attempts[tuple[str, bytes]] = Attempts(background)  # by queue and key
         self._postponed: set[str] = set()  # the queues for which `_postpone` has added a scan
+        self._max_waiting = min(
+            max(self._core.feed.max_queue_bytes >> 10, _LEAST_WAITING), _MOST_WAITING
+        )
 
     def routes_of(self, bucket: Bucket) -> list[ReplicationRoute]:
         """Returns a route for each destination of a bucket."""
@@ -81,6 +87,8 @@ class Replicator:
                 await self.links.open(route)  # the attempt may have found it unavailable
 
         await run_for_each(list(by_key), replicate, _KEYS_AT_ONCE)
+        if scans and await self._is_full(subscriber, leaving=len(changes) - len(undone)):
+            return [change for change in changes if change.sequencer in undone or not change.key]
         for scan in {decode_scan(change.details) for change in scans if change.cause == SCAN}:
             await self._continue_scan(route, subscriber, scan)
         return [change for change in changes if change.sequencer in undone]
@@ -93,7 +101,7 @@ class Replicator:
         if subscriber != route.queue or "replication" not in self._core.layout.turned_off:
             raise SubscriberUnavailableError(reason)
         if route.queue not in self._postponed:
-            await enqueue_scan(self._core, route.bucket, scan_queue(route.queue), ReplicationScan())
+            await request_scan(self._core, route.bucket, scan_queue(route.queue), ReplicationScan())
             self._postponed.add(route.queue)
 
     async def _find_route(self, subscriber: str, change: ObjectChange) -> ReplicationRoute | None:
@@ -139,6 +147,14 @@ class Replicator:
             self._emit(KeyNotReplicated(**names, reason=reason))
         return AttemptOutcome(sequencers, reason)
 
+    async def _is_full(self, queue: str, *, leaving: int) -> bool:
+        """Returns whether a queue of scans has no room for another page, once `leaving` entries are removed."""
+        try:
+            backlog = await self._core.feed.backlog(queue)
+        except ClusterError as error:
+            raise SubscriberUnavailableError(str(error)) from error
+        return backlog.of(queue).changes - leaving >= self._max_waiting
+
     async def _continue_scan(
         self, route: ReplicationRoute, queue: str, scan: ReplicationScan
     ) -> None:
@@ -150,7 +166,7 @@ class Replicator:
                 prefix=common_prefix(route.replication, route.destination),
                 delimiter=b"",
                 start=VersionPosition(scan.start),
-                limit=_SCAN_PAGE,
+                limit=min(_SCAN_PAGE, self._max_waiting),
             )
             keys: dict[bytes, None] = {}
             for entry in page.entries:

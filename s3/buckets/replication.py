@@ -68,10 +68,13 @@ class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     Attributes:
         remote: The name of the server that has all destination buckets.
         rules: In the order in which they were written.
+        former: For each destination, the rules that were in force before the present ones. It is set only from feature
+            level 2.
     """
 
     remote: str
     rules: tuple[ReplicationRule, ...]
+    former: tuple[ReplicationRule, ...] = ()
 
     @property
     def destinations(self) -> list[str]:
@@ -104,6 +107,16 @@ class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
             return None
         return None if meta.encryption.algorithm == KMS and rule.kms_objects is False else rule
 
+    def is_owed(self, rule: ReplicationRule, key: str, version: Version, meta: ObjectMeta) -> bool:
+        """Returns whether the result of `rule_for` covers a version, or has inherited it from the former rules."""
+        if rule.covers(version):
+            return True
+        if not self.former or (rule.since is not None and meta.changed.tags_ms > rule.since):
+            return False  # the tags that the former rules have seen are not known
+        before = Replication(remote=self.remote, rules=self.former)
+        former = before.rule_for(rule.bucket, key, version, meta)
+        return former is not None and former.covers(version)
+
 
 REPLICATION = ExtensionSetting("replication", Replication)
 
@@ -134,7 +147,7 @@ def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
     for destination in replication.destinations:
         rule = replication.rule_for(destination, key.decode(), version, meta)
         state = replica_state(meta, replication.destination_id(destination))
-        if rule is None or (state is None and not rule.covers(version)):
+        if rule is None or not (state or replication.is_owed(rule, key.decode(), version, meta)):
             continue
         if meta.encryption.algorithm == CUSTOMER or (state is not None and state.has_failed):
             return FAILED
@@ -157,8 +170,8 @@ async def may_wait_from_earlier_rules(
 ) -> bool:
     """Returns whether a version that is older than its rule may still be in a queue, from which it will be sent.
 
-    Such a version has no status, and the earlier rules are not kept. It therefore counts as waiting for as long as its
-    destination's queues hold any entry from before the rule. Raises the errors of `backlog`.
+    Such a version may have no status, because only the last former rules are kept. It therefore counts as waiting for as
+    long as its destination's queues hold any entry from before the rule. Raises the errors of `backlog`.
     """
     replication = REPLICATION.of(bucket) if bucket.attributes else None
     if replication is None or version.is_replica:

@@ -6,6 +6,7 @@ import json
 import pytest
 
 from cli.client import send_request
+from cluster.admin.api.replication import ResyncReplication
 from ext.notifications import api
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.metrics.scraping import ADMIN_LISTENER, QUEUE_LIMIT_FAMILIES, Scraper, rises
@@ -130,3 +131,25 @@ def test_replication_catches_up_on_all_that_overflowed_although_its_rules_have_c
         assert s3.get_object_tagging(Bucket="other", Key="logs/a/replica")["TagSet"]
         assert differences(node, "source") == []
         assert not any(one["dropped"] for one in node.status()["queues"]["backlogs"])
+
+
+def test_a_scan_pauses_while_its_keys_are_refused_and_repeated_scans_are_merged(node):
+    most = LIMIT >> 10
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject"}
+    policy = {"Statement": [denial | {"Resource": "arn:aws:s3:::closed/*"}]}
+    with contextlib.closing(connect(node)) as s3:
+        for bucket in "scanned", "closed":
+            create_versioned(bucket, s3)
+        s3.put_bucket_policy(Bucket="closed", Policy=json.dumps(policy))
+        add_remote(node, "self", node.endpoint, node)
+        for number in range(2 * most + 5):
+            s3.put_object(Bucket="scanned", Key=f"{number:03}", Body=b"")
+        set_rules(s3, "scanned", "self", rule("closed", ExistingObjectReplication=ON))
+        last = {"Bucket": "scanned", "Key": f"{most - 1:03}"}
+        block_until(lambda: s3.head_object(**last)["ReplicationStatus"] == "FAILED")
+        for _ in range(5):
+            send_request(node.state, ResyncReplication("scanned"))
+        block_until(lambda: status(node, "scanned")[0].scan_backlog == most + 2)
+        s3.delete_bucket_policy(Bucket="closed")
+        catch_up(node, "scanned")
+        assert differences(node, "scanned") == []

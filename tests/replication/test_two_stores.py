@@ -283,6 +283,11 @@ def test_what_waits_when_the_filter_changes_arrives_if_it_still_matches(pair):
     pair.here.put_object_tagging(Bucket=name, Key="in/tagged", Tagging=tagging(k="v"))
     pair.set_rules(rule(name, Filter={"Prefix": "in/"}))
     pair.here.put_object_tagging(Bucket=name, Key="in/tagged too late", Tagging=tagging(k="v"))
+    expected = {"in/waits": "PENDING", "in/tagged": "PENDING", "in/created": "COMPLETED"}
+    expected |= {"in/tagged too late": None, "out waits": None}
+    for _ in range(2):
+        assert {key: pair.status_of(key) for key in expected} == expected
+        pair.set_rules(rule(name, Filter={"Prefix": "in/"}))
     pair.link.is_cut = False
     catch_up(pair.east, name)
     assert set(contents(pair.there, name)) == {"in/created", "out", "in/waits", "in/tagged"}
