@@ -170,8 +170,8 @@ async def may_wait_from_earlier_rules(
 ) -> bool:
     """Returns whether a version that is older than its rule may still be in a queue, from which it will be sent.
 
-    Such a version may have no status, because only the last former rules are kept. It therefore counts as waiting for as
-    long as its destination's queues hold any entry from before the rule. Raises the errors of `backlog`.
+    Such a version may have no status, because only the last former rules are kept. It therefore counts as waiting for
+    as long as its destination's queues hold any entry from before the rule. Raises the errors of `backlog`.
     """
     replication = REPLICATION.of(bucket) if bucket.attributes else None
     if replication is None or version.is_replica:

@@ -165,7 +165,7 @@ def allowed_to(server, root, access_key):
 
 
 def is_explained(key, request, findings, policies, *, is_gained):
-    """A finding must name the request and the direction of the change, or the pattern through which MinIO allowed it."""
+    """A finding must name the request and the direction of the change, or the pattern that allowed it on MinIO."""
     direction = "allow more" if is_gained else "allow less"
     findings = [one for one in findings if direction in one["reason"]]
     if request.named and any(re.search(rf"{request.named}\b", f["reason"]) for f in findings):
