@@ -28,6 +28,7 @@ _GROUPS = {
     "heal": ("cli.commands.healing", "heal"),
     "key": ("cli.commands.access", "key"),
     "layout": ("cli.commands.layout", "layout"),
+    "ldap": ("cli.commands.ldap", "ldap"),
     "migrate": ("cli.migrate.command", "migrate_command"),
     "minio": ("cli.commands.minio_server", "minio"),
     "node": (__name__, "node"),

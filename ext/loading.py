@@ -15,6 +15,7 @@ _ENTRY_POINT_GROUP = "storectl.extensions"
 BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "access_log": "ext.access_log.extension:setup_access_log",
     "console": "ext.console.extension:setup_console",
+    "ldap": "ext.identity.ldap.extension:setup_ldap",
     "metrics": "ext.metrics.extension:setup_metrics",
     "notifications": "ext.notifications.extension:setup_notifications",
     "oidc": "ext.identity.oidc.extension:setup",

@@ -144,6 +144,7 @@ class DelegatedS3:
             owner_id=account_id,
             grants=_keep_restrictions(identity.grants),
             claims=identity.claims,
+            ldap=identity.ldap,
             parent_key=identity.parent_key,
             actor=None if is_root else identity,
         )

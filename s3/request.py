@@ -37,6 +37,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     owner_id: str = ""
     user_id: str = ""
     claims: tuple[tuple[str, tuple[str, ...]], ...] = ()  # of a web identity, by lowercase name
+    ldap: tuple[tuple[str, tuple[str, ...]], ...] = ()  # the values of the condition keys LDAP_KEYS
     parent_key: str = ""  # for a session, the access key or the user whose rate limit it shares
     has_signed_in: bool = False  # with the user's password
     role: str = ""  # of a session that has assumed one; `user` is then "role:NAME:SESSION"

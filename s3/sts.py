@@ -30,6 +30,8 @@ MIN_SECONDS, DEFAULT_SECONDS, MAX_SECONDS = 900, 3600, 7 * 24 * 3600
 MAX_SESSION_POLICY = 2048  # characters, as in AWS
 _MAX_FORM_BYTES = 32 * 1024  # a web identity token has up to 20,000 characters
 _MAX_PARAMETER = 2048  # characters of a value that patterns are matched against
+_WITH_LDAP = "AssumeRoleWithLDAPIdentity"  # an action of MinIO
+MAX_LDAP_SECONDS = 365 * 24 * 3600  # as in MinIO; such a session ends when its person leaves
 _VERSION = "2011-06-15"
 _NAMESPACE = f"https://sts.amazonaws.com/doc/{_VERSION}/"
 _SESSION = frozenset({"DurationSeconds", "Policy", "RoleArn", "RoleSessionName"})
@@ -37,6 +39,7 @@ _SESSION = frozenset({"DurationSeconds", "Policy", "RoleArn", "RoleSessionName"}
 STS_ACTIONS: Mapping[str, frozenset[str]] = {
     "AssumeRole": _SESSION | {"ExternalId"},
     "AssumeRoleWithWebIdentity": _SESSION | {"WebIdentityToken"},
+    _WITH_LDAP: frozenset({"DurationSeconds", "LDAPPassword", "LDAPUsername", "Policy"}),
     "GetCallerIdentity": frozenset(),
 }
 _CODES_OF_S3 = {
@@ -74,6 +77,12 @@ class SessionIssuer(Protocol):
         self, token: str, *, role: RoleRequest, seconds: int, policy: str
     ) -> IssuedSession:
         """Returns a session for an ID token. A placeholder role chooses among providers with the same issuer."""
+        ...
+
+    async def assume_ldap_identity(
+        self, username: str, password: str, *, remote: str, seconds: int, policy: str
+    ) -> IssuedSession:
+        """Returns a session for a person of the LDAP directory. `remote` is the client's address."""
         ...
 
 
@@ -117,6 +126,8 @@ class TokenService:
         trace.route = Route(operation=action, bucket=None, key=None, query=QueryString(()))
         if action == "AssumeRoleWithWebIdentity":
             result = await self._assume_web_identity(head, fields, trace)
+        elif action == _WITH_LDAP:
+            result = await self._assume_ldap_identity(head, fields, trace)
         else:
             caller = await self._authenticate(head, form)
             trace.identity = caller.identity
@@ -175,6 +186,19 @@ class TokenService:
         about = element("SubjectFromWebIdentityToken", claims["sub"][0])
         return _describe_session(session, fields) + about + element("Provider", claims["iss"][0])
 
+    async def _assume_ldap_identity(
+        self, head: RequestHead, fields: Mapping[str, str], trace: RequestTrace
+    ) -> str:
+        username, password = fields.get("LDAPUsername"), fields.get("LDAPPassword")
+        if not username or not password:
+            raise StsError("MissingParameter", "LDAPUsername and LDAPPassword cannot be empty")
+        seconds, policy = _seconds(fields, MAX_LDAP_SECONDS), _policy(fields)
+        session = await self._issuer.assume_ldap_identity(
+            username, password, remote=head.remote, seconds=seconds, policy=policy
+        )
+        trace.identity = session.credential.identity
+        return _describe_credentials(session)
+
 
 def _parse_fields(head: RequestHead, form: bytes) -> tuple[str, Mapping[str, str]]:
     """Returns the action and its parameters, from the query and the body. Raises StsError."""
@@ -198,12 +222,10 @@ def _parse_fields(head: RequestHead, form: bytes) -> tuple[str, Mapping[str, str
     return action, fields
 
 
-def _seconds(fields: Mapping[str, str]) -> int:
+def _seconds(fields: Mapping[str, str], most: int = MAX_SECONDS) -> int:
     text = fields.get("DurationSeconds", str(DEFAULT_SECONDS))
-    if not re.fullmatch(r"[0-9]{1,9}", text) or not MIN_SECONDS <= int(text) <= MAX_SECONDS:
-        raise StsError(
-            "ValidationError", f"DurationSeconds must be from {MIN_SECONDS} to {MAX_SECONDS}"
-        )
+    if not re.fullmatch(r"[0-9]{1,9}", text) or not MIN_SECONDS <= int(text) <= most:
+        raise StsError("ValidationError", f"DurationSeconds must be from {MIN_SECONDS} to {most}")
     return int(text)
 
 
@@ -236,18 +258,22 @@ def _role(head: RequestHead, fields: Mapping[str, str], now: float) -> RoleReque
     )
 
 
-def _describe_session(session: IssuedSession, fields: Mapping[str, str]) -> str:
-    credential, name = session.credential, fields.get("RoleSessionName", "session")[:64]
-    identity = credential.identity
+def _describe_credentials(session: IssuedSession) -> str:
+    credential = session.credential
     secrets = (
-        element("AccessKeyId", identity.access_key)
+        element("AccessKeyId", credential.identity.access_key)
         + element("SecretAccessKey", credential.secret)
         + element("SessionToken", credential.token)
         + element("Expiration", timestamp(session.expires_ms))
     )
+    return f"<Credentials>{secrets}</Credentials>"
+
+
+def _describe_session(session: IssuedSession, fields: Mapping[str, str]) -> str:
+    identity, name = session.credential.identity, fields.get("RoleSessionName", "session")[:64]
     user = element("AssumedRoleId", f"{identity.user_id or identity.owner_id}:{name}")
     user += element("Arn", _session_arn(identity))
-    return f"<Credentials>{secrets}</Credentials><AssumedRoleUser>{user}</AssumedRoleUser>"
+    return f"{_describe_credentials(session)}<AssumedRoleUser>{user}</AssumedRoleUser>"
 
 
 def _describe_caller(caller: Credential) -> str:

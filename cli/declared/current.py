@@ -28,6 +28,7 @@ from cli.declared.model import (
 )
 from cli.s3_client import S3Refusal, send_s3
 from cluster.admin.api import buckets, groups, iam, providers, remotes, tiers
+from cluster.base.ids import LDAP_USER
 from ext.notifications.api import ListTargets
 
 
@@ -77,6 +78,11 @@ def read_users(state: Path | None) -> dict[str, DeclaredUser]:
         )
         for one in send_request(state, iam.ListUsers())
     }
+
+
+def without_ldap(users: dict[str, DeclaredUser]) -> dict[str, DeclaredUser]:
+    """Leaves out the users of the LDAP directory, which have a section of their own."""
+    return {name: user for name, user in users.items() if not name.startswith(LDAP_USER)}
 
 
 def read_providers(state: Path | None) -> dict[str, DeclaredProvider]:

@@ -97,20 +97,28 @@ def plan_groups(plan: DeclarationPlan, declared: Mapping[str, DeclaredGroup | No
 def plan_users(plan: DeclarationPlan, declared: Mapping[str, DeclaredUser | None]) -> None:
     """Plans the users and their keys."""
     found = current.read_users(plan.state)
-    owners = {key: name for name, user in found.items() for key in given(user.keys, {})}
+    check_key_owners(found, declared)
     for name, entry in declared.items():
-        user = entry or DeclaredUser()
-        for key in given(user.keys, {}):
-            if owners.setdefault(key, name) != name:
-                raise ConfigError(f"key {key}: it belongs to user {owners[key]}, not to {name}")
-        _plan_user(plan, name, found.get(name), user)
-    for name in plan.pruned(found, declared):
+        plan_user(plan, name, found.get(name), entry or DeclaredUser())
+    for name in plan.pruned(current.without_ldap(found), declared):
         plan.add("delete", f"user {name}", iam.RemoveUser(name))
 
 
-def _plan_user(
+def check_key_owners(
+    found: Mapping[str, DeclaredUser], declared: Mapping[str, DeclaredUser | None]
+) -> None:
+    """Raises ConfigError if a key is declared for another user than the one who has it."""
+    owners = {key: name for name, user in found.items() for key in given(user.keys, {})}
+    for name, entry in declared.items():
+        for key in given((entry or DeclaredUser()).keys, {}):
+            if owners.setdefault(key, name) != name:
+                raise ConfigError(f"key {key}: it belongs to user {owners[key]}, not to {name}")
+
+
+def plan_user(
     plan: DeclarationPlan, name: str, found: DeclaredUser | None, new: DeclaredUser
 ) -> None:
+    """Plans one user and its keys."""
     subject, old = f"user {name}", found or DeclaredUser(password=None)
     if found is None:
         plan.add("create", subject, iam.AddUser(name, account=given(new.account, "")))

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from cluster.admin.api.ldap import LdapSettings
 from cluster.admin.api.providers import ProviderSettings
 from cluster.admin.api.remotes import RemoteSettings
 from cluster.admin.api.tiers import TierLocation
@@ -82,6 +83,15 @@ class DeclaredProvider(_Declared, frozen=True):
     client_secret: SecretSource | UnsetType = UNSET
 
 
+class DeclaredLdap(_Declared, frozen=True):
+    """The LDAP directory, the policies of its groups, and its users. Both are listed by distinguished name."""
+
+    settings: LdapSettings | UnsetType = UNSET
+    bind_password: SecretSource | UnsetType = UNSET
+    groups: dict[str, tuple[str, ...]] | UnsetType = UNSET
+    users: dict[str, DeclaredUser | None] | UnsetType = UNSET
+
+
 class DeclaredRemote(_Declared, frozen=True):
     """A remote. It is always replaced as a whole."""
 
@@ -144,6 +154,7 @@ class Declaration(_Declared, frozen=True):
     groups: dict[str, DeclaredGroup | None] | UnsetType = UNSET
     users: dict[str, DeclaredUser | None] | UnsetType = UNSET
     oidc_providers: dict[str, DeclaredProvider] | UnsetType = UNSET
+    ldap: DeclaredLdap | UnsetType | None = UNSET
     remotes: dict[str, DeclaredRemote] | UnsetType = UNSET
     tiers: dict[str, TierLocation] | UnsetType = UNSET
     targets: dict[str, DeclaredTarget] | UnsetType = UNSET

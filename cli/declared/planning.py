@@ -7,7 +7,7 @@ block, and raise AdminError, S3Refusal or OSError if a request fails.
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -16,14 +16,16 @@ from cli.client import send_request
 from cli.declared import current, destinations, identities
 from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.buckets import plan_buckets
-from cli.declared.model import Declaration
-from cli.declared.steps import DeclarationPlan, PlanStep
+from cli.declared.ldap import plan_ldap, read_ldap
+from cli.declared.model import Declaration, DeclaredLdap
+from cli.declared.steps import DeclarationPlan, PlanStep, given
 from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.groups import ListGroups
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 
+_T = TypeVar("_T")
 # In an order in which everything exists before it is referred to.
 _PLANNERS: dict[str, Any] = {
     "encryption_keys": identities.plan_encryption_keys,
@@ -32,6 +34,7 @@ _PLANNERS: dict[str, Any] = {
     "groups": identities.plan_groups,
     "users": identities.plan_users,
     "oidc_providers": identities.plan_providers,
+    "ldap": plan_ldap,
     "remotes": destinations.plan_remotes,
     "tiers": destinations.plan_tiers,
     "targets": destinations.plan_targets,
@@ -93,8 +96,9 @@ def export_declaration(state: Path | None) -> Declaration:
         policies=current.read_policies(state),
         accounts=_without_defaults(accounts),
         groups=_without_defaults(current.read_groups(state)),
-        users=_without_defaults(current.read_users(state)),
+        users=_without_defaults(current.without_ldap(current.read_users(state))),
         oidc_providers=current.read_providers(state),
+        ldap=_if_served(_export_ldap, state),
         remotes=_if_served(current.read_remotes, state),
         tiers=_if_served(current.read_tiers, state),
         targets=_if_served(current.read_targets, state),
@@ -102,9 +106,13 @@ def export_declaration(state: Path | None) -> Declaration:
     )
 
 
-def _if_served(
-    read: Callable[[Path | None], dict[str, Any]], state: Path | None
-) -> dict[str, Any] | UnsetType:
+def _export_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
+    if (found := read_ldap(state)) is UNSET:
+        return UNSET
+    return msgspec.structs.replace(found, users=_without_defaults(given(found.users, {})))
+
+
+def _if_served(read: Callable[[Path | None], _T], state: Path | None) -> _T | UnsetType:
     """Returns a section, or UNSET if the node has disabled the extension that serves it."""
     try:
         return read(state)

@@ -40,7 +40,7 @@ from s3.authorization.admin_actions import ASSUME_ROLE
 from s3.delegation import DelegatedS3, local_caller
 from s3.operations import S3_OPERATIONS, S3Operation, all_actions
 from s3.policies.conditions import PolicyError
-from s3.policies.language import BUILT_IN, names_roles, parse_policy, without_effect
+from s3.policies.language import BUILT_IN, names_roles, parse_policy, uses_ldap_keys, without_effect
 from s3.protocol.messages import (
     BodyError,
     RequestBody,
@@ -69,6 +69,8 @@ def node_operations(
             raise ConfigError(f"policy {name}: {error}") from None
         if names_roles(statements):
             require_level(level, SECOND_LEVEL, "a role as the Resource of a policy")
+        if uses_ldap_keys(statements):
+            require_level(level, SECOND_LEVEL, "a condition on LDAP")
         return list(without_effect(statements, actions()))
 
     built_in = built_in_operations(PolicyHandlers(BUILT_IN, validate_policy))

@@ -20,6 +20,7 @@ from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from ext.api import Extension
 from ext.identity.authenticator import Authenticator
+from ext.identity.ldap.sessions import LdapSessions
 from ext.identity.oidc.web_identities import WebIdentities
 from ext.identity.roles.sessions import RoleSessions
 from ext.identity.token_service import NodeSessionIssuer
@@ -93,7 +94,10 @@ class FrontEnd:
             settings=self._service_settings(config),
             credentials=credentials,
             sessions=NodeSessionIssuer(
-                credentials, WebIdentities(core), RoleSessions(core, credentials)
+                credentials,
+                WebIdentities(core),
+                RoleSessions(core, credentials),
+                LdapSessions(core, execute),
             ),
             health=health,
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets

@@ -46,7 +46,7 @@ _WARNINGS = frozenset({
     "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
     "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored",
     "MinioSettingUnused", "MinioRootMissing", "MinioFilesNotServed", "RootKeyPairReplaced", "RootSecretWellKnown",
-    "NodeStaysRoot",
+    "NodeStaysRoot", "LdapGroupMissing", "LdapSignInFailed", "LdapSyncFailed",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "EventsNeverSent", "CopySuspected",
     "RotationStalled", "EncryptionKeyDeleted",

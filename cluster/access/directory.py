@@ -12,6 +12,7 @@ from cluster.access.records import (
     ACCOUNTS,
     BUILT_IN_POLICIES,
     GROUPS,
+    LDAP_GRANTS,
     MAX_DOCUMENT,
     MAX_GROUPS,
     MAX_POLICIES,
@@ -22,6 +23,8 @@ from cluster.access.records import (
     AccessKey,
     Account,
     Details,
+    LdapGrants,
+    LdapLink,
     Policy,
     Provider,
     Providers,
@@ -35,6 +38,7 @@ from cluster.access.records import (
     group_name,
     is_name,
     key_name,
+    link_name,
     policy_name,
     register_of,
     role_name,
@@ -50,7 +54,7 @@ from cluster.base.errors import (
     OutcomeUnknownError,
     UnavailableError,
 )
-from cluster.base.ids import DEFAULT_ACCOUNT, ROLE_MARK, principal_id
+from cluster.base.ids import DEFAULT_ACCOUNT, LDAP_USER, ROLE_MARK, principal_id
 from cluster.base.runtime import Runtime
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.table import Table
@@ -104,7 +108,8 @@ class Directory:
 
         `user` may also be the result of role_principal.
         """
-        if not is_name(user.removeprefix(ROLE_MARK) if user else account):
+        mark = ROLE_MARK if user.startswith(ROLE_MARK) else LDAP_USER
+        if not is_name(user.removeprefix(mark) if user else account):
             return None
         if user.startswith(ROLE_MARK):
             role = await read_record(self._table, role_name(user.removeprefix(ROLE_MARK)), Role)
@@ -150,6 +155,8 @@ class Directory:
         for provider in await self.providers():
             if provider.account == name:
                 raise ConfigError(f"the provider {provider.name} uses account {name}: remove it")
+        if (ldap := await self.ldap_grants()) is not None and ldap.account == name:
+            raise ConfigError(f"the LDAP directory uses account {name}: remove it")
         await self.editor.remove(account_name(name), Account)
 
     # -- users
@@ -257,6 +264,9 @@ class Directory:
                 if key.user_id == user.user_id:
                     with suppress(NotFoundError):
                         await self.editor.remove(key_name(key.key_id), AccessKey, notify=False)
+            if user.ldap is not None:
+                with suppress(NotFoundError):
+                    await self.editor.remove(link_name(user.ldap.entry_id), LdapLink)
         except UnavailableError as error:
             raise OutcomeUnknownError(
                 f"user {name} is gone, and its keys are refused; some are still listed: {error}"
@@ -383,6 +393,8 @@ class Directory:
             for provider in await self.providers()
             if any(rule.policy == name for rule in provider.rules)
         ]
+        if (ldap := await self.ldap_grants()) is not None:
+            holders += [f"group {one.group.dn}" for one in ldap.grants if name in one.policies]
         if holders:
             raise ConfigError(f"policy {name} is attached to {_abbreviate(holders)}: detach it")
         await self.editor.remove(policy_name(name), Policy)
@@ -391,6 +403,11 @@ class Directory:
         """Lists the OpenID Connect providers by name."""
         found = await read_record(self._table, PROVIDERS, Providers)
         return () if found is None else found[0].providers
+
+    async def ldap_grants(self) -> LdapGrants | None:
+        """Returns the policies of the LDAP directory's groups, or None if the store has no directory."""
+        found = await read_record(self._table, LDAP_GRANTS, LdapGrants)
+        return None if found is None else found[0]
 
     async def require_policy(self, name: str) -> None:
         """Raises NotFoundError unless a policy with this name is built in or stored."""

@@ -17,6 +17,7 @@ from cluster.access.editor import RecordEditor
 from cluster.access.records import User, is_name, user_name
 from cluster.access.registers import read_record
 from cluster.base.errors import ConfigError, OverloadedError, SealedError
+from cluster.base.ids import LDAP_USER
 from cluster.state.secrets import KeyPair
 
 if TYPE_CHECKING:
@@ -39,11 +40,13 @@ class Passwords:
         """Sets a user's password, or removes it with None. The sessions that came from the old one end.
 
         Raises:
-            ConfigError: The password is too short or too long.
+            ConfigError: The password is too short or too long, or the user is one of the LDAP directory.
             NotFoundError: There is no such user.
         """
         sealed, runtime = b"", self._editor.runtime
         if password is not None:
+            if name.startswith(LDAP_USER):
+                raise ConfigError(f"user {name} has its password in the LDAP directory")
             if not MIN_PASSWORD_LENGTH <= len(password) <= MAX_PASSWORD_LENGTH:
                 raise ConfigError(
                     f"a password must have {MIN_PASSWORD_LENGTH} to {MAX_PASSWORD_LENGTH} characters"

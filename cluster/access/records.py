@@ -1,10 +1,11 @@
 """The stored records of identities and their permissions (docs/formats/access.md), and their registers."""
 
 import base64
+import hashlib
 import hmac
 import re
 from collections.abc import Iterable
-from typing import TypeAlias, TypeVar
+from typing import Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -26,6 +27,7 @@ ROLES = b"access/role/"
 TOKENS, SIGN_OUTS = b"access/token/", b"access/sign-out/"
 PROVIDERS = b"access/providers"
 REGISTRIES = b"access/registry/"
+LDAP_GRANTS, LDAP_LINKS = b"access/ldap-grants", b"access/ldap-link/"
 _NAME = re.compile(r"[A-Za-z0-9._+=@-]{1,64}")
 # A comma or a space would end the access key in an Authorization header.
 _KEY_ID = re.compile(r"[!-+\--~]{3,128}")
@@ -61,6 +63,27 @@ class Account(_Record, frozen=True, tag="account"):
     account_id: bytes  # random, so that a reused name denotes a different account
 
 
+class LdapGroup(_Record, frozen=True):
+    """A group of the LDAP directory. `entry_id` outlasts a change of its distinguished name, and is never reused."""
+
+    entry_id: str
+    dn: str  # normalized
+
+
+class LdapPerson(_Record, frozen=True, kw_only=True):
+    """What the LDAP directory last said of a person (ADR 67). Only an active person has access."""
+
+    entry_id: str
+    dn: str  # normalized
+    username: str  # with which it signs in
+    groups: tuple[LdapGroup, ...]  # including those that contain them, sorted by id
+    password_set: (
+        str  # when its password was set, in the directory's own format; empty if that is unknown
+    )
+    state: Literal["active", "disabled", "left", "unresolved"]
+    since_ms: int = 0  # when it got this state
+
+
 class User(_Record, frozen=True, tag="user"):
     """A user, who may hold access keys. `user_id` is random, so that a reused name denotes a different user."""
 
@@ -76,6 +99,7 @@ class User(_Record, frozen=True, tag="user"):
     generation: bytes = b""  # drawn at random to end the user's sessions
     inline_policies: InlinePolicies = ()
     details: Details = NO_DETAILS
+    ldap: LdapPerson | None = None  # the person for whom the user stands; needs feature level 2
 
 
 class UserGroup(_Record, frozen=True, tag="group"):
@@ -180,6 +204,33 @@ class Providers(_Record, frozen=True, tag="providers"):
     providers: tuple[Provider, ...] = ()  # sorted by name
 
 
+class LdapLink(_Record, frozen=True, tag="ldap-link"):
+    """Leads from a person's entry to its user, whatever the person is called now. See `link_digest`."""
+
+    digest: str
+    user: str
+
+
+class LdapGrant(_Record, frozen=True):
+    """The policies of a group of the LDAP directory."""
+
+    group: LdapGroup
+    policies: tuple[str, ...]  # sorted names
+    is_missing: bool = False  # the directory no longer has the group
+
+
+class LdapGrants(_Record, frozen=True, tag="ldap-grants"):
+    """The account of the directory's people, and the policies of its groups. Without it, none of them has access."""
+
+    account: str
+    grants: tuple[LdapGrant, ...] = ()  # sorted by distinguished name
+
+    def policies_of(self, person: LdapPerson) -> set[str]:
+        """Returns the names of the policies that a person has through its groups."""
+        ids = {group.entry_id for group in person.groups}
+        return {name for one in self.grants if one.group.entry_id in ids for name in one.policies}
+
+
 class StoredEntry(_Record, frozen=True):
     """An entry of a registry. See cluster.access.registries."""
 
@@ -207,6 +258,8 @@ Record = (
     | SignOut
     | Providers
     | RegistryEntries
+    | LdapLink
+    | LdapGrants
 )
 _decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Record)
 RECORD_PREFIXES: dict[type[Record], bytes] = {
@@ -220,6 +273,8 @@ RECORD_PREFIXES: dict[type[Record], bytes] = {
     SignOut: SIGN_OUTS,
     Providers: PROVIDERS,
     RegistryEntries: REGISTRIES,
+    LdapLink: LDAP_LINKS,
+    LdapGrants: LDAP_GRANTS,
 }
 
 
@@ -269,9 +324,20 @@ def second_level_feature(record: Record) -> str:
     return ""
 
 
+def link_digest(entry_id: str) -> str:
+    """Returns the end of the register name of a person's LdapLink."""
+    return hashlib.sha256(entry_id.encode()).hexdigest()[:32]
+
+
+def link_name(entry_id: str) -> bytes:
+    """Returns the register name of a person's LdapLink."""
+    return LDAP_LINKS + link_digest(entry_id).encode()
+
+
 def document_name(record: Record) -> bytes:
     """Returns the register name of a record, which ends with its first field."""
-    own = "" if isinstance(record, Providers) else getattr(record, record.__struct_fields__[0])
+    is_single = isinstance(record, Providers | LdapGrants)
+    own = "" if is_single else getattr(record, record.__struct_fields__[0])
     return RECORD_PREFIXES[type(record)] + own.encode()
 
 

@@ -9,10 +9,13 @@ import msgspec
 from cluster.access.leases import KnownKey, KnownRecord, LeaseEntry, Leases
 from cluster.access.records import (
     BUILT_IN_POLICIES,
+    LDAP_GRANTS,
     PROVIDERS,
     ROOT,
     SIGN_OUTS,
     TOKENS,
+    LdapGrants,
+    LdapPerson,
     Policy,
     Providers,
     Role,
@@ -54,6 +57,7 @@ class Holder:
     lacks_policy: bool = False  # a policy or a group is missing, and may have contained a Deny
     key_policy: str = ""  # the document that narrows the access key
     expires_ms: int | None = None  # of the access key
+    ldap: LdapPerson | None = None  # the person for whom the user stands
 
 
 class Resolved(msgspec.Struct, frozen=True):
@@ -114,7 +118,12 @@ def resolve_last_known(
 
 def user_origin(user: User, *, by_password: bool) -> UserOrigin:
     """Returns the origin of a user's sessions. With `by_password`, they end when the password is set again."""
-    password = identify_sealed(user.password) if by_password else None
+    person = user.ldap
+    password = None
+    if by_password:
+        password = (
+            identify_sealed(user.password) if person is None else person.password_set.encode()
+        )
     return UserOrigin(user.name, user.user_id, user.generation, password)
 
 
@@ -180,13 +189,20 @@ class _Resolver:
         if not isinstance(user, User) or user.disabled or user.user_id != key.user_id:
             return None
         holder = self._of_user(user, KeyOrigin(key_id, key.generation, user.generation))
-        return attrs.evolve(
+        return holder and attrs.evolve(
             holder, secret=key.secret, key_policy=key.policy, expires_ms=key.expires_ms
         )
 
-    def _of_user(self, user: User, origin: Origin) -> Holder:
+    def _of_user(self, user: User, origin: Origin) -> Holder | None:
+        of_directory: set[str] = set()
+        if user.ldap is not None:
+            grants = self._find(LDAP_GRANTS)
+            if user.ldap.state != "active" or not isinstance(grants, LdapGrants):
+                return None
+            of_directory = grants.policies_of(user.ldap)
         holder = Holder(
             user=user.name,
+            ldap=user.ldap,
             origin=origin,
             account=user.account,
             user_id=principal_id(user.name, user.user_id),
@@ -196,7 +212,8 @@ class _Resolver:
         groups = [group for group in found if isinstance(group, UserGroup)]
         if len(groups) < len(found):
             return attrs.evolve(holder, lacks_policy=True)
-        return self._with_policies_of(holder, [user, *(one for one in groups if not one.disabled)])
+        enabled = (one for one in groups if not one.disabled)
+        return self._with_policies_of(holder, [user, *enabled], of_directory)
 
     def _of_role(self, origin: RoleOrigin) -> Holder | None:
         role, source = self._find(role_name(origin.name)), self._of_origin(origin.source)
@@ -231,9 +248,10 @@ class _Resolver:
         return None
 
     def _with_policies_of(
-        self, holder: Holder, records: Sequence[User | UserGroup | Role]
+        self, holder: Holder, records: Sequence[User | UserGroup | Role], more: Iterable[str] = ()
     ) -> Holder:
-        holder = self._with_policies(holder, [name for one in records for name in one.policies])
+        names = [name for one in records for name in one.policies]
+        holder = self._with_policies(holder, [*names, *more])
         inline = [document for one in records for _, document in one.inline_policies]
         return attrs.evolve(holder, documents=(*holder.documents, *inline))
 

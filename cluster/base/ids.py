@@ -17,6 +17,7 @@ RowKey = NewType("RowKey", bytes)  # a register's name on a drive; see register.
 # The built-in account. It has the root key pair, and owns everything that is not assigned to another account.
 DEFAULT_ACCOUNT = "root"
 ROLE_MARK = "role:"  # see role_principal
+LDAP_USER = "ldap:"  # begins the names of the users who stand for people of the LDAP directory
 
 # The namespace of the system registers: layout, buckets, root keys.
 SYSTEM_BUCKET = BucketId(bytes(16))

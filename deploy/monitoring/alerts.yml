@@ -289,6 +289,18 @@ groups:
             Nothing expires while that lasts. Correct the clock, and run NTP.
           runbook_url: docs/how-to/alerts.md#storectlclockwrong
 
+      - alert: StorectlLdapSyncFailing
+        expr: max without (instance, node) (storectl_ldap_sync_failing) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The known people cannot be looked up in the LDAP directory.
+          description: >-
+            Those who have left keep their access. `storectl ldap show` gives the reason.
+          runbook_url: docs/how-to/alerts.md#storectlldapsyncfailing
+
       - alert: StorectlReplicationLagging
         expr: max without (instance, node) (storectl_replication_lag_seconds) > 900
         for: 5m

@@ -1,11 +1,14 @@
 """Limits the failed attempts to sign in at one node, by the generic cell rate algorithm (ITU-T I.371)."""
 
+from typing import TypeVar
+
 from cluster.base.listening import address_group
 from s3.http.rate_limits import RateTable
 
 SECONDS_PER_ATTEMPT = 30.0  # once a burst is used up
 ADDRESS_BURST, NAME_BURST = 10, 20
-_MAX_FAMILIAR = 4096
+_MAX_PAIRS = 4096
+_T = TypeVar("_T")
 
 
 class SignInAttempts:
@@ -18,6 +21,8 @@ class SignInAttempts:
     def __init__(self) -> None:
         self._table = RateTable()
         self._familiar: dict[int, None] = {}  # hashes of names with addresses, oldest first
+        # By the same hashes, the attempts that have counted against the name. One may end after another has succeeded.
+        self._counted: dict[int, int] = {}
 
     def begin(self, name: str, address: str, now: float) -> float:
         """Counts an attempt as a failure and returns 0, or returns the seconds until one is allowed."""
@@ -28,25 +33,37 @@ class SignInAttempts:
             return wait
         for slot, _ in slots:
             times[slot] = max(times[slot], now) + SECONDS_PER_ATTEMPT
+        if (pair := _pair(name, address)) not in self._familiar:
+            _put_last(self._counted, pair, self._counted.get(pair, 0) + 1)
         return 0.0
 
     def refund(self, name: str, address: str) -> None:
         """Takes back an attempt whose secret was right, or was not checked."""
-        for slot, _ in self._slots(name, address):
-            self._table.times[slot] -= SECONDS_PER_ATTEMPT
+        keys, pair = [("address", address_group(address))], _pair(name, address)
+        if self._counted.get(pair):
+            self._counted[pair] -= 1
+            keys.append(("name", name))
+        for key in keys:
+            self._table.times[self._table.find_slot(hash(key))] -= SECONDS_PER_ATTEMPT
 
     def succeed(self, name: str, address: str) -> None:
         """Takes back an attempt, and exempts its address from the limit of the name."""
         self.refund(name, address)
-        pair = hash((name, address_group(address)))
-        self._familiar.pop(pair, None)
-        self._familiar[pair] = None
-        if len(self._familiar) > _MAX_FAMILIAR:
-            del self._familiar[next(iter(self._familiar))]
+        _put_last(self._familiar, _pair(name, address), None)
 
     def _slots(self, name: str, address: str) -> list[tuple[int, int]]:
-        group = address_group(address)
-        limits = [(("address", group), ADDRESS_BURST)]
-        if hash((name, group)) not in self._familiar:
+        limits = [(("address", address_group(address)), ADDRESS_BURST)]
+        if _pair(name, address) not in self._familiar:
             limits.append((("name", name), NAME_BURST))
         return [(self._table.find_slot(hash(key)), burst) for key, burst in limits]
+
+
+def _pair(name: str, address: str) -> int:
+    return hash((name, address_group(address)))
+
+
+def _put_last(table: dict[int, _T], pair: int, value: _T) -> None:
+    table.pop(pair, None)
+    table[pair] = value
+    if len(table) > _MAX_PAIRS:
+        del table[next(iter(table))]

@@ -4,8 +4,10 @@ from typing import Literal
 
 import attrs
 
+from cluster.access.records import LdapPerson
 from cluster.access.resolve import Holder
 from cluster.access.session_tokens import (
+    Claims,
     KeyOrigin,
     RoleOrigin,
     Session,
@@ -98,9 +100,18 @@ def _identity(
         owner_id=holder.account_id,
         user_id=holder.user_id,
         claims=origin.claims if isinstance(origin, WebOrigin) else (),
+        ldap=() if holder.ldap is None else _ldap_facts(holder.ldap),
         parent_key=origin.key_id if isinstance(origin, KeyOrigin) else holder.user_id,
         has_signed_in=has_signed_in,
         role=role,
+    )
+
+
+def _ldap_facts(person: LdapPerson) -> Claims:
+    return (
+        ("ldap:user", (person.dn,)),
+        ("ldap:username", (person.username,)),
+        ("ldap:groups", tuple(group.dn for group in person.groups)),
     )
 
 

@@ -14,7 +14,7 @@ from cluster.admin.api.iam import AccessKeyInfo, NewKeyPair
 from cluster.admin.handlers.iam import describe_key
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
-from cluster.base.ids import principal_id
+from cluster.base.ids import LDAP_USER, principal_id
 from ext.identity.attempts import SignInAttempts
 from ext.identity.authenticator import Authenticator, check_limit
 from ext.identity.credentials import NodeCredential
@@ -128,6 +128,8 @@ def self_service_operations() -> list[AdminOperation[Any]]:
 
     async def change_password(context: AdminContext, request: api.ChangeOwnPassword) -> None:
         name, passwords = _own_credential(context).holder.user, context.node.core.passwords
+        if name.startswith(LDAP_USER):
+            raise ConfigError("change your password in the LDAP directory")
         if wait := attempts.begin(name, context.caller.remote, trio.current_time()):
             raise AdminError(
                 429, f"too many attempts have failed: try again in {math.ceil(wait)} seconds"

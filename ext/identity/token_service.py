@@ -6,9 +6,11 @@ from contextlib import contextmanager
 
 import attrs
 
+from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError, UnavailableError
 from ext.identity.authenticator import SIGN_IN_SECONDS, Authenticator
 from ext.identity.credentials import NodeCredential
+from ext.identity.ldap.sessions import LdapSessions
 from ext.identity.oidc.errors import IdTokenError, IdTokenExpiredError, NoPolicyError, ProviderError
 from ext.identity.oidc.web_identities import WebIdentities, audiences_of
 from ext.identity.roles.sessions import RoleSessions
@@ -16,6 +18,11 @@ from s3.authorization.admin_actions import may_assume_role
 from s3.authorization.roles import RoleRequest
 from s3.request import Credential
 from s3.sts import IssuedSession, StsError
+
+# By the status of AuthenticateLdapUser. MinIO answers every refusal with InvalidParameterValue.
+_LDAP_ERRORS = dict.fromkeys((400, 401, 403), ("InvalidParameterValue", 400)) | {
+    429: ("Throttling", 429)
+}
 
 
 @attrs.frozen
@@ -25,6 +32,7 @@ class NodeSessionIssuer:
     _authenticator: Authenticator
     _web: WebIdentities
     _roles: RoleSessions
+    _ldap: LdapSessions
 
     async def assume_role(
         self, parent: Credential, *, role: RoleRequest, seconds: int, policy: str
@@ -63,6 +71,23 @@ class NodeSessionIssuer:
             )
         if credential is None:
             raise UnavailableError(f"provider {provider.name} has just been changed")
+        return _issued(credential)
+
+    async def assume_ldap_identity(
+        self, username: str, password: str, *, remote: str, seconds: int, policy: str
+    ) -> IssuedSession:
+        """See SessionIssuer."""
+        try:
+            origin = await self._ldap.find_origin(username, password, remote=remote)
+        except AdminError as error:
+            code, status = _LDAP_ERRORS.get(error.status, ("ServiceUnavailable", 503))
+            raise StsError(code, str(error), status) from error
+        with _translate_errors():
+            credential = await self._authenticator.start_session(
+                origin, kind="derived", seconds=seconds, policy=policy
+            )
+        if credential is None:
+            raise UnavailableError(f"user {origin.name} has just been changed")
         return _issued(credential)
 
 

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from cluster.admin.api.callers import StartSession
+from cluster.admin.api.ldap import AuthenticateLdapUser
 from cluster.admin.api.providers import SignInWithProvider
 from cluster.admin.service import AdminCall
 from cluster.base.meters import CounterMeter
@@ -30,7 +31,7 @@ _ADMIN = CounterMeter(
 )
 _SIGN_INS = CounterMeter(
     "sign_ins_total",
-    "Attempts to sign in with a password, a key or a provider that succeeded, were refused or limited, or failed.",
+    "Attempts to sign in with a password, a key, a provider or LDAP that succeeded, were refused or limited, or failed.",
     "method",
     "result",
 )
@@ -59,7 +60,9 @@ def _count_admin_call(event: AdminCall) -> None:
     _ADMIN.add(1, (event.action, str(event.status)))
     if event.action == SignInWithProvider.action():
         _SIGN_INS.add(1, ("provider", result_of(event.status)))
-    elif event.action == StartSession.action():
+    elif event.action == AuthenticateLdapUser.action():
+        _SIGN_INS.add(1, ("ldap", result_of(event.status)))
+    elif event.action == StartSession.action() and not event.caller.name.startswith("ldap/"):
         method = "key" if event.caller.name.startswith("key/") else "password"
         _SIGN_INS.add(1, (method, result_of(event.status)))
 

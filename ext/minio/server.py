@@ -63,7 +63,7 @@ _REPLACEMENTS = {
     "usage": "`storectl bucket usage`",
     "accountinfo": "`storectl bucket list`",
     "storageinfo": "`storectl drive list`",
-    "idp": "`storectl oidc`",
+    "idp": "`storectl oidc` or `storectl ldap`",
     "config": "the configuration file, `storectl config show` and `storectl target`",
     "kms": "`storectl encryption-key`",
     "export": "`storectl export`",

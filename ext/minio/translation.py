@@ -18,7 +18,7 @@ import msgspec
 
 from ext.minio.differences import describe_differences, describe_pattern, describe_scope
 from s3.policies.conditions import PolicyError
-from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy
+from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy, uses_ldap_keys
 
 _Json = dict[str, Any]
 _VERSION = "2012-10-17"
@@ -48,8 +48,18 @@ _ADMIN_ACTIONS = {
     "admin:SetBucketQuota": "admin:SetBucketQuota",
 }
 _OTHER_SERVICES = ("kms:", "s3tables:")  # there is nothing here that they could allow or deny
+# MinIO looks up a key without its prefix, so that aws:username and ldap:username are the same.
+_CALLER_KEY = re.compile(r'aws:(userid|username|groups)(?=\}|":)', re.IGNORECASE)
+_KEYS_OF_USERS = {"aws:userid": "aws:username"}
+_KEYS_OF_PEOPLE = {
+    "aws:userid": "ldap:user",
+    "aws:username": "ldap:username",
+    "aws:groups": "ldap:groups",
+}
+_LDAP_ATTRIBUTE = re.compile(r"\$\{(ldap:(?!user\}|username\})[^}]*)", re.IGNORECASE)
 _ALL_OBJECTS = re.compile(re.escape(ARN) + r"[^/]+/\*+")
 _DENY_ALL: _Json = {"Effect": "Deny", "Action": ["*"], "Resource": ["*"]}
+DENY_EVERYTHING: _Json = {"Version": _VERSION, "Statement": [_DENY_ALL]}
 # A policy needs a statement, and this one matches no request.
 _NO_EFFECT: _Json = {"Effect": "Deny", "Action": ["s3:NoAction"], "Resource": ["*"]}
 
@@ -83,10 +93,13 @@ class TranslatedPolicy:
     differences: tuple[str, ...]
 
 
-def translate_policy(original: object) -> TranslatedPolicy:
-    """Translates a decoded document. Raises PolicyError if it does not have the form of a policy."""
+def translate_policy(original: object, *, for_ldap: bool = False) -> TranslatedPolicy:
+    """Translates a decoded document for users, or for people of an LDAP directory. Raises PolicyError."""
+    renamed = _KEYS_OF_PEOPLE if for_ldap else _KEYS_OF_USERS
     try:
-        text = re.sub(r'(?i)aws:userid(?=\}|":)', "aws:username", json.dumps(original))
+        text = _CALLER_KEY.sub(
+            lambda key: renamed.get(key[0].lower(), key[0]), json.dumps(original)
+        )
         given = msgspec.json.decode(text, type=_Policy).statement or []
     except (msgspec.MsgspecError, RecursionError) as error:
         raise PolicyError(str(error)) from error
@@ -94,7 +107,11 @@ def translate_policy(original: object) -> TranslatedPolicy:
     statements: list[_Json] = []
     differences: list[str] = []
     for statement in given if isinstance(given, list) else [given]:
-        parts = [kept for part in _split(statement, losses) if (kept := _make_valid(part, losses))]
+        parts = [
+            kept
+            for part in _split(statement, losses)
+            if (kept := _make_valid(part, losses, for_ldap=for_ldap))
+        ]
         statements += parts
         differences += _differences(statement, parts) if parts else ()
     document = {"Version": _VERSION, "Statement": statements or [_NO_EFFECT]}
@@ -225,9 +242,9 @@ def _admin_actions(actions: list[str], effect: str, losses: list[str]) -> list[s
     return sorted({_ADMIN_ACTIONS[action] for action in actions if action in _ADMIN_ACTIONS})
 
 
-def _make_valid(statement: _Json, losses: list[str]) -> _Json | None:
+def _make_valid(statement: _Json, losses: list[str], *, for_ldap: bool) -> _Json | None:
     """Returns the statement if it is valid here. Otherwise returns a wider Deny, or None for an Allow."""
-    problem = _problem_of(statement)
+    problem = _problem_of(statement, for_ldap=for_ldap)
     if not problem:
         return statement
     if statement["Effect"] == "Allow":
@@ -238,16 +255,20 @@ def _make_valid(statement: _Json, losses: list[str]) -> _Json | None:
         wider,
         {name: wider[name] for name in wider if "Resource" not in name} | {"Resource": ["*"]},
     ):
-        if not _problem_of(candidate):
+        if not _problem_of(candidate, for_ldap=for_ldap):
             losses.append(f"A Deny loses the part that restricts it ({problem}).")
             return candidate
     losses.append(f"A Deny becomes a Deny of everything ({problem}).")
     return _DENY_ALL
 
 
-def _problem_of(statement: _Json) -> str:
+def _problem_of(statement: _Json, *, for_ldap: bool) -> str:
+    text = json.dumps({"Version": _VERSION, "Statement": [statement]})
+    if for_ldap and (variable := _LDAP_ATTRIBUTE.search(text)):
+        return f"the variable {variable[1]} is not supported"
     try:
-        parse_policy(json.dumps({"Version": _VERSION, "Statement": [statement]}))
+        if uses_ldap_keys(parse_policy(text)) and not for_ldap:
+            return "a condition on ldap: has a value only for people of the directory here"
     except PolicyError as error:
         return str(error).removeprefix("statement 1: ")
     return ""

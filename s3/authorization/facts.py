@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from s3.policies.decision import UnknownFactError
-from s3.policies.language import CLAIM, EXISTING_TAG, REQUEST_TAG
+from s3.policies.language import CLAIM, EXISTING_TAG, LDAP_KEYS, REQUEST_TAG
 from s3.policies.principals import ACCOUNT_ID
 from s3.protocol.dates import parse_date
 from s3.protocol.messages import RequestHead
@@ -93,6 +93,8 @@ class PermissionFacts(msgspec.Struct, frozen=True):
             value = version_text(need.version_id) if has_key else None
         elif key.startswith(CLAIM):
             return _claim(self.request.identity, key.removeprefix(CLAIM))
+        elif key in LDAP_KEYS:
+            return dict(self.request.identity.ldap).get(key) or None
         elif key.startswith(EXISTING_TAG):
             return (
                 _tag(self.existing_tags, key.removeprefix(EXISTING_TAG)) if need.existing else None

@@ -7,11 +7,14 @@ is written, because ignoring a condition would allow too much or deny too little
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, TypeAlias
 
 import attrs
 
 from cluster.base.cache import MIB, memoize
+from cluster.base.distinguished_names import normalize_dn
+from cluster.base.errors import ConfigError
 from s3.encryption.kms import kms_key_name
 from s3.policies.conditions import Condition, PolicyError, parse_condition
 from s3.policies.patterns import NO_FACTS, Facts, Pattern, compile_pattern
@@ -59,6 +62,9 @@ KEYS = frozenset({
     "s3:x-amz-server-side-encryption-aws-kms-key-id", "s3:x-amz-server-side-encryption-customer-algorithm",
     "s3:x-amz-storage-class", "s3:x-amz-website-redirect-location",
 })  # fmt: skip
+# Those of a person of the LDAP directory, as in MinIO.
+LDAP_KEYS = frozenset({"ldap:groups", "ldap:user", "ldap:username"})
+LDAP_LEVEL = 2  # the feature level from which all nodes can read a policy with such a condition
 REQUEST_TAG = "s3:requestobjecttag/"  # followed by the key of a tag
 EXISTING_TAG = "s3:existingobjecttag/"
 
@@ -259,6 +265,11 @@ def names_roles(statements: Sequence[Statement]) -> bool:
     return any(pattern.text.startswith(IAM_ARN) for s in statements for pattern in s.resources)
 
 
+def uses_ldap_keys(statements: Sequence[Statement]) -> bool:
+    """Returns whether a policy has a condition on a person of the directory, which storectl 1.0 cannot parse."""
+    return any(condition.key in LDAP_KEYS for s in statements for condition in s.conditions)
+
+
 def check_limit_policy(document: str) -> None:
     """Raises PolicyError unless a user may narrow a session or its own access key with this policy."""
     statements = parse_policy(document)
@@ -378,7 +389,7 @@ def parse_conditions(
 
 
 def _is_key(key: str) -> bool:
-    return key in KEYS or key.startswith((REQUEST_TAG, EXISTING_TAG, CLAIM))
+    return key in KEYS or key in LDAP_KEYS or key.startswith((REQUEST_TAG, EXISTING_TAG, CLAIM))
 
 
 def _condition(operator: str, name: str, given: Any) -> Condition:
@@ -398,6 +409,10 @@ def _normalize(key: str, text: str) -> str:
     if key == "s3:x-amz-server-side-encryption-aws-kms-key-id" and text:
         name = kms_key_name(text)
         return "*" if name.startswith("arn:") and name.endswith("*") else name
+    if key in {"ldap:groups", "ldap:user"}:
+        with suppress(ConfigError):  # a pattern need not be a whole name
+            return normalize_dn(text)
+        return text.lower()
     if key == "s3:if-match":
         return text.strip('"')
     if key.startswith("s3:x-amz-grant-"):

@@ -31,3 +31,12 @@ def test_guessing_from_many_addresses_is_limited_and_does_not_lock_the_user_out(
     allowed = [attempts.begin("ann", f"10.0.0.{number}", 100) == 0 for number in range(100)]
     assert sum(allowed) == NAME_BURST
     assert attempts.begin("ann", "192.168.0.1", 100) == 0
+
+
+def test_concurrent_attempts_with_the_right_secret_leave_no_failure_behind():
+    attempts = SignInAttempts()
+    for _ in range(ADDRESS_BURST):
+        assert attempts.begin("ann", "10.0.0.1", 0) == 0
+    for _ in range(ADDRESS_BURST):
+        attempts.succeed("ann", "10.0.0.1")
+    assert not any(attempts.begin("ann", f"10.1.{n}.1", 0) for n in range(NAME_BURST))

@@ -35,6 +35,7 @@ QUEUE_LIMIT_FAMILIES = {
     "feed_queue_limit_ratio",
 }
 GRPC_FAMILIES = {name for name in METERS if name.startswith("grpc_")}  # see tests/grpc_api/
+LDAP_FAMILIES = {name for name in METERS if name.startswith("ldap_")}  # see tests/identity/
 
 
 def fetch(url: str, path: str, token: str = "") -> tuple[int, str]:

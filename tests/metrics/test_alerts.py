@@ -55,6 +55,7 @@ CASES = {
     "QueuesNearLimit": {"feed_queue_limit_ratio{}": ("0.5x420", "0.8x420")},
     "NotificationsRefused": {'notification_dead_letters{target="hook"}': ("0x420", "1x420")},
     "ClockWrong": {"node_clock_trusted{}": ("1x420", "0x420")},
+    "LdapSyncFailing": {"ldap_sync_failing{}": ("0x415 1x4", "1x420")},
     "ReplicationLagging": {
         'replication_lag_seconds{bucket="b", destination="west/b"}': ("30x420", "0+60x420")
     },

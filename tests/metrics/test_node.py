@@ -33,6 +33,7 @@ from tests.metrics.scraping import (
     CLUSTER_FAMILIES,
     FEED_FAMILIES,
     GRPC_FAMILIES,
+    LDAP_FAMILIES,
     Scraper,
     becomes,
     eventually,
@@ -122,7 +123,8 @@ def test_every_metric_of_a_node_changes(tmp_path):
     finally:
         node.kill()
     assert len(METERS) >= 66
-    assert METERS.keys() - metrics.checked - FEED_FAMILIES - GRPC_FAMILIES == CLUSTER_FAMILIES | {
+    elsewhere = FEED_FAMILIES | GRPC_FAMILIES | LDAP_FAMILIES
+    assert METERS.keys() - metrics.checked - elsewhere == CLUSTER_FAMILIES | {
         "internal_errors_total",
         "node_may_be_copy",  # see tests/e2e/test_copied_stores.py
         "role_sessions_total",  # see tests/identity/test_iam_api.py

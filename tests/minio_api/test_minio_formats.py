@@ -9,6 +9,7 @@ import pytest
 
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.identities import convert_export
+from cli.migrate.minio.ldap import FoundEntries
 from cluster.base.errors import ConfigError
 from ext.minio.encryption import decrypt_message, encrypt_message
 from ext.minio.names import user_name_for
@@ -218,3 +219,26 @@ def test_another_zip_file_is_refused(tmp_path):
     zipfile.ZipFile(tmp_path / "empty.zip", "w").close()
     with pytest.raises(ConfigError, match="not a file of `mc admin cluster iam export`"):
         read_iam_export(tmp_path / "empty.zip")
+
+
+def test_people_of_a_directory_get_their_own_form_of_a_policy_that_users_have_too():
+    export = {
+        "policies": {
+            "home": policy(statement("Allow", "s3:*", "b/${aws:username}/*")),
+            "not-own-mail": policy(statement("Deny", "s3:*", "b/${ldap:mail}/*")),
+        },
+        "users": {"ann": {"secretKey": "a-long-secret", "status": "on"}},
+        "user_mappings": {"ann": {"policy": "home"}},
+        "group_mappings": {
+            "CN=a,dc=x": {"policy": "home"},
+            "cn=A,dc=x": {"policy": "not-own-mail"},
+        },
+    }
+    entries = FoundEntries(frozenset({"cn=a,dc=x"}), frozenset(), has_nested_groups=False)
+    declared = convert_export(
+        msgspec.convert(export, IamExport), source_key="root", now_ms=0, entries=entries
+    ).declaration
+    assert declared.ldap.groups == {"cn=a,dc=x": ("home-ldap", "not-own-mail")}
+    assert "${aws:username}" in str(declared.policies["home"])
+    assert "${ldap:username}" in str(declared.policies["home-ldap"])
+    assert declared.policies["not-own-mail"]["Statement"][0]["Resource"] == ["*"]

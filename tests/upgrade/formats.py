@@ -18,7 +18,13 @@ from cluster.drives.index.schema import INDEX_SCHEMA
 
 # These formats never leave the running processes of one node.
 _LOCAL = ("cluster.node.gateways", "cluster.drives.local.shards.page_cache")
-_OPTIONAL = ("ext.otel", "ext.postgres", "ext.grpc", "ext.notifications.senders.")
+_OPTIONAL = (
+    "ext.identity.ldap.connection",
+    "ext.otel",
+    "ext.postgres",
+    "ext.grpc",
+    "ext.notifications.senders.",
+)
 
 
 def import_server() -> Iterator[str]:

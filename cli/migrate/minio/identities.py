@@ -1,6 +1,7 @@
 """Turns MinIO's export into a declaration that gives nobody more permissions than they had. Pure.
 
-A user is left out if one of its policies or groups cannot be carried over, because that may contain a Deny.
+A user is left out if one of its policies or groups cannot be carried over, because that may contain a Deny. A
+person of an LDAP directory can sign in regardless, so such a policy is replaced by one that denies everything.
 """
 
 import json
@@ -8,17 +9,20 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
 import attrs
+from msgspec import UNSET, UnsetType
 
 from cli.declared.model import (
     Declaration,
     DeclaredGroup,
     DeclaredKey,
+    DeclaredLdap,
     DeclaredUser,
     JsonObject,
     SecretSource,
 )
 from cli.declared.steps import given
 from cli.migrate.minio.export import ExportedKey, ExportedMapping, IamExport
+from cli.migrate.minio.ldap import FoundEntries, as_dn, external_groups, external_users, ldap_parent
 from cli.migrate.report import Finding
 from cluster.access.records import (
     MAX_DOCUMENT,
@@ -33,17 +37,30 @@ from cluster.base.ids import DEFAULT_ACCOUNT
 from ext.minio.access_keys import ROOT_USER_POLICY
 from ext.minio.calls import minio_expiry_ms
 from ext.minio.names import user_name_for
-from ext.minio.translation import inherits_policy, translate_policy
+from ext.minio.translation import DENY_EVERYTHING, inherits_policy, translate_policy
 from s3.policies.conditions import PolicyError
 from s3.policies.language import ARN, BUILT_IN
 
 _ENABLED = frozenset({"enabled", "on"})
-# The claims of a service account that belongs to an LDAP or OpenID Connect identity.
+# The claims of a service account that belongs to an OpenID Connect identity.
 _OF_PROVIDER = frozenset({"ldapUser", "ldapUsername", "iss", "roleArn"})
 _EXTERNAL = (
-    "The policies of LDAP and OpenID Connect identities are not carried over. Set up single sign-on with "
+    "The policies of OpenID Connect identities are not carried over. Set up single sign-on with "
     "`storectl oidc set`, or create users."
 )
+_NO_DIRECTORY = (
+    "This belongs to an LDAP identity, and is left out. Connect the directory with `storectl ldap set`, and run the "
+    "migration again."
+)
+_NOT_IN_DIRECTORY = (
+    "This is left out, because the target does not find its LDAP identity. If that still exists, compare the bases "
+    "and filters of `storectl ldap show` with MinIO's."
+)
+_NESTED = (
+    "The members of the groups within these groups get their policies here, but not in MinIO. To prevent that, use "
+    "`storectl ldap set --no-nested-groups`."
+)
+_DENIED = "minio-denied"
 _READONLY = (
     "This policy can allow less here: it does not cover requests for a version. If they are needed, attach a policy "
     "that allows s3:GetObjectVersion."
@@ -53,7 +70,7 @@ _IN_DISABLED_GROUP = (
     "group only withholds its own policies. Use `storectl user enable` if the user should have access."
 )
 _NO_PARENT = (
-    "This service account belongs to an LDAP or OpenID Connect identity, to a user that was left out, or to a root "
+    "This service account belongs to an OpenID Connect identity, to a user that was left out, or to a root "
     "user other than --source-access-key. Create it with `storectl key create`."
 )
 
@@ -67,24 +84,34 @@ class ImportedIdentities:
     findings: list[Finding]
 
 
-def convert_export(export: IamExport, *, source_key: str, now_ms: int) -> ImportedIdentities:
-    """Converts an export. `source_key` is an access key of MinIO: that of its root if the export lacks it."""
-    conversion = _Conversion(export, now_ms)
+def convert_export(
+    export: IamExport, *, source_key: str, now_ms: int, entries: FoundEntries | None = None
+) -> ImportedIdentities:
+    """Converts an export. `source_key` is an access key of MinIO: that of its root if the export lacks it.
+
+    `entries` is None if the target has no LDAP directory.
+    """
+    conversion = _Conversion(export, now_ms, entries)
     conversion.add_policies()
     conversion.add_groups()
     conversion.add_users()
     is_root = source_key not in export.users and source_key not in export.svcaccts
     conversion.add_service_accounts(source_key if is_root else None)
-    conversion.report_external_mappings()
+    ldap = conversion.convert_external_mappings()
     declaration = Declaration(
-        policies=conversion.policies, groups={**conversion.groups}, users={**conversion.users}
+        policies=conversion.policies,
+        groups={**conversion.groups},
+        users={**conversion.users},
+        ldap=ldap,
     )
     return ImportedIdentities(declaration, conversion.secrets, conversion.findings)
 
 
 class _Conversion:
-    def __init__(self, export: IamExport, now_ms: int) -> None:
-        self._export, self._now_ms = export, now_ms
+    def __init__(self, export: IamExport, now_ms: int, entries: FoundEntries | None) -> None:
+        self._export, self._now_ms, self._entries = export, now_ms, entries
+        self._ldap_keys: dict[str, dict[str, DeclaredKey | None]] = {}  # by distinguished name
+        self._of_users: set[str] = set()  # the policies that MinIO's own users and groups have
         self._policy_names: dict[str, str] = {}  # ours by MinIO's
         self._keys: dict[str, dict[str, DeclaredKey | None]] = {}  # by MinIO's name of the user
         self.policies: dict[str, JsonObject] = {}
@@ -94,12 +121,22 @@ class _Conversion:
         self.findings: list[Finding] = []
 
     def add_policies(self) -> None:
-        mappings = (*self._export.user_mappings.values(), *self._export.group_mappings.values())
-        held = {name for mapping in mappings for name in mapping.names}
-        for name, original in self._export.policies.items():
+        """A policy is translated for people of the directory if there are any, and no user or group has it."""
+        export = self._export
+        mappings = [export.user_mappings[one] for one in export.user_mappings.keys() & export.users]
+        mappings += [
+            export.group_mappings[one] for one in export.group_mappings.keys() & export.groups
+        ]
+        self._of_users = {name for mapping in mappings for name in mapping.names}
+        external = (*external_users(export), *external_groups(export)) if self._entries else ()
+        held = self._of_users | {name for dn, one in external if as_dn(dn) for name in one.names}
+        for name, original in export.policies.items():
+            for_ldap = self._entries is not None and name not in self._of_users
             subject, ours = f"policy {name}", name
             try:
-                document = self._translate(subject, original, is_held=name in held)
+                document = self._translate(
+                    subject, original, is_held=name in held, for_ldap=for_ldap
+                )
                 if name in BUILT_IN and not _is_built_in(name, document):
                     ours = f"minio-{name}"
                     if ours in self._export.policies:
@@ -154,6 +191,8 @@ class _Conversion:
                 self._report(
                     subject, "This service account has expired, and is left out.", is_loss=False
                 )
+            elif dn := ldap_parent(key):
+                self._add_ldap_key(name, key, expires_ms, dn)
             elif _OF_PROVIDER & {*(key.claims or ())} or (
                 key.parent != root and key.parent not in self._keys
             ):
@@ -164,17 +203,83 @@ class _Conversion:
                 except ConfigError as error:
                     self._leave_out(subject, error)
 
-    def report_external_mappings(self) -> None:
-        export = self._export
-        users = (export.user_mappings.keys() - export.users.keys()) | export.stsuser_mappings.keys()
-        groups = (
-            export.group_mappings.keys() - export.groups.keys()
-        ) | export.stsgroup_mappings.keys()
-        for kind, names in (("user", users), ("group", groups)):
-            for name in sorted(names):
-                self._report(f"{kind} {name}", _EXTERNAL)
+    def convert_external_mappings(self) -> DeclaredLdap | UnsetType:
+        groups = self._ldap_mappings("group", external_groups(self._export))
+        users = self._ldap_mappings("user", external_users(self._export))
+        if self._entries is None:
+            return UNSET
+        if groups and self._entries.has_nested_groups:
+            self._report("LDAP groups", _NESTED, is_loss=False)
+        return DeclaredLdap(
+            groups=groups,
+            users={
+                dn: DeclaredUser(policies=users.get(dn, ()), keys=self._ldap_keys.get(dn, {}))
+                for dn in sorted({*users, *self._ldap_keys})
+            },
+        )
 
-    def _add_service_account(self, name: str, key: ExportedKey, expires_ms: int | None) -> None:
+    def _ldap_mappings(
+        self, kind: str, mappings: Iterable[tuple[str, ExportedMapping]]
+    ) -> dict[str, tuple[str, ...]]:
+        """Returns our policies by distinguished name. MinIO may have several spellings of one."""
+        names: dict[str, list[str]] = {}
+        for name, mapping in mappings:
+            if not (dn := as_dn(name)):
+                self._report(f"{kind} {name}", _EXTERNAL)
+            elif self._is_in_directory(f"{kind} {name}", dn, is_group=kind == "group"):
+                names.setdefault(dn, []).extend(mapping.names)
+        converted = {}
+        for dn, theirs in names.items():
+            try:
+                ours = [
+                    self._policy_for_ldap(one) for one in theirs if one in self._export.policies
+                ]
+                converted[dn] = sorted_names(ours, "policies per user or group", MAX_POLICIES)
+            except ConfigError as error:
+                converted[dn] = (self._add_policy(_DENIED, DENY_EVERYTHING),)
+                self._report(
+                    f"{kind} {dn}", f"This has only the policy {converted[dn][0]} here: {error}."
+                )
+        return converted
+
+    def _policy_for_ldap(self, name: str) -> str:
+        """Returns our name of a policy, or that of a copy if users need another form of it. Raises ConfigError."""
+        _require_all("policy", [name], self._policy_names)
+        ours = self._policy_names[name]
+        if name not in self._of_users or ours in BUILT_IN:
+            return ours
+        original = self._export.policies[name]
+        if translate_policy(original, for_ldap=True).document == self.policies[ours]:
+            return ours
+        document = self._translate(f"policy {ours}-ldap", original, is_held=True, for_ldap=True)
+        return self._add_policy(f"{ours}-ldap", document)
+
+    def _add_policy(self, name: str, document: JsonObject) -> str:
+        """Adds a policy that MinIO lacks, under this name or a similar one. Raises ConfigError."""
+        while self.policies.get(name, document) != document:
+            name += "_"
+        self.policies[check_name("policy", name)] = document
+        return name
+
+    def _is_in_directory(self, subject: str, dn: str, *, is_group: bool = False) -> bool:
+        """Reports an entry that the target does not find."""
+        entries = self._entries
+        if entries is not None and dn in (entries.groups if is_group else entries.people):
+            return True
+        self._report(subject, _NO_DIRECTORY if entries is None else _NOT_IN_DIRECTORY)
+        return False
+
+    def _add_ldap_key(self, name: str, key: ExportedKey, expires_ms: int | None, dn: str) -> None:
+        if not self._is_in_directory(f"key {name}", dn):
+            return
+        try:
+            declared = self._convert_key(name, key, expires_ms)
+        except ConfigError as error:
+            self._leave_out(f"key {name}", error)
+            return
+        self._ldap_keys.setdefault(dn, {})[name] = declared
+
+    def _convert_key(self, name: str, key: ExportedKey, expires_ms: int | None) -> DeclaredKey:
         inherits = inherits_policy(key.session_policy)
         if key.session_policy is None and (key.claims or {}).get("sa-policy") == "embedded-policy":
             raise ConfigError("the export lacks its policy")
@@ -183,20 +288,26 @@ class _Conversion:
             expires=datetime.fromtimestamp(expires_ms / 1000, UTC) if expires_ms else None,
             policy=None
             if inherits
-            else self._translate(f"key {name}", key.session_policy, is_held=True),
+            else self._translate(
+                f"key {name}", key.session_policy, is_held=True, for_ldap=bool(ldap_parent(key))
+            ),
             disabled=key.status not in _ENABLED,
         )
+        if key.name or key.description:
+            reason = (
+                f"Its name {key.name!r} and its description {key.description!r} are not stored."
+            )
+            self._report(f"key {name}", reason, is_loss=False)
+        return declared
+
+    def _add_service_account(self, name: str, key: ExportedKey, expires_ms: int | None) -> None:
+        declared = self._convert_key(name, key, expires_ms)
         _require_same_name(key.parent, [declared.policy])
         if key.parent not in self._keys:
             self._add_user(key.parent, (ROOT_USER_POLICY,), (), is_disabled=False)
             reason = f"The service accounts of the root belong to this user, which has the policy {ROOT_USER_POLICY}."
             self._report(f"user {key.parent}", reason, is_loss=False)
         self._keys[key.parent][name] = declared
-        if key.name or key.description:
-            reason = (
-                f"Its name {key.name!r} and its description {key.description!r} are not stored."
-            )
-            self._report(f"key {name}", reason, is_loss=False)
 
     def _add_user(
         self, name: str, policies: tuple[str, ...], groups: tuple[str, ...], *, is_disabled: bool
@@ -231,10 +342,12 @@ class _Conversion:
             (self._policy_names[name] for name in names), "policies per user or group", MAX_POLICIES
         )
 
-    def _translate(self, subject: str, original: object, *, is_held: bool) -> JsonObject:
+    def _translate(
+        self, subject: str, original: object, *, is_held: bool, for_ldap: bool
+    ) -> JsonObject:
         """Returns our form of a policy, and reports what it loses. Raises ConfigError."""
         try:
-            translated = translate_policy(original)
+            translated = translate_policy(original, for_ldap=for_ldap)
         except PolicyError as error:
             raise ConfigError(f"the policy is invalid: {error}") from error
         if len(json.dumps(translated.document)) > MAX_DOCUMENT:

@@ -1,18 +1,20 @@
 """Applies MinIO's identities and quotas to the target, through its admin socket or its admin listener."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from cli.client import send_request
-from cli.declared.current import read_users
+from cli.declared.current import read_users, without_ldap
+from cli.declared.ldap import read_ldap
 from cli.declared.planning import plan_declaration
 from cli.declared.steps import given
 from cli.migrate.context import Migration
 from cli.migrate.minio.export import IamExport
-from cli.migrate.minio.identities import convert_export
+from cli.migrate.minio.identities import ImportedIdentities, convert_export
+from cli.migrate.minio.ldap import look_up_entries
 from cli.migrate.report import Finding
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import ListAllBuckets, SetBucketQuota
@@ -32,14 +34,17 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
 
     It stops at the first step that fails, so that no key is created for a user who lacks a Deny. Raises OSError.
     """
-    imported = convert_export(
-        export, source_key=run.source.access_key, now_ms=int(run.source.now() * 1000)
-    )
-    for finding in imported.findings:
-        run.report.add(finding)
-    subject = ""
+    subject, now_ms = "", int(run.source.now() * 1000)
     try:
-        for name, user in read_users(state).items():
+        entries = look_up_entries(state, export)
+        imported = convert_export(
+            export, source_key=run.source.access_key, now_ms=now_ms, entries=entries
+        )
+        for finding in imported.findings:
+            run.report.add(finding)
+        for one in _only_in_directory(state, imported) if entries else ():
+            run.report.add(Finding(is_loss=False, reason=_NOT_IN_EXPORT, subject=one))
+        for name, user in without_ldap(read_users(state)).items():
             extra = [f"key {key}" for key in given(user.keys, {}) if key not in imported.secrets]
             for one in extra if name in given(imported.declaration.users, {}) else [f"user {name}"]:
                 run.report.add(Finding(is_loss=False, reason=_NOT_IN_EXPORT, subject=one))
@@ -53,6 +58,20 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
     except (AdminError, ConfigError) as error:
         reason = f"The import of the identities stopped, and is incomplete: {error}"
         run.report.add(Finding(is_loss=True, reason=reason, subject=subject or "identities"))
+
+
+def _only_in_directory(state: Path | None, imported: ImportedIdentities) -> Iterator[str]:
+    """Yields the LDAP groups, users and keys of the target that the export lacks."""
+    found, declared = read_ldap(state), imported.declaration.ldap
+    if found and declared:
+        yield from (
+            f"group {dn}" for dn in given(found.groups, {}).keys() - given(declared.groups, {})
+        )
+        for dn, user in given(found.users, {}).items():
+            if user is None or dn not in given(declared.users, {}):
+                yield f"user {dn}"
+            else:
+                yield from (f"key {key}" for key in given(user.keys, {}).keys() - imported.secrets)
 
 
 async def import_quotas(run: Migration, names: Sequence[str], state: Path | None) -> None:

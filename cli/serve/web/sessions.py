@@ -13,10 +13,12 @@ from cli.serve.web.authentication import WebAuthenticator
 from cli.serve.web.cookies import require_same_origin
 from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError
 from cluster.admin.api.callers import CallerInfo, EndSession, GetCaller, StartSession
+from cluster.admin.api.sessions import ChangeOwnPassword
 from cluster.admin.encoding import decode_http_request
 from cluster.admin.service import AdminService, supervise_operation
 from ext.identity.attempts import SignInAttempts
 from ext.identity.credentials import NodeCredential
+from ext.identity.ldap.sessions import LdapSessions
 from ext.site import ROUTE_ACTIONS, WebCaller, outage_actions
 
 SESSION_REQUESTS = (GetCaller, StartSession, EndSession)
@@ -29,6 +31,7 @@ class SessionRoutes:
     def __init__(self, service: AdminService, authenticator: WebAuthenticator) -> None:
         self._service, self._authenticator = service, authenticator
         self._attempts = SignInAttempts()
+        self._ldap = LdapSessions(service.node.core, service.execute)
 
     def routes(self) -> list[Route]:
         """Returns the routes."""
@@ -49,7 +52,8 @@ class SessionRoutes:
     async def _sign_in(self, request: Request) -> Response:
         head, body = head_of(request), await read_limited_body(request, _MAX_FORM_BYTES)
         form = decode_http_request(StartSession, head.parameters, body)
-        name = f"key/{form.access_key}" if form.access_key else f"user/{form.user}"
+        kind = "ldap" if form.is_ldap else "user"
+        name = f"key/{form.access_key}" if form.access_key else f"{kind}/{form.user}"
         stranger, audit = AdminCaller("anonymous", name, remote=head.remote), audit_of(request)
         audit.action, audit.caller = form.action(), stranger
         if wait := self._attempts.begin(name, head.remote, trio.current_time()):
@@ -59,7 +63,7 @@ class SessionRoutes:
         audit.is_published = True
         with supervise_operation(form, stranger, self._service.emit):
             try:
-                credential = await self._verify(form)
+                credential = await self._verify(form, head.remote)
             except Exception:  # the secret was not checked
                 self._attempts.refund(name, head.remote)
                 raise
@@ -73,12 +77,15 @@ class SessionRoutes:
         self._authenticator.cookie.write(response, request, credential.bearer)
         return response
 
-    async def _verify(self, form: StartSession) -> NodeCredential | None:
+    async def _verify(self, form: StartSession, remote: str) -> NodeCredential | None:
         credentials = self._authenticator.credentials
-        if (form.user or form.password) and (form.access_key or form.secret_key):
+        if (form.user or form.password or form.is_ldap) and (form.access_key or form.secret_key):
             raise AdminError(400, "give a user and a password, or a key pair, but not both")
         if form.access_key:
             return await credentials.sign_in_with_key(form.access_key, form.secret_key)
+        if form.is_ldap:  # which counts its failures itself, together with those of STS
+            origin = await self._ldap.find_origin(form.user, form.password, remote=remote)
+            return await credentials.start_session(origin)
         return await credentials.sign_in(form.user, form.password)
 
     async def _sign_out(self, request: Request) -> Response:
@@ -100,6 +107,8 @@ class SessionRoutes:
         operations, credential = self._service.operations, _credential_of(caller)
         actions = {one.request.action() for one in operations if not caller.refusal_of(one.request)}
         actions.update(filter(caller.may, ROUTE_ACTIONS))
+        if credential.holder.ldap is not None:
+            actions.discard(ChangeOwnPassword.action())
         if not caller.has_quorum:
             actions.intersection_update(outage_actions(operations))
         return CallerInfo(

@@ -34,7 +34,8 @@ class GetCaller(AdminRequest[CallerInfo], frozen=True):
 class StartSession(AdminRequest[CallerInfo], frozen=True):
     """Starts a session of twelve hours, and sets its cookie.
 
-    Give either `user` and `password`, or `access_key` and `secret_key`. Failed attempts are limited.
+    Give either `user` and `password`, or `access_key` and `secret_key`. With `is_ldap`, the user and the password are
+    those of a person of the LDAP directory. Failed attempts are limited.
     """
 
     route = "POST /session"
@@ -44,6 +45,7 @@ class StartSession(AdminRequest[CallerInfo], frozen=True):
     password: str = ""
     access_key: _LoggedName = ""
     secret_key: str = ""
+    is_ldap: bool = False
 
 
 class EndSession(AdminRequest[None], frozen=True):

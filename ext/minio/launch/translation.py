@@ -21,6 +21,7 @@ from ext.minio.launch.declarations import (
     provide_providers,
     provide_webhooks,
 )
+from ext.minio.launch.ldap import provide_ldap
 from ext.minio.launch.root_user import MinioRootMissing, translate_root
 from ext.minio.launch.variables import CORS_VARIABLE, MinioSettingUnused, Variables
 from ext.minio.launch.volumes import PEER_PORT, find_bucket_directories, place_node
@@ -75,6 +76,7 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
     directories, not_served = find_bucket_directories(Path(placement.volumes[0]))
     buckets = provide_buckets(variables, directories)
     provisions = [*filter(None, [buckets]), *provide_webhooks(variables), *providers.values()]
+    provisions += filter(None, [provide_ldap(variables)])
 
     events: list[object] = [MinioSettingUnused(*one) for one in line.unused.items()]
     events += [*certificates.unused, *variables.unused(), *not_served]

@@ -1,5 +1,6 @@
 // The sign-in page.
 
+import { api } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { signIn } from "../lib/session.js";
 import { button, whileBusy } from "../ui/button.js";
@@ -10,13 +11,19 @@ import { brand } from "./frame.js";
 import { providerButtons } from "./single-sign-on.js";
 
 const METHODS = {
+  ldap: { label: "Directory", inputs: { user: "User", password: "Password" } },
   password: { label: "Password", inputs: { user: "User", password: "Password" } },
   key: { label: "Access key", inputs: { access_key: "Access key", secret_key: "Secret key" } },
 };
 const MOSAIC_TILES = 96;
+const LDAP_QUESTION_MS = 3000;
 
 /** Shows the sign-in page in `app`, and resolves when a session has begun. */
-export function askToSignIn(app, notice) {
+export async function askToSignIn(app, notice) {
+  // Without a quorum this is unknown, but the root key can still sign in.
+  const signal = AbortSignal.timeout(LDAP_QUESTION_MS);
+  const hasLdap = await api.get("/ldap/offered", {}, { signal }).catch(() => false);
+  const methods = Object.keys(METHODS).filter((name) => hasLdap || name !== "ldap");
   return new Promise((resolve) => {
     document.title = "Sign in · storectl";
     fill(
@@ -29,15 +36,16 @@ export function askToSignIn(app, notice) {
           mosaic(),
           h("p", "Object storage on a cluster of equal peers."),
         ),
-        h("div.sign-in-panel", signInForm(notice, resolve)),
+        h("div.sign-in-panel", signInForm(methods, notice, resolve)),
       ),
     );
     app.querySelector(".field input").focus();
   });
 }
 
-function signInForm(notice, onSignedIn) {
-  const [inputs, problem] = [h("div.stack", inputsOf("password")), h("div", { role: "alert" })];
+function signInForm(methods, notice, onSignedIn) {
+  let [method] = methods;
+  const [inputs, problem] = [h("div.stack", inputsOf(method)), h("div", { role: "alert" })];
   const submit = button("Sign in", { type: "submit", kind: "primary" });
   const showError = (error) => {
     fill(problem, errorBanner(error));
@@ -46,7 +54,8 @@ function signInForm(notice, onSignedIn) {
   function onsubmit(event) {
     event.preventDefault();
     fill(problem);
-    whileBusy(submit, () => signIn(formValues(inputs)).then(onSignedIn), showError);
+    const form = { ...formValues(inputs), ...(method === "ldap" && { is_ldap: true }) };
+    whileBusy(submit, () => signIn(form).then(onSignedIn), showError);
   }
   return h(
     "form.stack",
@@ -55,9 +64,10 @@ function signInForm(notice, onSignedIn) {
     notice && banner("info", notice),
     providerButtons(),
     segmented("Sign in with", {
-      options: Object.entries(METHODS).map(([name, { label }]) => [name, label]),
-      value: "password",
-      onchange(method) {
+      options: methods.map((name) => [name, METHODS[name].label]),
+      value: method,
+      onchange(chosen) {
+        method = chosen;
         fill(inputs, inputsOf(method));
         fill(problem);
       },

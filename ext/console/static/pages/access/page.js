@@ -9,6 +9,7 @@ import { accountsTab } from "./accounts.js";
 import { encryptionTab } from "./encryption.js";
 import { groupsTab } from "./groups.js";
 import { keysTab } from "./keys.js";
+import { ldapTab } from "./ldap.js";
 import { ownTab } from "./own.js";
 import { policiesTab } from "./policies.js";
 import { providersTab } from "./providers.js";
@@ -24,6 +25,7 @@ const TABS = [
   { name: "accounts", label: "Accounts", action: "admin:ListAccounts", load: accountsTab },
   { name: "tokens", label: "Admin tokens", action: "admin:ListTokens", load: tokensTab },
   { name: "providers", label: "OpenID Connect", action: "admin:ListProviders", load: providersTab },
+  { name: "ldap", label: "LDAP", action: "admin:GetLdap", load: ldapTab },
   { name: "encryption", label: "Encryption", action: "admin:GetSecretsStatus", load: encryptionTab },
   { name: "own", label: "Your credentials", action: "admin:ListOwnAccessKeys", load: ownTab },
 ];

@@ -75,7 +75,7 @@ function actions(row) {
   return menu(`Actions for ${user}`, [
     item("AttachPolicy", "Policies", "policy", () => editPolicies("user", row)),
     item("AddGroupMember", "Groups", "user", () => editGroups(row)),
-    item("SetPassword", "Set password", "lock", () => setPassword(row)),
+    !user.startsWith("ldap:") && item("SetPassword", "Set password", "lock", () => setPassword(row)),
     item("CreateAccessKey", "Create access key", "key", () => createKey("/key/create", { user })),
     item("SetUserQuota", "Quota", "drive", () => editQuota("user", row)),
     user !== caller().user && switchItem("user", user, row.disabled),

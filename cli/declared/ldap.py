@@ -1,0 +1,150 @@
+"""Reads and plans the LDAP directory, the policies of its groups, and the users of its people.
+
+Groups and people are named by their distinguished names. One that is gone from the directory is neither exported nor
+pruned, and a declaration that still names it gives nothing to a successor with the same name.
+
+All functions raise ConfigError for a declaration that cannot be applied, and the errors of cli.declared.current.
+"""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, TypeVar
+
+import attrs
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from cli.client import send_request
+from cli.declared import current
+from cli.declared.identities import check_key_owners, plan_user
+from cli.declared.model import DeclaredLdap, DeclaredUser
+from cli.declared.steps import DeclarationPlan, PlanStep, Verb, diff
+from cluster.admin.api import ldap as api
+from cluster.admin.api.base import AdminRequest
+from cluster.admin.api.iam import RemoveUser
+from cluster.base.distinguished_names import normalize_dn
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DEFAULT_ACCOUNT
+
+_SUBJECT = "LDAP directory"
+_T = TypeVar("_T")
+
+
+def read_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
+    """Returns the directory, with those of its users that have anything of their own."""
+    if (found := send_request(state, api.GetLdap())) is None:
+        return UNSET
+    users = current.read_users(state)
+    return DeclaredLdap(
+        settings=found.settings,
+        groups={one.group: one.policies for one in found.groups if not one.is_missing},
+        users={
+            one.dn: replace(users[one.user], account=UNSET)
+            for one in send_request(state, api.ListLdapUsers())
+            if one.state != "left" and _has_anything(users.get(one.user))
+        },
+    )
+
+
+def plan_ldap(plan: DeclarationPlan, declared: DeclaredLdap | None) -> None:
+    """Plans the directory. None removes it, but takes its users with it only if the plan prunes."""
+    found = send_request(plan.state, api.GetLdap())
+    if declared is None:
+        if found is not None:
+            plan.add("delete", _SUBJECT, api.RemoveLdap(force=plan.prunes))
+        return
+    settings = _plan_settings(plan, None if found is None else found.settings, declared)
+    if declared.groups is not UNSET:
+        _plan_groups(plan, found.groups if found else [], declared.groups)
+    if declared.users is not UNSET:
+        _plan_users(plan, settings.account, declared.users)
+
+
+def _plan_settings(
+    plan: DeclarationPlan, old: api.LdapSettings | None, new: DeclaredLdap
+) -> api.LdapSettings:
+    given = new.settings or old
+    if given is None:
+        raise ConfigError(f"{_SUBJECT}: there is none yet, so it needs its `settings`")
+    settings = replace(given, account=given.account or DEFAULT_ACCOUNT)
+    password = plan.secret(new.bind_password) if new.bind_password else ""
+    details = diff("settings", old, settings) if settings != old else []
+    if details and settings.bind_dn and not password:
+        raise ConfigError(f"{_SUBJECT}: creating or changing it needs its `bind_password`")
+    if password and not (old and send_request(plan.state, api.CompareLdapSecret(password))):
+        details.append("+ bind_password (hidden)")
+    if details:
+        plan.add("change" if old else "create", _SUBJECT, api.SetLdap(settings, password), *details)
+    return settings
+
+
+def _plan_groups(
+    plan: DeclarationPlan, groups: list[api.LdapGroupInfo], declared: Mapping[str, tuple[str, ...]]
+) -> None:
+    found = {one.group: one.policies for one in sorted(groups, key=lambda one: not one.is_missing)}
+    wanted = _by_normalized_dn(declared)
+    for dn, names in wanted.items():
+        subject, old, new = f"LDAP group {dn}", found.get(dn, ()), tuple(sorted({*names}))
+        if new != old:
+            details = diff("policies", old or None, new or None)
+            plan.add("change" if old else "create", subject, api.SetLdapGroup(dn, new), *details)
+            plan.references.setdefault("policy", {}).update(dict.fromkeys(new, subject))
+    for dn in plan.pruned((one.group for one in groups if not one.is_missing), wanted):
+        plan.add("delete", f"LDAP group {dn}", api.SetLdapGroup(dn))
+
+
+def _plan_users(
+    plan: DeclarationPlan, account: str, declared: Mapping[str, DeclaredUser | None]
+) -> None:
+    people = send_request(plan.state, api.ListLdapUsers())
+    names = {one.dn: one.user for one in sorted(people, key=lambda one: one.state != "left")}
+    found, wanted = current.read_users(plan.state), _by_normalized_dn(declared)
+    check_key_owners(found, {names.get(dn, dn): user for dn, user in wanted.items()})
+    for dn, user in wanted.items():
+        if dn in names:
+            plan_user(plan, names[dn], found.get(names[dn]), user or DeclaredUser())
+        else:
+            of_user = _NewUserPlan(**attrs.asdict(plan, recurse=False))
+            of_user.add_user(dn)
+            plan_user(
+                of_user, dn, DeclaredUser(account=account, password=None), user or DeclaredUser()
+            )
+    present = [
+        one.dn for one in people if one.state != "left" and _has_anything(found.get(one.user))
+    ]
+    for dn in plan.pruned(present, wanted):
+        plan.add("delete", f"user {names[dn]}", RemoveUser(names[dn]))
+
+
+class _NewUserPlan(DeclarationPlan):
+    """Adds the steps for a user whose name is known only once the first of them has created it."""
+
+    _name = ""
+
+    def add_user(self, dn: str) -> None:
+        def run() -> None:
+            self._name = send_request(self.state, api.AddLdapUser(dn)).user
+
+        self.changes.append(PlanStep("create", f"user {dn}", (), run))
+
+    def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:
+        def run() -> None:
+            named = replace(request, user=self._name) if hasattr(request, "user") else request
+            send_request(self.state, named)
+
+        self.changes.append(PlanStep(verb, subject, details, run))
+
+
+def _by_normalized_dn(declared: Mapping[str, _T]) -> dict[str, _T]:
+    normalized: dict[str, _T] = {}
+    for dn, entry in declared.items():
+        if normalize_dn(dn) in normalized:
+            raise ConfigError(f"{_SUBJECT}: {dn} is declared twice")
+        normalized[normalize_dn(dn)] = entry
+    return normalized
+
+
+def _has_anything(user: DeclaredUser | None) -> bool:
+    return user is not None and any(
+        (user.policies, user.groups, user.disabled, user.quota, user.keys)
+    )

@@ -1,0 +1,87 @@
+"""Finds the LDAP identities in MinIO's export, and looks them up in the target's directory."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import attrs
+
+from cli.client import send_request
+from cli.migrate.minio.export import ExportedKey, ExportedMapping, IamExport
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.ldap import FindLdapGroup, FindLdapPerson, GetLdap
+from cluster.base.distinguished_names import normalize_dn
+from cluster.base.errors import ConfigError
+
+
+@attrs.frozen
+class FoundEntries:
+    """The normalized names of the export's groups and people that the target finds in its directory."""
+
+    groups: frozenset[str]
+    people: frozenset[str]
+    has_nested_groups: bool
+
+
+def as_dn(name: str) -> str:
+    """Returns the normalized form of a distinguished name, or "" for another name."""
+    with suppress(ConfigError):
+        return normalize_dn(name)
+    return ""
+
+
+def ldap_parent(key: ExportedKey) -> str:
+    """Returns the normalized name of the person to whom a service account belongs, or ""."""
+    return as_dn(key.parent) if "ldapUser" in (key.claims or ()) else ""
+
+
+def external_users(export: IamExport) -> list[tuple[str, ExportedMapping]]:
+    """Returns the policies of those who are not MinIO's own users."""
+    return _external(export.user_mappings, export.users, export.stsuser_mappings)
+
+
+def external_groups(export: IamExport) -> list[tuple[str, ExportedMapping]]:
+    """Returns the policies of the groups that are not MinIO's own."""
+    return _external(export.group_mappings, export.groups, export.stsgroup_mappings)
+
+
+def _external(
+    mappings: Mapping[str, ExportedMapping],
+    own: Iterable[str],
+    of_sts: Mapping[str, ExportedMapping],
+) -> list[tuple[str, ExportedMapping]]:
+    others = [(name, mappings[name]) for name in sorted(mappings.keys() - own)]
+    return [*others, *of_sts.items()]
+
+
+def look_up_entries(state: Path | None, export: IamExport) -> FoundEntries | None:
+    """Returns None if the export names no entry, or the target has no directory. Raises AdminError and OSError."""
+    groups = {as_dn(name) for name, _ in external_groups(export)} - {""}
+    people = {as_dn(name) for name, _ in external_users(export)}
+    people = (people | {*map(ldap_parent, export.svcaccts.values())}) - {""}
+    directory = None
+    with _unless_missing():  # the node may have disabled the extension
+        directory = send_request(state, GetLdap()) if groups or people else None
+    if directory is None:
+        return None
+    found_groups, found_people = set(), set()
+    for dn in groups:
+        with _unless_missing():
+            send_request(state, FindLdapGroup(dn))
+            found_groups.add(dn)
+    for dn in people:
+        with _unless_missing():
+            if send_request(state, FindLdapPerson(dn)).state != "unresolved":
+                found_people.add(dn)
+    return FoundEntries(
+        frozenset(found_groups), frozenset(found_people), directory.settings.nested_groups
+    )
+
+
+@contextmanager
+def _unless_missing() -> Iterator[None]:
+    try:
+        yield
+    except AdminError as error:
+        if error.status != 404:
+            raise

@@ -1,0 +1,56 @@
+"""Gives the distinguished names of an LDAP directory one spelling, so that they can be compared as texts (RFC 4514)."""
+
+import re
+import unicodedata
+
+from cluster.base.errors import ConfigError
+
+MAX_DN_LENGTH = 1024
+_PAIR = re.compile(
+    r" *(?P<type>[A-Za-z][A-Za-z0-9-]*|[0-9]+(?:\.[0-9]+)+) *=(?P<value>(?:[^\\,+]|\\.)*)(?P<end>[,+]|\Z)",
+    re.DOTALL,
+)
+_ESCAPE = re.compile(rb"\\([0-9A-Fa-f]{2}|.)", re.DOTALL)
+_SPECIAL = re.compile(r'[\\,+"<>;]|^#')
+
+
+def normalize_dn(text: str) -> str:
+    """Returns a name in lower case, without insignificant spaces, and with only the escapes that it needs.
+
+    Values are compared as by caseIgnoreMatch (RFC 4518), which the usual naming attributes have. The result is a valid
+    name of the same entry.
+
+    Raises:
+        ConfigError: The text is not a distinguished name.
+    """
+    invalid = ConfigError(
+        f"{text[:80]!r} is not a distinguished name such as cn=staff,ou=groups,dc=example,dc=com"
+    )
+    names: list[list[str]] = [[]]
+    position, end = 0, ","
+    while end:
+        pair = _PAIR.match(text, position) if len(text) <= MAX_DN_LENGTH else None
+        if pair is None:
+            raise invalid
+        try:
+            value = _ESCAPE.sub(_unescape, pair["value"].encode()).decode()
+        except UnicodeError:
+            raise invalid from None
+        names[-1].append(f"{pair['type'].lower()}={_escape(fold_case(value))}")
+        position, end = pair.end(), pair["end"]
+        if end == ",":
+            names.append([])
+    return ",".join("+".join(sorted(pairs)) for pairs in names)
+
+
+def fold_case(value: str) -> str:
+    """Returns one spelling for the values that differ only in their case, their spaces or their form in Unicode."""
+    return " ".join(unicodedata.normalize("NFKC", value).lower().split())
+
+
+def _unescape(escape: re.Match[bytes]) -> bytes:
+    return bytes.fromhex(escape[1].decode()) if len(escape[1]) == 2 else escape[1]
+
+
+def _escape(value: str) -> str:
+    return _SPECIAL.sub(r"\\\g<0>", value).replace("\0", r"\00")

@@ -1,0 +1,221 @@
+"""Looks up all known people and groups at intervals, so that access follows the directory without a sign-in.
+
+Any node may do it. The one that first finds it due says so in a register, and a node that has failed lets the others go
+first. Two runs at a time are harmless. A person loses access only through a complete answer of the directory, and gets
+it back, with its access keys, if it is found again.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.access.records import LDAP_GRANTS, LdapGrant, LdapGrants, LdapPerson, User
+from cluster.access.registries import EntryKind
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.iam import RemoveUser
+from cluster.admin.api.ldap import LdapSyncResult
+from cluster.admin.service import supervise_operation
+from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
+from cluster.base.meters import CounterMeter, GaugeMeter
+from cluster.base.supervision import Emit
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.node.running import Node
+from ext.identity.ldap.client import ENTRY_NAME, LdapAccess, LdapClient, find_access
+from ext.identity.ldap.errors import DirectoryDownError, DirectoryError
+from ext.identity.ldap.searches import DirectorySearch
+from ext.identity.ldap.users import DIRECTORY_CALLER, LdapUsers
+
+KEPT_MS = 30 * 86_400_000  # how long the user of a person who has left is kept
+_POLL_SECONDS, _RETRY_SECONDS = 10, 30
+_BATCH, _BATCH_SECONDS = 50, 120
+
+_SYNCS = CounterMeter(
+    "ldap_syncs_total", "Lookups of all known people in the LDAP directory by this node.", "result"
+)
+_SYNCED = GaugeMeter(
+    "ldap_last_sync_timestamp_seconds",
+    "When any node last looked up all known people in the LDAP directory.",
+    is_summed=False,
+)
+_FAILING = GaugeMeter(
+    "ldap_sync_failing",
+    "1 if the last lookup of all known people has failed, so that those who have left may still have access.",
+    is_summed=False,
+)
+
+
+class LdapSyncStatus(msgspec.Struct, frozen=True):
+    """When the last run began, when the last successful one ended, and why the last one failed, if it did."""
+
+    began_ms: int = 0
+    synced_ms: int = 0
+    problem: str = ""
+
+
+SYNC_STATUS = EntryKind("directory-sync", LdapSyncStatus)
+
+
+class LdapSyncFailed(msgspec.Struct, frozen=True):
+    """Event: the directory has not answered for all people. These keep the access that they had."""
+
+    reason: str
+
+
+class LdapGroupMissing(msgspec.Struct, frozen=True):
+    """Event: a group that has policies is gone from the directory. A new one with its name does not inherit them."""
+
+    group: str
+
+
+class _NotDueError(Exception):
+    pass
+
+
+class Synchronizer:
+    """Runs the lookups of one node."""
+
+    def __init__(self, client: LdapClient) -> None:
+        self._client, self._woken = client, trio.Event()
+
+    def wake(self) -> None:
+        """Makes `run` read the settings and the status now."""
+        self._woken.set()
+
+    async def run(self, node: Node, _: Emit) -> None:
+        """Synchronizes whenever that is due."""
+        pause: float = _POLL_SECONDS
+        while True:
+            with trio.move_on_after(pause):
+                await self._woken.wait()
+            self._woken, pause = trio.Event(), _POLL_SECONDS
+            if node.layout.feature_level >= SECOND_LEVEL:
+                with suppress(
+                    UnavailableError, ConfigError, NotFoundError
+                ):  # also if the directory is removed
+                    pause = await self._sync_if_due(node)
+
+    async def _sync_if_due(self, node: Node) -> float:
+        """Returns the seconds to wait."""
+        if (access := await find_access(node.core)) is None:
+            _FAILING.series.clear()
+            _SYNCED.series.clear()
+            return _POLL_SECONDS
+        interval, now = access.settings.sync_seconds, node.core.runtime.wall_ms()
+
+        def claim(old: LdapSyncStatus | None) -> LdapSyncStatus:
+            status = old or LdapSyncStatus()
+            _publish(status)
+            seconds = min(interval, _RETRY_SECONDS) if status.problem else interval
+            if abs(now - status.began_ms) < seconds * 1000:  # a clock may have been set back
+                raise _NotDueError
+            return replace(status, began_ms=now)
+
+        try:
+            with suppress(_NotDueError):
+                await node.core.registries.of(SYNC_STATUS).update(ENTRY_NAME, claim)
+                await self.sync(node, access)
+        except DirectoryError:
+            return min(interval, _RETRY_SECONDS) + 2 * min(interval, _POLL_SECONDS)
+        return min(interval, _POLL_SECONDS)
+
+    async def sync(self, node: Node, access: LdapAccess) -> LdapSyncResult:
+        """Looks up everybody, and records the outcome. Raises DirectoryError after storing what it has learned."""
+        runtime, registry = node.core.runtime, node.core.registries.of(SYNC_STATUS)
+
+        def record(problem: str, old: LdapSyncStatus | None) -> LdapSyncStatus:
+            status = replace(old or LdapSyncStatus(), problem=problem[:1024])
+            return _publish(status if problem else replace(status, synced_ms=runtime.wall_ms()))
+
+        try:
+            result = await self._sync_people(node, access)
+            await self._sync_groups(node, access)
+        except DirectoryError as error:
+            _SYNCS.add(1, ("failed",))
+            runtime.emit(LdapSyncFailed(str(error)))
+            await registry.update(ENTRY_NAME, partial(record, str(error)))
+            raise
+        _SYNCS.add(1, ("succeeded",))
+        await registry.update(ENTRY_NAME, partial(record, ""))
+        return result
+
+    async def _sync_people(self, node: Node, access: LdapAccess) -> LdapSyncResult:
+        """An error that concerns one person does not keep the others from being looked up."""
+        users, changed, problems = await LdapUsers(node).all(), 0, []
+        for start in range(0, len(users), _BATCH):
+            batch, now = users[start : start + _BATCH], node.core.runtime.wall_ms()
+            work = partial(_refresh_people, batch)
+            answers = await self._client.run(access, work, now_ms=now, seconds=_BATCH_SECONDS)
+            for user, answer in zip(batch, answers, strict=True):
+                if isinstance(answer, str):
+                    problems.append(f"user {user.name}: {answer}")
+                    continue
+                with suppress(NotFoundError):  # an operator has just removed it
+                    updated = await LdapUsers(node).update(user, answer)
+                    changed += updated.ldap != user.ldap
+                    await _remove_if_long_gone(node, updated)
+        if problems:
+            raise DirectoryError(f"{problems[0]} ({len(problems)} of {len(users)} users)")
+        return LdapSyncResult(len(users), changed)
+
+    async def _sync_groups(self, node: Node, access: LdapAccess) -> None:
+        known, runtime = (await LdapUsers(node).grants()).grants, node.core.runtime
+        found = await self._client.run(
+            access,
+            lambda search: {one.group: search.refresh_group(one.group) for one in known},
+            now_ms=runtime.wall_ms(),
+            seconds=_BATCH_SECONDS,
+        )
+
+        def refreshed(grant: LdapGrant) -> LdapGrant:
+            if grant.group not in found:  # an operator has just changed it
+                return grant
+            group = found[grant.group]
+            return replace(grant, group=group or grant.group, is_missing=group is None)
+
+        def with_names(old: LdapGrants | None) -> LdapGrants:
+            if old is None:
+                raise NotFoundError("directory", ENTRY_NAME)
+            grants = sorted(map(refreshed, old.grants), key=lambda one: one.group.dn)
+            return replace(old, grants=tuple(grants))
+
+        await node.directory.editor.put(LDAP_GRANTS, LdapGrants, with_names)
+        for grant in known:
+            if found[grant.group] is None and not grant.is_missing:
+                runtime.emit(LdapGroupMissing(grant.group.dn))
+
+
+def _refresh_people(users: Sequence[User], search: DirectorySearch) -> list[LdapPerson | str]:
+    """Returns what has become of each person, or why that is unknown. It blocks."""
+    answers: list[LdapPerson | str] = []
+    for user in users:
+        assert user.ldap is not None
+        try:
+            answers.append(search.refresh_person(user.ldap))
+        except DirectoryDownError:
+            raise
+        except (DirectoryError, ConfigError) as error:
+            answers.append(str(error))
+    return answers
+
+
+async def _remove_if_long_gone(node: Node, user: User) -> None:
+    """A user that an operator has disabled stays, so that its person cannot come back as a new one."""
+    core, person = node.core, user.ldap
+    if person is None or person.state != "left" or user.disabled or core.clock_doubt():
+        return
+    if core.runtime.wall_ms() - person.since_ms > KEPT_MS:
+        with (
+            suppress(AdminError),
+            supervise_operation(RemoveUser(user.name), DIRECTORY_CALLER, core.runtime.emit),
+        ):
+            await LdapUsers(node).remove(user)
+
+
+def _publish(status: LdapSyncStatus) -> LdapSyncStatus:
+    _SYNCED.set(status.synced_ms / 1000)
+    _FAILING.set(bool(status.problem))
+    return status
