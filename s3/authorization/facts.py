@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from cluster.base.ids import role_principal
 from s3.policies.decision import UnknownFactError
 from s3.policies.language import CLAIM, EXISTING_TAG, LDAP_KEYS, REQUEST_TAG
 from s3.policies.principals import ACCOUNT_ID
@@ -156,6 +157,12 @@ def _principal_type(facts: RequestFacts) -> str:
     return "User" if facts.identity.user else "Account"
 
 
+def _username(facts: RequestFacts) -> str | None:
+    """Returns the name of the caller. That of a role's session is left out, because the caller chooses it."""
+    identity = facts.identity
+    return role_principal(identity.role) if identity.role else identity.user or None
+
+
 def _auth_type(facts: RequestFacts) -> str:
     if facts.verified.is_form:
         return "POST"
@@ -195,7 +202,7 @@ _OF_SIGNED_REQUEST: Mapping[str, _Fact] = {
     "aws:principalarn": lambda facts: facts.identity.arn,
     "aws:userid": lambda facts: facts.identity.user_id or facts.identity.owner_id,
     ACCOUNT_ID: lambda facts: facts.identity.owner_id,
-    "aws:username": lambda facts: facts.identity.user or None,
+    "aws:username": _username,
     "s3:authtype": _auth_type,
     "s3:signatureage": _signature_age,
     "s3:signatureversion": lambda facts: "AWS4-HMAC-SHA256" if facts.verified.scope else "AWS",

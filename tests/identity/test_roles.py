@@ -222,6 +222,16 @@ def test_a_session_is_neither_the_root_of_its_account_nor_a_user(node, store):
     )
 
 
+def test_the_name_of_a_session_cannot_satisfy_a_condition_on_user_names(node, store):
+    root, user = aws_client("s3", node, node.access_key, node.secret_key), store.user()
+    root.create_bucket(Bucket="by-name")
+    staff = {"StringLike": {"aws:username": "*@example.com"}}
+    grant = allowing("s3:*", "arn:aws:s3:::by-name", Principal="*", Condition=staff)
+    root.put_bucket_policy(Bucket="by-name", Policy=grant)
+    s3 = store.s3(user, store.role(trusting(f"root:user/{user}")), RoleSessionName="a@example.com")
+    assert code(s3.list_objects, Bucket="by-name") == "AccessDenied"
+
+
 def test_the_role_of_another_account_stays_within_it(node, store):
     user = store.user(allowing("sts:AssumeRole"))
     role = store.role(trusting("root:root"), policy="consoleAdmin", account="tenant")
