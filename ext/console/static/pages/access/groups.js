@@ -6,6 +6,7 @@ import { menu } from "../../ui/button.js";
 import { editDialog, removeDialog } from "../../ui/edit.js";
 import { filteredTable } from "../../ui/filtered-table.js";
 import { field } from "../../ui/form.js";
+import { inlinePolicyItems, policiesCell } from "./inline-policies.js";
 import {
   addButton,
   editNames,
@@ -35,7 +36,7 @@ export async function groupsTab(signal) {
       ),
       columns: [
         { title: "Group", cell: ({ group, disabled }) => nameCell(group, disabled) },
-        { title: "Policies", cell: ({ policies }) => nameList(policies) },
+        { title: "Policies", cell: policiesCell },
         { title: "Members", wide: true, cell: ({ members }) => nameList(members) },
         { title: "Actions", actions: true, cell: actions },
       ],
@@ -62,6 +63,7 @@ function actions(row) {
       icon: "policy",
       onclick: () => editPolicies("group", row),
     },
+    ...inlinePolicyItems("group", row),
     switchItem("group", group, row.disabled),
     may("admin:RemoveGroup") && { label: "Delete", icon: "trash", kind: "danger", onclick: remove },
   ]);

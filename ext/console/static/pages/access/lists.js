@@ -114,7 +114,7 @@ export function editNames({ title, legend, all, current, add, remove }) {
   return editDialog({ title, body: choices, action });
 }
 
-/** Opens the form for the policies of the "user" or "group" that `holder` describes. */
+/** Opens the form for the policies of the "user", "group" or "role" that `holder` describes. */
 export async function editPolicies(kind, holder) {
   const change = (verb) => (policy) =>
     api.post(`/${kind}/${verb}`, { [kind]: holder[kind], policy });

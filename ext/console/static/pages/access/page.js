@@ -13,6 +13,7 @@ import { ldapTab } from "./ldap.js";
 import { ownTab } from "./own.js";
 import { policiesTab } from "./policies.js";
 import { providersTab } from "./providers.js";
+import { rolesTab } from "./roles.js";
 import { tokensTab } from "./tokens.js";
 import { usersTab } from "./users.js";
 
@@ -20,6 +21,7 @@ import { usersTab } from "./users.js";
 const TABS = [
   { name: "users", label: "Users", action: "admin:ListUsers", load: usersTab },
   { name: "groups", label: "Groups", action: "admin:ListGroups", load: groupsTab },
+  { name: "roles", label: "Roles", action: "admin:ListRoles", load: rolesTab },
   { name: "keys", label: "Access keys", action: "admin:ListAccessKeys", load: keysTab },
   { name: "policies", label: "Policies", action: "admin:ListPolicies", load: policiesTab },
   { name: "accounts", label: "Accounts", action: "admin:ListAccounts", load: accountsTab },

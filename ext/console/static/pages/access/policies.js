@@ -1,4 +1,4 @@
-// The policies that can be attached to users and groups.
+// The policies that can be attached to users, groups and roles.
 
 import { api, ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
@@ -15,15 +15,16 @@ import { USER_TEMPLATES } from "./policy-templates.js";
 
 /** Loads the tab. */
 export async function policiesTab(signal) {
-  const [policies, users, groups] = await Promise.all([
+  const [policies, users, groups, roles] = await Promise.all([
     api.get("/policies", {}, { signal }),
     listIfAllowed("admin:ListUsers", "/users", signal),
     listIfAllowed("admin:ListGroups", "/groups", signal),
+    listIfAllowed("admin:ListRoles", "/roles", signal),
   ]);
   const holders = ({ policy }) =>
-    [...groups, ...users]
+    [...groups, ...roles, ...users]
       .filter((holder) => holder.policies.includes(policy))
-      .map(({ user, group }) => user ?? `group ${group}`);
+      .map(({ user, group, role }) => user ?? (group ? `group ${group}` : `role ${role}`));
   const name = ({ policy, built_in: isBuiltIn }) =>
     h("span.row", h("strong", policy), isBuiltIn && badge("info", "Built in"));
   return {

@@ -9,6 +9,7 @@ import { editDialog, removeDialog } from "../../ui/edit.js";
 import { filteredTable } from "../../ui/filtered-table.js";
 import { checkbox, field, select } from "../../ui/form.js";
 import { editQuota, quotaCell } from "../../ui/quota.js";
+import { inlinePolicyItems, policiesCell } from "./inline-policies.js";
 import { createKey, showKeyPair } from "./keys.js";
 import {
   addButton,
@@ -55,7 +56,7 @@ export async function usersTab(signal) {
           title: "Account",
           cell: ({ account }) => account,
         },
-        { title: "Policies", cell: ({ policies }) => nameList(policies) },
+        { title: "Policies", cell: policiesCell },
         users.some(({ groups }) => groups.length) && {
           title: "Groups",
           cell: ({ groups }) => nameList(groups),
@@ -74,6 +75,7 @@ function actions(row) {
     may(`admin:${action}`) && { label, icon, onclick, kind };
   return menu(`Actions for ${user}`, [
     item("AttachPolicy", "Policies", "policy", () => editPolicies("user", row)),
+    ...inlinePolicyItems("user", row),
     item("AddGroupMember", "Groups", "user", () => editGroups(row)),
     !user.startsWith("ldap:") && item("SetPassword", "Set password", "lock", () => setPassword(row)),
     item("CreateAccessKey", "Create access key", "key", () => createKey("/key/create", { user })),
