@@ -33,6 +33,8 @@ class Extension:
         s3_operations: Served by every process. One with the name or address of a built-in operation replaces it.
         s3_paths: For the beginning of a path on the S3 port, the function that answers all path-style requests to it,
             in every process. It must authenticate them itself. Such a path no longer reaches a bucket.
+        s3_services: For the name of a service of AWS, such as "iam", the function that answers the requests to / of
+            the S3 port that are signed for it, in every process. It must verify the signature itself.
         s3_hosts: Takes over host names of the S3 port. It is called once in every process, and returns a HostClaim.
         s3_front_page: Answers a GET of the path / on the S3 port that has neither a signature nor a query, or returns
             None to leave it to S3.
@@ -58,6 +60,7 @@ class Extension:
 
     s3_operations: Sequence[S3Operation[Any]] = ()
     s3_paths: Mapping[bytes, S3PathHandler] = attrs.field(factory=dict)
+    s3_services: Mapping[str, S3PathHandler] = attrs.field(factory=dict)
     s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
     s3_front_page: FrontPage | None = None
     ignores_public_acls: bool = False

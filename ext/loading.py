@@ -24,6 +24,8 @@ BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "website": "ext.website.extension:setup_website",
     "tier": "ext.tier.extension:setup_tier",
 }
+# Those that every node has, but loads only if node.extensions names them.
+_ON_REQUEST: Mapping[str, str] = {"iam": "ext.iam.extension:setup_iam"}
 
 
 def load_extensions(
@@ -52,11 +54,11 @@ def load_extensions(
 
 
 def _find(name: str) -> EntryPoint:
-    if name in BUILT_IN_EXTENSIONS:
-        return EntryPoint(name, BUILT_IN_EXTENSIONS[name], _ENTRY_POINT_GROUP)
+    if setup := BUILT_IN_EXTENSIONS.get(name) or _ON_REQUEST.get(name):
+        return EntryPoint(name, setup, _ENTRY_POINT_GROUP)
     installed = entry_points(group=_ENTRY_POINT_GROUP)
     if name not in installed.names:
-        known = ", ".join(sorted(installed.names)) or "none"
+        known = ", ".join(sorted({*installed.names, *_ON_REQUEST}))
         raise ConfigError(f"node.extensions: {name!r} is not installed (installed: {known})")
     return installed[name]
 

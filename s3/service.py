@@ -59,6 +59,7 @@ from s3.protocol.router import (
 )
 from s3.protocol.unsupported import advice_for_path, refuse_unsupported
 from s3.protocol.xml import DECLARATION, XML_TYPE, element
+from s3.query_protocol import signed_service
 from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import session_token_of, with_headers_of_query
@@ -99,7 +100,7 @@ class S3Service:
 
     `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
     operation replaces it. With `sessions`, STS is served, too. `paths` take over the path-style requests whose paths
-    begin with their keys, and `hosts` take over whole host names.
+    begin with their keys, `services` the requests to `/` that are signed for their keys, and `hosts` whole host names.
     """
 
     def __init__(
@@ -114,11 +115,12 @@ class S3Service:
         operations: Sequence[S3Operation[Any]] = (),
         sessions: SessionIssuer | None = None,
         paths: Mapping[bytes, ClaimedPath] | None = None,
+        services: Mapping[str, ClaimedPath] | None = None,
         hosts: Sequence[HostClaim] = (),
         front_pages: Sequence[FrontPage] = (),
     ) -> None:
         self._front_pages = front_pages
-        self._paths, self._hosts = paths or {}, hosts
+        self._paths, self._services, self._hosts = paths or {}, services or {}, hosts
         self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
@@ -227,7 +229,8 @@ class S3Service:
         if head.path == b"/" and (page := self._find_front_page(head)) is not None:
             return page
         if self._sts and is_sts_request(head) and host_bucket(head, domains) is None:
-            return await self._sts.answer(head, body, trace)
+            answer = self._services.get(signed_service(head), self._sts.answer)
+            return await answer(head, body, trace)
         sent, head = head, with_headers_of_query(head)
         trace.headers = head.headers
         found = self._router.route(head, domains)

@@ -7,24 +7,19 @@ Source: AWS Security Token Service API Reference, version 2011-06-15.
 
 import re
 from collections.abc import Callable, Mapping
-from hashlib import sha256
 from typing import Protocol
-from urllib.parse import parse_qsl
 
 import attrs
 
-from cluster.base.errors import UnavailableError
 from s3.answered import RequestTrace
 from s3.authorization.roles import RoleRequest
-from s3.errors import S3Error
 from s3.policies.conditions import PolicyError
 from s3.policies.language import check_limit_policy
 from s3.protocol.messages import RequestBody, RequestHead, Response, read_short_body
 from s3.protocol.router import QueryString, Route
-from s3.protocol.xml import DECLARATION, XML_TYPE, element, timestamp
+from s3.protocol.xml import element, timestamp
+from s3.query_protocol import QueryError, QueryService, parse_query_form, signed_service
 from s3.request import Credential, Credentials, Identity
-from s3.signatures import sigv4
-from s3.signatures.presigned import session_token_of
 
 MIN_SECONDS, DEFAULT_SECONDS, MAX_SECONDS = 900, 3600, 7 * 24 * 3600
 MAX_SESSION_POLICY = 2048  # characters, as in AWS
@@ -33,7 +28,7 @@ _MAX_PARAMETER = 2048  # characters of a value that patterns are matched against
 _WITH_LDAP = "AssumeRoleWithLDAPIdentity"  # an action of MinIO
 MAX_LDAP_SECONDS = 365 * 24 * 3600  # as in MinIO; such a session ends when its person leaves
 _VERSION = "2011-06-15"
-_NAMESPACE = f"https://sts.amazonaws.com/doc/{_VERSION}/"
+_STS = QueryService("sts", f"https://sts.amazonaws.com/doc/{_VERSION}/")
 _SESSION = frozenset({"DurationSeconds", "Policy", "RoleArn", "RoleSessionName"})
 # The parameters of each action.
 STS_ACTIONS: Mapping[str, frozenset[str]] = {
@@ -42,18 +37,10 @@ STS_ACTIONS: Mapping[str, frozenset[str]] = {
     _WITH_LDAP: frozenset({"DurationSeconds", "LDAPPassword", "LDAPUsername", "Policy"}),
     "GetCallerIdentity": frozenset(),
 }
-_CODES_OF_S3 = {
-    "InvalidAccessKeyId": "InvalidClientTokenId",
-    "InvalidToken": "InvalidClientTokenId",
-}
 
 
-class StsError(Exception):
+class StsError(QueryError):
     """An error with one of the codes of STS."""
-
-    def __init__(self, code: str, message: str, status: int = 400) -> None:
-        super().__init__(message)
-        self.code, self.status = code, status
 
 
 @attrs.frozen
@@ -103,21 +90,7 @@ class TokenService:
 
     async def answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
         """Returns the response, which for an error has the format of STS. Raises BodyError."""
-        try:
-            return await self._answer(head, body, trace)
-        except StsError as error:
-            failure = error
-        except S3Error as error:
-            code = _CODES_OF_S3.get(error.code)
-            failure = StsError(code or error.code, error.message, 403 if code else error.status)
-        except UnavailableError as error:
-            trace.reason = str(error)
-            failure = StsError("ServiceUnavailable", "the store is unavailable: try again", 503)
-        trace.code = failure.code
-        fields = element("Type", "Receiver" if failure.status >= 500 else "Sender")
-        fields += element("Code", failure.code) + element("Message", failure)
-        content = f"<Error>{fields}</Error>{element('RequestId', trace.request_id)}"
-        return _response(failure.status, "ErrorResponse", content)
+        return await _STS.with_errors(self._answer(head, body, trace), trace)
 
     async def _answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
         if (form := await read_short_body(body, _MAX_FORM_BYTES)) is None:
@@ -129,7 +102,7 @@ class TokenService:
         elif action == _WITH_LDAP:
             result = await self._assume_ldap_identity(head, fields, trace)
         else:
-            caller = await self._authenticate(head, form)
+            caller = await _STS.authenticate(self._credentials, head, form, self._now())
             trace.identity = caller.identity
             is_identity = action == "GetCallerIdentity"
             result = (
@@ -137,24 +110,7 @@ class TokenService:
                 if is_identity
                 else await self._assume_role(head, caller, fields)
             )
-        metadata = f"<ResponseMetadata>{element('RequestId', trace.request_id)}</ResponseMetadata>"
-        content = f"<{action}Result>{result}</{action}Result>{metadata}"
-        return _response(200, f"{action}Response", content)
-
-    async def _authenticate(self, head: RequestHead, form: bytes) -> Credential:
-        digest = sha256(form).hexdigest()
-        signed = sigv4.parse(head, body_digest=digest)
-        if signed is None or signed.presigned:
-            raise StsError(
-                "MissingAuthenticationToken", "the request must be signed in a header", 403
-            )
-        if signed.payload != digest:
-            raise S3Error("SignatureDoesNotMatch", "The signature must cover the body.")
-        known = await self._credentials.find(signed.access_key, session_token_of(head))
-        secret = None if known is None else known.secret
-        sigv4.verify(head, signed, secret=secret, region="", now=self._now(), service="sts")
-        assert known is not None  # verify has refused an unknown key
-        return known
+        return _STS.respond(action, result, trace)
 
     async def _assume_role(
         self, head: RequestHead, caller: Credential, fields: Mapping[str, str]
@@ -201,18 +157,11 @@ class TokenService:
 
 
 def _parse_fields(head: RequestHead, form: bytes) -> tuple[str, Mapping[str, str]]:
-    """Returns the action and its parameters, from the query and the body. Raises StsError."""
-    try:
-        pairs = [
-            *head.parameters,
-            *parse_qsl(form.decode(), keep_blank_values=True, errors="strict", max_num_fields=64),
-        ]
-        fields = {name: value.encode().decode() for name, value in pairs}
-    except ValueError:
-        raise StsError("MalformedQueryString", "the parameters are not a form in UTF-8") from None
-    if len(fields) < len(pairs):
-        raise StsError("InvalidParameterValue", "a parameter is given twice")
+    """Returns the action and its parameters, from the query and the body. Raises QueryError."""
+    fields = parse_query_form(head, form, max_fields=64)
     action = fields.pop("Action", "")
+    if signed_service(head) == "iam":
+        raise StsError("InvalidAction", "this node does not serve IAM: add iam to node.extensions")
     if action not in STS_ACTIONS:
         raise StsError("InvalidAction", f"the Action must be one of {', '.join(STS_ACTIONS)}")
     if fields.pop("Version", _VERSION) != _VERSION:
@@ -245,7 +194,7 @@ def _policy(fields: Mapping[str, str]) -> str:
 
 
 def _role(head: RequestHead, fields: Mapping[str, str], now: float) -> RoleRequest:
-    for name in ("RoleArn", "ExternalId"):
+    for name in ("RoleArn", "RoleSessionName", "ExternalId"):
         if len(fields.get(name, "")) > _MAX_PARAMETER:
             raise StsError("ValidationError", f"{name} has more than {_MAX_PARAMETER} characters")
     return RoleRequest(
@@ -287,8 +236,3 @@ def _session_arn(identity: Identity) -> str:
         return identity.arn
     session_name = identity.user.rpartition(":")[2]
     return f"arn:aws:sts::{identity.owner}:assumed-role/{identity.role}/{session_name}"
-
-
-def _response(status: int, root: str, content: str) -> Response:
-    body = f'{DECLARATION}<{root} xmlns="{_NAMESPACE}">{content}</{root}>'
-    return Response(status=status, headers=[XML_TYPE], body=body.encode("utf-8", "replace"))

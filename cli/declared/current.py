@@ -22,12 +22,15 @@ from cli.declared.model import (
     DeclaredProvider,
     DeclaredQuota,
     DeclaredRemote,
+    DeclaredRole,
     DeclaredTarget,
     DeclaredUser,
     JsonObject,
 )
 from cli.s3_client import S3Refusal, send_s3
-from cluster.admin.api import buckets, groups, iam, providers, remotes, tiers
+from cluster.admin.api import buckets, groups, iam, providers, remotes, roles, tiers
+from cluster.admin.api.details import EntityDetails
+from cluster.admin.api.inline_policies import GetInlinePolicy, HolderKind
 from cluster.base.ids import LDAP_USER
 from ext.notifications.api import ListTargets
 
@@ -43,6 +46,12 @@ def read_policies(state: Path | None) -> dict[str, JsonObject]:
     return {name: json.loads(send_request(state, iam.GetPolicy(name)).document) for name in names}
 
 
+def read_policy_details(state: Path | None) -> dict[str, EntityDetails | None]:
+    """Returns the details of those policies that have any."""
+    found = send_request(state, iam.ListPolicies())
+    return {one.policy: one.details for one in found if _details_of(one)}
+
+
 def read_accounts(state: Path | None) -> dict[str, DeclaredAccount]:
     """Returns all accounts, including `root`."""
     found = send_request(state, buckets.ListAccounts())
@@ -52,7 +61,12 @@ def read_accounts(state: Path | None) -> dict[str, DeclaredAccount]:
 def read_groups(state: Path | None) -> dict[str, DeclaredGroup]:
     """Returns the groups."""
     return {
-        one.group: DeclaredGroup(policies=tuple(sorted(one.policies)), disabled=one.disabled)
+        one.group: DeclaredGroup(
+            policies=tuple(sorted(one.policies)),
+            disabled=one.disabled,
+            inline_policies=_read_inline(state, "group", one.group, one.inline_policies),
+            details=_details_of(one),
+        )
         for one in send_request(state, groups.ListGroups())
     }
 
@@ -75,6 +89,8 @@ def read_users(state: Path | None) -> dict[str, DeclaredUser]:
             quota=_quota_of(one),
             password=UNSET if one.has_password else None,
             keys=keys.get(one.user, {}),
+            inline_policies=_read_inline(state, "user", one.user, one.inline_policies),
+            details=_details_of(one),
         )
         for one in send_request(state, iam.ListUsers())
     }
@@ -83,6 +99,21 @@ def read_users(state: Path | None) -> dict[str, DeclaredUser]:
 def without_ldap(users: dict[str, DeclaredUser]) -> dict[str, DeclaredUser]:
     """Leaves out the users of the LDAP directory, which have a section of their own."""
     return {name: user for name, user in users.items() if not name.startswith(LDAP_USER)}
+
+
+def read_roles(state: Path | None) -> dict[str, DeclaredRole]:
+    """Returns the roles."""
+    return {
+        one.role: DeclaredRole(
+            account=one.account,
+            trust_policy=json.loads(one.trust_policy),
+            max_session_seconds=one.max_session_seconds,
+            policies=one.policies,
+            inline_policies=_read_inline(state, "role", one.role, one.inline_policies),
+            details=_details_of(one),
+        )
+        for one in send_request(state, roles.ListRoles())
+    }
 
 
 def read_providers(state: Path | None) -> dict[str, DeclaredProvider]:
@@ -137,6 +168,21 @@ def read_settings(state: Path | None, bucket: str, names: Iterable[str]) -> dict
             if error.status != 404:
                 raise
     return found
+
+
+def _read_inline(
+    state: Path | None, kind: HolderKind, name: str, policies: Iterable[str]
+) -> dict[str, JsonObject]:
+    return {
+        policy: json.loads(send_request(state, GetInlinePolicy(kind, name, policy)).document)
+        for policy in policies
+    }
+
+
+def _details_of(
+    info: iam.UserInfo | iam.PolicyInfo | groups.GroupInfo | roles.RoleInfo,
+) -> EntityDetails | None:
+    return None if info.details == EntityDetails() else info.details
 
 
 def _quota_of(usage: buckets.QuotaUsage) -> DeclaredQuota | None:

@@ -1,4 +1,4 @@
-"""Plans the changes to policies, accounts, groups, users, access keys and OpenID Connect providers.
+"""Plans the changes to policies, accounts, groups, users, roles, access keys and OpenID Connect providers.
 
 All functions raise ConfigError for a declaration that cannot be applied, and the errors of cli.declared.current.
 """
@@ -6,8 +6,9 @@ All functions raise ConfigError for a declaration that cannot be applied, and th
 import json
 from collections.abc import Mapping
 from functools import partial
+from typing import Literal
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from cli.declared import current
@@ -16,15 +17,25 @@ from cli.declared.model import (
     DeclaredGroup,
     DeclaredKey,
     DeclaredProvider,
+    DeclaredRole,
     DeclaredUser,
     JsonObject,
 )
 from cli.declared.steps import DeclarationPlan, diff, given
-from cluster.admin.api import buckets, groups, iam, providers
+from cluster.admin.api import buckets, groups, iam, inline_policies as inline, providers, roles
+from cluster.admin.api.details import EntityDetails, UpdateDetails
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from s3.policies.conditions import PolicyError
 from s3.policies.language import parse_policy
+from s3.policies.trust import parse_trust_policy
+
+_Holder = DeclaredUser | DeclaredGroup | DeclaredRole
+_ATTACH_AND_DETACH = {
+    "user": (iam.AttachPolicy, iam.DetachPolicy),
+    "group": (groups.AttachGroupPolicy, groups.DetachGroupPolicy),
+    "role": (roles.AttachRolePolicy, roles.DetachRolePolicy),
+}
 
 
 def policy_text(subject: str, policy: JsonObject, *, of_bucket: str = "") -> str:
@@ -57,6 +68,56 @@ def plan_policies(plan: DeclarationPlan, declared: Mapping[str, JsonObject]) -> 
         plan.add("delete", f"policy {name}", iam.RemovePolicy(name))
 
 
+def plan_policy_details(
+    plan: DeclarationPlan, declared: Mapping[str, EntityDetails | None]
+) -> None:
+    """Plans the paths, descriptions and tags of policies."""
+    found = current.read_policy_details(plan.state)
+    for name in (*declared, *plan.pruned(found, declared)):
+        _plan_details(plan, "policy", name, found.get(name), declared.get(name))
+
+
+def _plan_details(
+    plan: DeclarationPlan,
+    kind: Literal["user", "group", "role", "policy"],
+    name: str,
+    old: EntityDetails | UnsetType | None,
+    new: EntityDetails | UnsetType | None,
+) -> None:
+    before, after = old or EntityDetails(), new or EntityDetails()
+    if new is not UNSET and after != before:
+        removed = tuple(sorted(before.tags.keys() - after.tags.keys()))
+        request = UpdateDetails(kind, name, after.path, after.description, after.tags, removed)
+        plan.add("change", f"{kind} {name}", request, *diff("details", old, new))
+
+
+def _plan_holder(
+    plan: DeclarationPlan, kind: inline.HolderKind, name: str, old: _Holder, new: _Holder
+) -> None:
+    """Plans policies and details. All policies are added before any is removed, so that no Deny lapses between."""
+    subject, before = f"{kind} {name}", given(old.inline_policies, {})
+    after = given(new.inline_policies, before)
+    for policy, document in after.items():
+        if document != before.get(policy):
+            request = inline.SetInlinePolicy(kind, name, policy, policy_text(subject, document))
+            plan.add(
+                "change",
+                subject,
+                request,
+                *diff(f"inline policy {policy}", before.get(policy), document),
+            )
+    attach, detach = (partial(request, name) for request in _ATTACH_AND_DETACH[kind])
+    plan.set_names(subject, "policy", old.policies, new.policies, attach, detach)
+    for policy in sorted(before.keys() - after.keys()):
+        plan.add(
+            "change",
+            subject,
+            inline.RemoveInlinePolicy(kind, name, policy),
+            f"- inline policy {policy}",
+        )
+    _plan_details(plan, kind, name, old.details, new.details)
+
+
 def plan_accounts(plan: DeclarationPlan, declared: Mapping[str, DeclaredAccount | None]) -> None:
     """Plans the accounts."""
     found = current.read_accounts(plan.state)
@@ -82,11 +143,7 @@ def plan_groups(plan: DeclarationPlan, declared: Mapping[str, DeclaredGroup | No
         )
         if name not in found:
             plan.add("create", subject, groups.AddGroup(name))
-        attach, detach = (
-            partial(groups.AttachGroupPolicy, name),
-            partial(groups.DetachGroupPolicy, name),
-        )
-        plan.set_names(subject, "policy", old.policies, new.policies, attach, detach)
+        _plan_holder(plan, "group", name, old, new)
         plan.set_disabled(
             subject, old.disabled, new.disabled, groups.DisableGroup(name), groups.EnableGroup(name)
         )
@@ -127,8 +184,7 @@ def plan_user(
     plan.set_disabled(
         subject, old.disabled, new.disabled, iam.DisableUser(name), iam.EnableUser(name)
     )
-    attach, detach = partial(iam.AttachPolicy, name), partial(iam.DetachPolicy, name)
-    plan.set_names(subject, "policy", old.policies, new.policies, attach, detach)
+    _plan_holder(plan, "user", name, old, new)
     join, leave = (
         partial(groups.AddGroupMember, user=name),
         partial(groups.RemoveGroupMember, user=name),
@@ -181,12 +237,52 @@ def _plan_key(
     )
 
 
+def plan_roles(plan: DeclarationPlan, declared: Mapping[str, DeclaredRole | None]) -> None:
+    """Plans the roles."""
+    found = current.read_roles(plan.state)
+    for name, entry in declared.items():
+        _plan_role(plan, name, found.get(name), entry or DeclaredRole())
+    for name in plan.pruned(found, declared):
+        plan.add("delete", f"role {name}", roles.RemoveRole(name))
+
+
+def _plan_role(
+    plan: DeclarationPlan, name: str, found: DeclaredRole | None, new: DeclaredRole
+) -> None:
+    subject, old = (
+        f"role {name}",
+        found or DeclaredRole(max_session_seconds=roles.ROLE_SESSION_SECONDS),
+    )
+    if found is not None and new.account not in {UNSET, old.account}:
+        raise ConfigError(f"{subject}: it is in account {old.account}, and cannot be moved")
+    if new.trust_policy is not UNSET and new.trust_policy != old.trust_policy:
+        try:
+            parse_trust_policy(text := json.dumps(new.trust_policy))
+        except (PolicyError, TypeError, ValueError) as error:
+            raise ConfigError(f"{subject}: the trust policy is invalid: {error}") from error
+        details = diff("trust_policy", old.trust_policy, new.trust_policy)
+        if found is None:
+            plan.add("create", subject, roles.AddRole(name, text, given(new.account, "")), *details)
+        else:
+            plan.add("change", subject, roles.SetTrustPolicy(name, text), *details)
+    elif found is None:
+        raise ConfigError(f"{subject}: it does not exist yet, so it needs a `trust_policy`")
+    if (seconds := new.max_session_seconds) is not UNSET and seconds != old.max_session_seconds:
+        details = diff("max_session_seconds", old.max_session_seconds, seconds)
+        plan.add("change", subject, roles.LimitRoleSessions(name, seconds), *details)
+    _plan_holder(plan, "role", name, old, new)
+
+
 def plan_providers(plan: DeclarationPlan, declared: Mapping[str, DeclaredProvider]) -> None:
     """Plans the OpenID Connect providers."""
     found = current.read_providers(plan.state)
     for name, new in declared.items():
         subject, old = f"provider {name}", found[name].settings if name in found else None
-        settings = replace(new.settings, account=new.settings.account or DEFAULT_ACCOUNT)
+        settings = replace(
+            new.settings,
+            account=new.settings.account or DEFAULT_ACCOUNT,
+            tags=new.settings.tags or UNSET,
+        )
         secret = plan.secret(new.client_secret) if new.client_secret else ""
         details = diff("settings", old, settings) if settings != old else []
         has_secret = old is not None and plan.has_secret("provider", name, secret)

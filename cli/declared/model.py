@@ -9,9 +9,11 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from cluster.admin.api.details import EntityDetails
 from cluster.admin.api.ldap import LdapSettings
 from cluster.admin.api.providers import ProviderSettings
 from cluster.admin.api.remotes import RemoteSettings
+from cluster.admin.api.roles import SessionLimit
 from cluster.admin.api.tiers import TierLocation
 from ext.notifications.api import TargetSettings
 
@@ -53,6 +55,19 @@ class DeclaredGroup(_Declared, frozen=True):
 
     policies: tuple[str, ...] | UnsetType = UNSET
     disabled: bool | UnsetType = UNSET
+    inline_policies: dict[str, JsonObject] | UnsetType = UNSET
+    details: EntityDetails | UnsetType | None = UNSET
+
+
+class DeclaredRole(_Declared, frozen=True):
+    """A role. Only one that exists already may be declared without its trust policy."""
+
+    account: str | UnsetType = UNSET
+    trust_policy: JsonObject | UnsetType = UNSET
+    max_session_seconds: SessionLimit | UnsetType = UNSET
+    policies: tuple[str, ...] | UnsetType = UNSET
+    inline_policies: dict[str, JsonObject] | UnsetType = UNSET
+    details: EntityDetails | UnsetType | None = UNSET
 
 
 class DeclaredKey(_Declared, frozen=True):
@@ -74,6 +89,8 @@ class DeclaredUser(_Declared, frozen=True):
     quota: DeclaredQuota | UnsetType | None = UNSET
     password: SecretSource | UnsetType | None = UNSET
     keys: dict[str, DeclaredKey | None] | UnsetType = UNSET
+    inline_policies: dict[str, JsonObject] | UnsetType = UNSET
+    details: EntityDetails | UnsetType | None = UNSET
 
 
 class DeclaredProvider(_Declared, frozen=True):
@@ -150,9 +167,11 @@ class Declaration(_Declared, frozen=True):
 
     encryption_keys: tuple[str, ...] | UnsetType = UNSET
     policies: dict[str, JsonObject] | UnsetType = UNSET
+    policy_details: dict[str, EntityDetails | None] | UnsetType = UNSET
     accounts: dict[str, DeclaredAccount | None] | UnsetType = UNSET
     groups: dict[str, DeclaredGroup | None] | UnsetType = UNSET
     users: dict[str, DeclaredUser | None] | UnsetType = UNSET
+    roles: dict[str, DeclaredRole | None] | UnsetType = UNSET
     oidc_providers: dict[str, DeclaredProvider] | UnsetType = UNSET
     ldap: DeclaredLdap | UnsetType | None = UNSET
     remotes: dict[str, DeclaredRemote] | UnsetType = UNSET

@@ -30,9 +30,11 @@ _T = TypeVar("_T")
 _PLANNERS: dict[str, Any] = {
     "encryption_keys": identities.plan_encryption_keys,
     "policies": identities.plan_policies,
+    "policy_details": identities.plan_policy_details,
     "accounts": identities.plan_accounts,
     "groups": identities.plan_groups,
     "users": identities.plan_users,
+    "roles": identities.plan_roles,
     "oidc_providers": identities.plan_providers,
     "ldap": plan_ldap,
     "remotes": destinations.plan_remotes,
@@ -94,9 +96,11 @@ def export_declaration(state: Path | None) -> Declaration:
     return Declaration(
         encryption_keys=current.read_encryption_keys(state),
         policies=current.read_policies(state),
+        policy_details=current.read_policy_details(state) or UNSET,
         accounts=_without_defaults(accounts),
         groups=_without_defaults(current.read_groups(state)),
         users=_without_defaults(current.without_ldap(current.read_users(state))),
+        roles=_if_served(lambda state: _without_defaults(current.read_roles(state)), state),
         oidc_providers=current.read_providers(state),
         ldap=_if_served(_export_ldap, state),
         remotes=_if_served(current.read_remotes, state),
@@ -113,7 +117,7 @@ def _export_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
 
 
 def _if_served(read: Callable[[Path | None], _T], state: Path | None) -> _T | UnsetType:
-    """Returns a section, or UNSET if the node has disabled the extension that serves it."""
+    """Returns a section, or UNSET if the node is too old for it, or has disabled the extension that serves it."""
     try:
         return read(state)
     except AdminError as error:

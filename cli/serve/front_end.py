@@ -108,6 +108,11 @@ class FrontEnd:
                 for one in extensions
                 for path, answer in one.s3_paths.items()
             },
+            services={
+                name: partial(answer, site)
+                for one in extensions
+                for name, answer in one.s3_services.items()
+            },
             hosts=[one.s3_hosts(site) for one in extensions if one.s3_hosts is not None],
             front_pages=[one.s3_front_page for one in extensions if one.s3_front_page is not None],
         )

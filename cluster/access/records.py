@@ -5,7 +5,7 @@ import hashlib
 import hmac
 import re
 from collections.abc import Iterable
-from typing import Literal, TypeAlias, TypeVar
+from typing import Literal, TypeAlias, TypeVar, cast
 
 import msgspec
 
@@ -196,6 +196,7 @@ class Provider(_Record, frozen=True, kw_only=True):
     ca_certificates: str
     keys: str
     allow_http: bool
+    tags: tuple[tuple[str, str], ...] = ()  # sorted
 
 
 class Providers(_Record, frozen=True, tag="providers"):
@@ -308,9 +309,9 @@ def role_name(name: str) -> bytes:
     return ROLES + name.encode()
 
 
-def register_of(kind: type[Record], name: str) -> bytes:
+def register_of(kind: type[R], name: str) -> bytes:
     """Returns the register name of a record of this type."""
-    return RECORD_PREFIXES[kind] + name.encode()
+    return RECORD_PREFIXES[cast("type[Record]", kind)] + name.encode()
 
 
 def second_level_feature(record: Record) -> str:
@@ -321,6 +322,8 @@ def second_level_feature(record: Record) -> str:
         return "an inline policy"
     if isinstance(record, User | UserGroup | Policy) and record.details != NO_DETAILS:
         return "a path, a description or a tag"
+    if isinstance(record, Providers) and any(one.tags for one in record.providers):
+        return "a tag"
     return ""
 
 

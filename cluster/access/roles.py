@@ -1,4 +1,4 @@
-"""Manages roles (ADR 66). Their policies are attached by cluster.access.directory, like those of users."""
+"""Manages roles (ADR 72). Their policies are attached by cluster.access.directory, like those of users."""
 
 from collections.abc import Sequence
 

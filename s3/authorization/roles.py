@@ -1,4 +1,4 @@
-"""Decides whether an access key or a web identity may assume a role (ADR 66).
+"""Decides whether an access key or a web identity may assume a role (ADR 72).
 
 A Deny in the trust policy, or in any policy of the caller, always wins. The trust policy must allow the caller. Unless
 it names the caller itself, and that is in the role's account, a policy of the caller must allow it, too.

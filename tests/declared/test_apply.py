@@ -16,6 +16,7 @@ from cli.declared.files import read_declaration
 from tests.e2e.client import Client
 from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
+from tests.identity.clients import trusting
 
 pytestmark = pytest.mark.e2e
 GUIDE = (ROOT / "docs/how-to/declare-buckets-and-users.md").read_text()
@@ -25,8 +26,15 @@ SECRET = {"file": "secret"}
 EVERY_FIELD = {
     "encryption_keys": ["kek"],
     "policies": {"reading": READING},
+    "policy_details": {"reading": {"description": "Reads", "tags": {"a": "b"}}},
     "accounts": {"tenant": {"quota": {"bytes": 1 << 30, "objects": 9}}},
-    "groups": {"staff": {"policies": ["reading", "writeonly"], "disabled": True}},
+    "groups": {
+        "staff": {
+            "policies": ["reading", "writeonly"],
+            "disabled": True,
+            "inline_policies": {"own": READING},
+        }
+    },
     "users": {
         "bob": {
             "account": "tenant",
@@ -37,7 +45,21 @@ EVERY_FIELD = {
                 "bob-key": {"expires": "2099-01-01T00:00:00Z", "policy": READING, "disabled": True}
             },
         },
-        "eve": {"groups": ["staff"]},
+        "eve": {
+            "groups": ["staff"],
+            "inline_policies": {"own": READING},
+            "details": {"path": "/a/", "tags": {"a": "b"}},
+        },
+    },
+    "roles": {
+        "auditor": {
+            "account": "tenant",
+            "trust_policy": {"Statement": [trusting("tenant:user/bob")]},
+            "max_session_seconds": 7200,
+            "policies": ["reading"],
+            "inline_policies": {"own": READING},
+            "details": {"description": "Audits"},
+        }
     },
     "buckets": {
         "bobs": {
@@ -163,9 +185,16 @@ def test_every_field_is_applied_exported_changed_and_pruned(node):
     bob["keys"]["bob-key"] |= {"disabled": False, "expires": None, "policy": None}
     kept = {name: bucket[name] for name in ("account", "versioning", "object_lock")}
     bucket |= dict.fromkeys(bucket.keys() - kept.keys())
+    declared["users"]["eve"] |= {"inline_policies": {}, "details": None}
+    declared["roles"]["auditor"]["trust_policy"] = {"Statement": [trusting("root:user/eve")]}
     apply(node, declared)
     assert apply(node, declared) == []
-    assert export(node)["buckets"] == {"bobs": kept}
+    exported = export(node)
+    assert exported["buckets"] == {"bobs": kept}
+    assert (exported["users"]["eve"], exported["roles"]) == (
+        {"groups": ["staff"]},
+        declared["roles"],
+    )
     assert status_of(node, "bob-key", "hush-the-second", "PUT", "/bobs/object") == 200
 
     empty = {section: {} for section in declared} | {"encryption_keys": []}

@@ -13,6 +13,7 @@ from ext.identity.oidc.id_tokens import read_unverified, verify_id_token
 from s3 import sts
 from s3.policies.language import BUILT_IN
 from s3.protocol.messages import Headers, RequestHead
+from s3.query_protocol import QueryError
 
 _HEAD = RequestHead(method="POST", path=b"/", query=b"", headers=Headers(()), remote="::1")
 _CLAIMS = {"iss": "i", "aud": ["a"], "sub": "s", "exp": 100}
@@ -28,7 +29,7 @@ def send_sts_form(data):
     try:
         _, fields = sts._parse_fields(_HEAD, data)
         sts._seconds(fields), sts._policy(fields), sts._role(_HEAD, fields, 0)
-    except sts.StsError:
+    except QueryError:
         return False
     return True
 

@@ -7,10 +7,18 @@ from tests.e2e.node import running_node
 from tests.identity.clients import aws_client
 
 
+def running_iam_node(root, *arguments):
+    """Returns a node with the extension iam, and with an audit log in `root`."""
+    config = root / "storectl.toml"
+    config.write_text(f'node.extensions = ["iam"]\naudit.file = "{root}/audit.jsonl"\n')
+    return running_node(root, drives=1, arguments=(*arguments, "--config", str(config)))
+
+
 @pytest.fixture(scope="package")
 def node(tmp_path_factory):
-    arguments = (*LISTENING, "--workers", "2")
-    with running_node(tmp_path_factory.mktemp("identity"), drives=1, arguments=arguments) as node:
+    with running_iam_node(
+        tmp_path_factory.mktemp("identity"), *LISTENING, "--workers", "2"
+    ) as node:
         root = aws_client("s3", node, node.access_key, node.secret_key)
         root.create_bucket(Bucket="data")
         for key in ("open/1", "shut/1"):

@@ -65,7 +65,7 @@ server's routes, and a test keeps it up to date.
 storectl also supports uploads from HTML forms, presigned URLs of both signature versions, and anonymous access through
 policies and ACLs. Conditional requests may use all forms of RFC 9110, including those that AWS refuses. A write that
 would exceed a quota fails with 403 QuotaExceeded.
-The S3 port also serves [part of STS](reference/access-control.md#sts).
+The S3 port also serves [part of STS](reference/access-control.md#sts), and optionally [of IAM](reference/iam.md).
 
 ## What is refused
 

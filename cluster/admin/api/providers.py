@@ -3,6 +3,7 @@
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+from cluster.admin.api.details import EntityTags
 
 DEFAULT_CLAIMS = ("email", "preferred_username")
 DEFAULT_SCOPES = ("email", "profile")
@@ -31,6 +32,7 @@ class ProviderSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         ca_certificates: The certificate authorities to trust for the provider, in PEM. The default is the system's.
         keys: A JSON Web Key Set to use instead of discovery.
         allow_http: Whether an issuer other than a loopback address may use plain HTTP.
+        tags: Labels without any effect. Changing them ends no session.
     """
 
     issuer: Name
@@ -45,6 +47,7 @@ class ProviderSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     ca_certificates: str = ""
     keys: str = ""
     allow_http: bool = False
+    tags: EntityTags | msgspec.UnsetType = msgspec.UNSET
 
 
 class ProviderInfo(AdminResponse, frozen=True):

@@ -16,6 +16,8 @@ from cluster.access.records import (
     check_name,
 )
 from cluster.admin.api import providers as api
+from cluster.admin.api.details import EntityDetails
+from cluster.admin.handlers.details import stored_details
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError, SealedError
 from cluster.base.ids import DEFAULT_ACCOUNT
@@ -31,7 +33,7 @@ _PURPOSE = "client secret"  # the associated data of the encrypted secret; no ac
 
 async def _list(context: AdminContext, _: api.ListProviders) -> list[api.ProviderInfo]:
     return [
-        api.ProviderInfo(one.name, _settings_of(one), bool(one.client_secret))
+        api.ProviderInfo(one.name, provider_settings(one), bool(one.client_secret))
         for one in await context.node.directory.providers()
     ]
 
@@ -51,6 +53,8 @@ async def _set(context: AdminContext, request: api.SetProvider) -> api.ProviderC
         is_changed = new.name not in by_name or not _is_same(by_name[new.name], new, core.vault)
         if is_changed:
             by_name[new.name] = new
+        else:
+            by_name[new.name] = replace(by_name[new.name], tags=new.tags)
         providers = Providers(tuple(by_name[name] for name in sorted(by_name)))
         if len(msgspec.msgpack.encode(providers)) > MAX_PROVIDERS_BYTES:
             raise ConfigError(f"all providers together may have {MAX_PROVIDERS_BYTES} bytes")
@@ -103,6 +107,7 @@ async def _build_provider(context: AdminContext, request: api.SetProvider) -> Pr
         ca_certificates=settings.ca_certificates,
         keys=settings.keys,
         allow_http=settings.allow_http,
+        tags=stored_details(EntityDetails(tags=settings.tags or {})).tags,
     )
 
 
@@ -136,19 +141,22 @@ def _is_safe_url(url: str, *, allow_http: bool) -> bool:
 def _is_same(old: Provider, new: Provider, vault: Vault) -> bool:
     with suppress(SealedError):  # the master key has been replaced
         secrets = {one.client_secret and vault.unseal(one.client_secret) for one in (old, new)}
-        kept = replace(new, generation=old.generation, client_secret=old.client_secret)
+        kept = replace(
+            new, generation=old.generation, client_secret=old.client_secret, tags=old.tags
+        )
         return len(secrets) == 1 and kept == old
     return False
 
 
-def _settings_of(provider: Provider) -> api.ProviderSettings:
+def provider_settings(provider: Provider) -> api.ProviderSettings:
+    """Returns the settings of a stored provider."""
     fields = {
         name: getattr(provider, name)
         for name in api.ProviderSettings.__struct_fields__
-        if name != "grants"
+        if name not in {"grants", "tags"}
     }
     grants = tuple(api.PolicyGrant(rule.policy, dict(rule.claims)) for rule in provider.rules)
-    return api.ProviderSettings(grants=grants, **fields)
+    return api.ProviderSettings(grants=grants, tags=dict(provider.tags) or msgspec.UNSET, **fields)
 
 
 PROVIDER_OPERATIONS = (

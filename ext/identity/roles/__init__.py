@@ -1,1 +1,1 @@
-"""Roles: the admin operations on them, and how they are assumed (ADR 66)."""
+"""Roles: the admin operations on them, and how they are assumed (ADR 72)."""

@@ -23,7 +23,7 @@ async def shown_trust_policy(directory: Directory, role: Role) -> str:
     return with_removed_as_ids(role.trust_policy, removed)
 
 
-async def _bind(directory: Directory, document: str) -> BoundTrust:
+async def bind_trust_policy(directory: Directory, document: str) -> BoundTrust:
     """Validates a trust policy, and looks up the principals that it names. Raises ConfigError."""
     try:
         parse_trust_policy(check_policy_size("of trust", document))
@@ -60,7 +60,7 @@ async def _add(context: AdminContext, request: api.AddRole) -> None:
     directory = context.node.directory
     await directory.roles.create(
         request.role,
-        await _bind(directory, request.trust_policy),
+        await bind_trust_policy(directory, request.trust_policy),
         account=request.account or DEFAULT_ACCOUNT,
         max_session_seconds=request.max_session_seconds,
         details=stored_details(request.details),
@@ -73,7 +73,9 @@ async def _remove(context: AdminContext, request: api.RemoveRole) -> None:
 
 async def _set_trust(context: AdminContext, request: api.SetTrustPolicy) -> None:
     directory = context.node.directory
-    await directory.roles.set_trust(request.role, await _bind(directory, request.trust_policy))
+    await directory.roles.set_trust(
+        request.role, await bind_trust_policy(directory, request.trust_policy)
+    )
 
 
 async def _limit(context: AdminContext, request: api.LimitRoleSessions) -> None:

@@ -1,4 +1,4 @@
-"""Finds the role that a client of STS names, checks that it trusts the client, and issues its session (ADR 66)."""
+"""Finds the role that a client of STS names, checks that it trusts the client, and issues its session (ADR 72)."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -108,7 +108,7 @@ class RoleSessions:
 
     async def _find(self, request: RoleRequest) -> Role | None:
         account, name = split_role_arn(request.arn) or ("", "")
-        if not is_name(name) or self._core.layout.feature_level < SECOND_LEVEL:
+        if not is_name(name):
             return None
         role = await self._core.credentials.find_record(role_name(name))
         return role if isinstance(role, Role) and role.account == account_in_arn(account) else None

@@ -1,0 +1,55 @@
+"""A store at feature level 1 gets nothing of roles, inline policies or tags that version 1.0 would lose or refuse."""
+
+import pytest
+from botocore.exceptions import ClientError
+
+from cli.client import send_request
+from cluster.admin.api import groups, iam, roles
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.details import EntityDetails, UpdateDetails
+from cluster.admin.api.inline_policies import SetInlinePolicy
+from cluster.admin.api.providers import ProviderSettings, SetProvider
+from cluster.layout.levels import FIRST_LEVEL
+from tests.e2e.test_access import done
+from tests.identity.clients import allowing, aws_client, policy_of, trusting
+from tests.upgrade.sample_store import ROOT_KEYS
+from tests.upgrade.test_frozen_stores import running_frozen_store
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+READ, ARN = allowing("s3:GetObject"), "arn:aws:iam::root:role/any"
+OF_LEVEL_2 = [
+    roles.AddRole("auditor", policy_of(trusting("root:user/ann"))),
+    SetInlinePolicy("user", "ann", "own", READ),
+    SetInlinePolicy("group", "staff", "own", READ),
+    UpdateDetails("policy", "readers", description="Reads"),
+    iam.AddUser("eve", details=EntityDetails(tags={"a": "b"})),
+    groups.AddGroup("guests", details=EntityDetails("/a/")),
+    iam.SetPolicy("assume", allowing("sts:AssumeRole", ARN)),
+    iam.CreateAccessKey("ann", policy=allowing("sts:AssumeRole", ARN)),
+    SetProvider("a", ProviderSettings("http://127.0.0.1:1", ("a",))),
+    SetProvider(
+        "b", ProviderSettings("http://127.0.0.1:1", ("b",), policy_claim="p", tags={"a": "b"})
+    ),
+]
+
+
+def test_the_additions_are_refused_until_the_level_rises(tmp_path, monkeypatch):
+    monkeypatch.setenv("STORECTL_NODE_EXTENSIONS", "iam")
+    with running_frozen_store(tmp_path, FIRST_LEVEL) as node:
+        for request in OF_LEVEL_2:
+            with pytest.raises(AdminError, match="storectl cluster upgrade"):
+                send_request(node.state, request)
+        aws, sts = (aws_client(service, node, *ROOT_KEYS) for service in ("iam", "sts"))
+        with pytest.raises(ClientError, match="storectl cluster upgrade"):
+            aws.create_user(UserName="joe", Path="/a/")
+        aws.create_user(UserName="joe", Path="/")
+        arn = aws.create_policy(PolicyName="plain", PolicyDocument=READ)["Policy"]["Arn"]
+        changed = aws.create_policy_version(
+            PolicyArn=arn, PolicyDocument=allowing("*"), SetAsDefault=True
+        )
+        assert changed["PolicyVersion"]["VersionId"] == "v1"
+        sts.assume_role(RoleArn=ARN, RoleSessionName="placeholder")
+
+        done(node, "cluster", "upgrade", "--yes")
+        for request in OF_LEVEL_2:
+            send_request(node.state, request)
