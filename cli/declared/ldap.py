@@ -129,8 +129,8 @@ class _NewUserPlan(DeclarationPlan):
 
     def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:
         def run() -> None:
-            named = replace(request, user=self._name) if hasattr(request, "user") else request
-            send_request(self.state, named)
+            fields = {"user", "name"}.intersection(request.__struct_fields__)
+            send_request(self.state, replace(request, **dict.fromkeys(fields, self._name)))
 
         self.changes.append(PlanStep(verb, subject, details, run))
 
@@ -146,5 +146,13 @@ def _by_normalized_dn(declared: Mapping[str, _T]) -> dict[str, _T]:
 
 def _has_anything(user: DeclaredUser | None) -> bool:
     return user is not None and any(
-        (user.policies, user.groups, user.disabled, user.quota, user.keys)
+        (
+            user.policies,
+            user.groups,
+            user.disabled,
+            user.quota,
+            user.keys,
+            user.inline_policies,
+            user.details,
+        )
     )

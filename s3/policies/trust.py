@@ -14,6 +14,7 @@ from cluster.base.ids import ROLE_MARK
 from s3.policies.conditions import Condition, PolicyError
 from s3.policies.language import (
     CLAIM,
+    LDAP_KEYS,
     PrincipalIds,
     Statement,
     check_cost,
@@ -36,6 +37,7 @@ _FIELDS = frozenset({"Sid", "Effect", "Action", "Principal", "Condition"})
 _KEYS = frozenset({
     "aws:currenttime", "aws:epochtime", "aws:principalaccount", "aws:principalarn", "aws:principaltype",
     "aws:securetransport", "aws:sourceip", "aws:userid", "aws:username", EXTERNAL_ID, ROLE_SESSION_NAME,
+    *LDAP_KEYS,
 })  # fmt: skip
 _ACTION = re.compile(r"sts:[A-Za-z*?]+")
 _PROVIDER = re.compile(r"arn:aws:iam::([^:*?$]*):oidc-provider/([^*?$]+)")

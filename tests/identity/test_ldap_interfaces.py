@@ -10,7 +10,8 @@ from cli import exits
 from cluster.admin.api import iam, ldap
 from tests.console.conftest import browser, console  # noqa: F401
 from tests.e2e.short_start import running_in
-from tests.e2e.test_access import done
+from tests.e2e.test_access import code, done
+from tests.identity.clients import ROLE, allowing, aws_client, trusting
 from tests.identity.directory import ask_sts, assume, connected_node, may_write
 from tests.identity.slapd import GROUPS, PEOPLE, READER, READER_PASSWORD, group_dn, password_of
 from tests.minio_api.test_server_command import ANY_PORTS, ROOT
@@ -85,6 +86,36 @@ def test_a_declaration_is_applied_once_and_gives_a_namesake_nothing(world, tmp_p
     assert not may_write(node, session)
     apply({"ldap": None}, "--prune")
     assert world.send(iam.ListUsers()) == []
+
+
+def test_people_have_inline_policies_and_assume_roles_while_they_are_in_the_directory(
+    world, tmp_path
+):
+    node, slapd, file = world.node, world.slapd, tmp_path / "store.yaml"
+    assert world.connect() is None
+    own = {"inline_policies": {"own": json.loads(allowing("sts:AssumeRole"))}}
+    users = {(bob := slapd.add_person("bob")): own, slapd.add_person("eve"): own}
+    of_group = {"ForAnyValue:StringEquals": {"ldap:groups": slapd.add_group("ops", bob).upper()}}
+    trust = {
+        "Statement": [
+            trusting(f"root:user/ldap:{name}", Condition=of_group) for name in ("bob", "eve")
+        ]
+    }
+    roles = {"any": {"trust_policy": trust, "policies": ["readwrite"]}}
+    file.write_text(json.dumps({"roles": roles, "ldap": {"users": users}}))
+    done(node, "apply", str(file))
+    assert yaml.safe_load(done(node, "export"))["ldap"]["users"] == users
+    assume(node, "eve")
+
+    assert (
+        code(aws_client("sts", node, *world.new_key("eve")).assume_role, **ROLE) == "AccessDenied"
+    )
+    given = aws_client("sts", node, *world.new_key("bob")).assume_role(**ROLE)["Credentials"]
+    session = given["AccessKeyId"], given["SecretAccessKey"], given["SessionToken"]
+    assert may_write(node, session)
+    slapd.delete(bob)
+    world.sync()
+    assert not may_write(node, session)
 
 
 def test_the_console_connects_a_directory_and_signs_its_people_in(world, console):  # noqa: F811

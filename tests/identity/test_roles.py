@@ -245,6 +245,7 @@ def test_the_role_of_another_account_stays_within_it(node, store):
 
 def test_a_deny_of_an_older_admin_action_also_covers_the_new_ways_to_the_same_end(node, store):
     denied = ["admin:AttachPolicy", "admin:DetachPolicy", "admin:CreateAccessKey"]
+    denied += ["admin:SetProvider", "admin:AttachGroupPolicy"]
     user = store.user(
         policy_of({"Effect": "Allow", "Action": "admin:*"}, {"Effect": "Deny", "Action": denied})
     )
@@ -257,6 +258,8 @@ def test_a_deny_of_an_older_admin_action_also_covers_the_new_ways_to_the_same_en
         "DetachRolePolicy",
         "SetInlinePolicy",
         "RemoveInlinePolicy",
+        "SetLdap",
+        "SetLdapGroup",
     ]:
         assert f"admin:{action}" not in actions
 

@@ -19,6 +19,7 @@ from cluster.admin.api.remotes import AddRemote, RemoteSettings
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.e2e.test_growing import said
+from tests.identity.clients import policy_of, trusting
 from tests.tier.processes import run
 from tests.waiting import block_until
 
@@ -89,6 +90,8 @@ def _add_identities(node: NodeProcess) -> None:
     policy, secret = node.root / "policy.json", node.root / "secret"
     policy.write_text(_policy("s3:GetObject", "plain/*"))
     secret.write_text(USER_KEYS[1])
+    trust = node.root / "trust.json"
+    trust.write_text(policy_of(trusting("root:user/ann")))
     for command in (
         f"policy set readers {policy}",
         "user add ann",
@@ -98,6 +101,8 @@ def _add_identities(node: NodeProcess) -> None:
         f"user password ann --password-file {secret}",
         "account create sales",
         "user add bob --account sales --policy readwrite",
+        f"role add auditor {trust} --account sales",
+        f"policy set own {policy} --inline role auditor",
         "encryption-key create shop",
     ):
         run(node, *command.split())
@@ -201,7 +206,7 @@ def describe_store(node: NodeProcess) -> dict[str, Any]:
     """Returns the identities, and the settings, uploads and versions of all buckets, as JSON values."""
     found = {
         f"{noun} list": said(node, noun, "list")
-        for noun in ("account", "user", "group", "policy", "encryption-key", "tier")
+        for noun in ("account", "user", "group", "role", "policy", "encryption-key", "tier")
     }
     with connect_s3(node) as s3:
         for bucket in (one["Name"] for one in s3.list_buckets()["Buckets"]):

@@ -120,6 +120,7 @@ class SetLdap(AdminRequest[LdapCheck], frozen=True):
     """Connects the store to an LDAP directory, or replaces all its settings. Users and policies are kept."""
 
     route = "POST /ldap/set"
+    denied_with = frozenset({"admin:SetProvider"})
     unlogged = frozenset({"bind_password"})
     settings: LdapSettings
     bind_password: str = ""
@@ -145,6 +146,7 @@ class SetLdapGroup(AdminRequest[None], frozen=True):
     """Replaces the policies of the group that has this distinguished name now. It keeps them if it is renamed."""
 
     route = "POST /ldap/group/set"
+    denied_with = frozenset({"admin:AttachGroupPolicy", "admin:DetachGroupPolicy"})
     group: Name
     policies: tuple[Name, ...] = ()
 

@@ -56,7 +56,7 @@ class PasswordCheck:
         has_policy, user = (await users.grants()).policies_of(person), await users.find(person)
         if has_policy or user is not None:
             user = await users.admit(person)
-        if user is None or not (has_policy or user.policies or user.groups):
+        if user is None or not (has_policy or user.policies or user.inline_policies or user.groups):
             raise AdminError(403, f"no policy is attached to {person.dn}, or to any of its groups")
         if user.disabled:
             raise AdminError(401, _REFUSAL)
