@@ -1,8 +1,9 @@
-"""Headless Chromium for the tests of the console. A module of tests provides the node or the cluster."""
+"""Headless Chromium for the tests of the console. Each module has a node of its own, and may define another."""
 
 import pytest
 
-from tests.console.driver import DESKTOP, Console, running_browser
+from tests.console.driver import ADMIN_LISTENER, DESKTOP, Console, running_browser
+from tests.e2e.node import running_node
 
 
 @pytest.fixture(scope="module")
@@ -19,3 +20,16 @@ def console(browser, request):
         yield console
         console.save_picture(f"end-of-{request.node.name}")
     assert not console.problems, "\n".join(console.problems)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_node(tmp_path_factory.mktemp("node"), drives=2, arguments=ADMIN_LISTENER) as node:
+        yield node
+
+
+@pytest.fixture
+def page(console, node):
+    """The page, with root signed in."""
+    console.sign_in(node)
+    return console.page

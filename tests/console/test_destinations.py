@@ -11,7 +11,6 @@ from cli.s3_client import S3Refusal, send_s3
 from cluster.admin.api.remotes import ListRemotes
 from cluster.admin.api.tiers import ListTiers
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
-from tests.console.driver import ADMIN_LISTENER
 from tests.console.steps import (
     VERSIONING,
     choose,
@@ -22,7 +21,6 @@ from tests.console.steps import (
     sign_in_with_policy,
     submit,
 )
-from tests.e2e.node import running_node
 from tests.migrate.stores import connect
 from tests.notifications.receivers import Receiver
 from tests.replication.sites import OFF, ON, add_remote, create_versioned, rule, set_rules
@@ -30,19 +28,6 @@ from tests.tier.processes import add_tier
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    with running_node(tmp_path_factory.mktemp("node"), drives=2, arguments=ADMIN_LISTENER) as node:
-        yield node
-
-
-@pytest.fixture
-def page(console, node):
-    """The page, with root signed in."""
-    console.sign_in(node)
-    return console.page
 
 
 def refuse(console, label, reason):

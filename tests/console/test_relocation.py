@@ -1,6 +1,7 @@
 """Sorting, renaming, moving and copying objects in the browser, also when something goes wrong."""
 
 import random
+from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -9,7 +10,7 @@ from playwright.sync_api import expect
 from cli.client import send_request
 from cli.s3_client import send_s3
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
-from tests.console.driver import ADMIN_LISTENER, PHONE
+from tests.console.driver import PHONE
 from tests.console.steps import (
     VERSIONING,
     choose,
@@ -20,7 +21,6 @@ from tests.console.steps import (
     sign_in_with_policy,
     submit,
 )
-from tests.e2e.node import running_node
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -31,19 +31,6 @@ PROPERTIES = {
     "x-amz-meta-colour": "blue",
     "x-amz-website-redirect-location": "/elsewhere",
 }
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    with running_node(tmp_path_factory.mktemp("node"), drives=2, arguments=ADMIN_LISTENER) as node:
-        yield node
-
-
-@pytest.fixture
-def page(console, node):
-    """The page, with root signed in."""
-    console.sign_in(node)
-    return console.page
 
 
 def intercept(page, method, key, handle):
@@ -121,6 +108,22 @@ def test_a_directory_is_sorted_across_its_pages(console, page, node):
     console.press("Sort")
     page.get_by_role("menuitem", name="Smallest first").click()
     expect(entries).to_have_text(["a", "b"])
+
+
+def test_a_directory_that_is_too_large_to_sort_says_so(console, page, node):
+    def put(number):
+        send_s3(node.state, "PUT", "crowded", f"{number:05}")
+
+    fill_bucket(node, "crowded", {})
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(put, range(10_000)))
+    note = page.get_by_text("Only the first 10,000 names of this directory are sorted.")
+    console.visit("/objects/crowded?sort=-name")
+    expect(page.locator("a.entry").first).to_have_text("09999")
+    expect(note).to_have_count(0)
+    put(10_000)
+    page.reload()
+    expect(note).to_be_visible()
 
 
 def test_a_selection_is_copied_and_moved_with_its_properties(console, page, node):
