@@ -82,6 +82,12 @@ def _plan_target(
         differing = send_request(plan.state, targets.CompareTargetSecrets(name, **secrets))
     details = diff("settings", old, shown) if shown != old else []
     details += [f"+ {field} (hidden)" for field in differing if secrets[field]]
+    if plan.has_all_secrets:
+        dropped = [
+            field for field in ("token", "query") if field in differing and not secrets[field]
+        ]
+        details += [f"- {field}" for field in dropped]
+        differing = [field for field in differing if field not in dropped]
     if not details:
         return
     for field, what in (("token", "its `token`"), ("query", "the query of its URL")):

@@ -288,6 +288,8 @@ def plan_providers(plan: DeclarationPlan, declared: Mapping[str, DeclaredProvide
         has_secret = old is not None and plan.has_secret("provider", name, secret)
         if secret and not has_secret:
             details.append("+ client_secret (hidden)")
+        elif plan.has_all_secrets and old is not None and not has_secret:
+            details.append("- client_secret")
         elif details and old is not None and not has_secret:  # the file omits its secret
             raise ConfigError(f"{subject}: changing it needs its `client_secret`")
         if details:

@@ -51,12 +51,13 @@ def plan_declaration(
     *,
     prunes: bool = False,
     environment: Mapping[str, str] = os.environ,
+    has_all_secrets: bool = False,
 ) -> list[PlanStep]:
     """Returns the steps that bring a store to the declared state, and changes nothing. Raises ConfigError.
 
     For the arguments, see DeclarationPlan. Sections that the declaration omits are neither read nor pruned.
     """
-    plan = DeclarationPlan(state, directory, prunes, environment)
+    plan = DeclarationPlan(state, directory, prunes, environment, has_all_secrets)
     for section, planner in _PLANNERS.items():
         if (declared := getattr(declaration, section)) is not UNSET:
             planner(plan, declared)

@@ -47,6 +47,7 @@ class DeclarationPlan:
         directory: That of the file, in which the relative paths of secrets begin.
         prunes: Whether entries that a section does not list are deleted.
         environment: The variables that secrets refer to.
+        has_all_secrets: Whether a target or a provider loses a secret that its declaration omits.
         now: The time of the planning.
         changes: The steps that create and change, in an order in which everything exists before it is referred to.
         deletions: The steps that delete, in the same order. They must run last, and in reverse.
@@ -57,6 +58,7 @@ class DeclarationPlan:
     directory: Path
     prunes: bool
     environment: Mapping[str, str] = attrs.field(repr=False)
+    has_all_secrets: bool = False
     now: datetime = attrs.field(factory=lambda: datetime.now(UTC))  # noqa: TID251 - the clock enters here
     changes: list[PlanStep] = attrs.field(factory=list)
     deletions: list[PlanStep] = attrs.field(factory=list)

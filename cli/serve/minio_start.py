@@ -14,6 +14,8 @@ from cli.declared.model import Declaration
 from cli.declared.planning import plan_declaration
 from cli.declared.steps import PlanStep
 from cli.serve.directories import launch_in
+from cli.serve.launch import Planner
+from cli.serve.minio_removals import plan_removals
 from cli.serve.start import start_node
 from cluster.base.errors import ConfigError
 from ext.minio.launch.command_line import UsageError, parse_command_line
@@ -32,11 +34,14 @@ def start_as_minio(arguments: Sequence[str]) -> None:
         os.environ.clear()
         os.environ.update(server.environment)
         plain = launch_in(server.volumes)
+    planners: dict[str, Planner] = {one.name: partial(_plan, one) for one in server.provisions}
+    subjects = {one.subject for one in server.provisions if one.subject}
+    planners["MINIO_* (unset)"] = partial(plan_removals, subjects)
     launch = attrs.evolve(
         plain,
         adjust=lambda config: attrs.evolve(plain.adjust(config), **server.settings),
         extensions={"minio-console": server.console},
-        planners={one.name: partial(_plan, one) for one in server.provisions},
+        planners=planners,
         events=server.events,
         adopts_root=True,  # MinIO stores no root password, so its users change it in the environment
         greets=not (line.quiet or line.json),
@@ -51,4 +56,6 @@ def _plan(provision: Provision, state: Path) -> list[PlanStep]:
         declaration = msgspec.convert(provision.declare(partial(read_buckets, state)), Declaration)
     except msgspec.ValidationError as error:
         raise ConfigError(str(error)) from error
-    return plan_declaration(state, declaration, state, environment=provision.secrets)
+    return plan_declaration(
+        state, declaration, state, environment=provision.secrets, has_all_secrets=True
+    )

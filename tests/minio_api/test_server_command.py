@@ -8,6 +8,8 @@ import shutil
 import httpx2
 import pytest
 
+from cli.client import send_request
+from ext.notifications.api import AddTarget, TargetSettings
 from tests.admin.conftest import certificates  # noqa: F401
 from tests.e2e.client import Client, trusting_context
 from tests.e2e.cluster import free_port
@@ -78,6 +80,39 @@ def test_the_variables_provide_buckets_and_a_webhook_and_a_restart_undoes_nothin
             assert httpx2.get(f"{node.endpoint}/site/a").status_code == 403
         assert "RootKeyPairReplaced" in node.output()
         assert "DeclarationRefused" not in node.output()
+
+
+def webhook(name, url, token=""):
+    values = {"ENABLE": "on", "ENDPOINT": url, "AUTH_TOKEN": token}
+    return {f"MINIO_NOTIFY_WEBHOOK_{key}_{name}": value for key, value in values.items()}
+
+
+def names_in(node, command, field):
+    return [one[field] for one in json.loads(node.storectl(command, "list", "--json").stdout)]
+
+
+@pytest.mark.long
+def test_a_target_and_its_secrets_go_with_their_variables(tmp_path):
+    data = tmp_path / "data"
+    line, plain = ("server", str(data), *ANY_PORTS), ROOT | {"MINIO_DEFAULT_BUCKETS": "inbox"}
+    with Receiver() as old, Receiver() as new:
+        both = webhook("KEPT", f"{old.url}?code=1", "old-token") | webhook("GONE", old.url)
+        with running_in(data, line, plain | both) as node, connect(node) as s3:
+            rules = rules_xml("KEPT:webhook", "GONE:webhook")
+            assert s3.ask("PUT", "/inbox", rules, "notification")[0] == 200
+
+        with running_in(data, line, plain | webhook("KEPT", new.url)) as node, connect(node) as s3:
+            assert names_in(node, "target", "name") == ["KEPT"]
+            assert b"GONE" not in s3.ask("GET", "/inbox", query="notification")[2]
+            s3.ask("PUT", "/inbox/a")
+            new.records(1)
+            assert "authorization" not in new.accepted[0].headers
+            own = AddTarget("GONE", TargetSettings(kind="webhook", url=old.url))
+            send_request(data / "storectl-state", own)
+        assert not old.accepted
+
+        with running_in(data, line, plain) as node:
+            assert names_in(node, "target", "name") == ["GONE"]
 
 
 @pytest.mark.parametrize("command", [("server",), ("node", "start")])
@@ -160,3 +195,21 @@ def test_the_provider_returns_to_the_callback_that_minio_has(tmp_path, has_role)
             assert listed["has_client_secret"]
     assert "ProviderSignedIn" in node.output()
     assert "MinioSettingUnused" not in node.output()
+
+
+@pytest.mark.long
+def test_a_provider_and_its_secret_go_with_their_variables(tmp_path):
+    data = tmp_path / "data"
+    line = ("server", str(data), *ANY_PORTS)
+    with running_provider(tmp_path) as provider:
+        public = {
+            "MINIO_IDENTITY_OPENID_CONFIG_URL": f"{provider.issuer}/.well-known/openid-configuration",
+            "MINIO_IDENTITY_OPENID_CLIENT_ID": "minio",
+        }
+        for variables, has_secret in (
+            (public | {"MINIO_IDENTITY_OPENID_CLIENT_SECRET": "the client secret"}, [True]),
+            (public, [False]),
+            (public | {"MINIO_IDENTITY_OPENID_ENABLE": "off"}, []),
+        ):
+            with running_in(data, line, ROOT | variables) as node:
+                assert names_in(node, "oidc", "has_client_secret") == has_secret

@@ -49,11 +49,13 @@ class Provision:
         name: The variables that it comes from.
         declare: Returns the declaration, given a function that lists the buckets. It blocks, and raises ConfigError.
         secrets: The variables that the declaration names as its secrets.
+        subject: What is removed when the variables are gone: "target NAME", "provider NAME", "ldap", or nothing.
     """
 
     name: str
     declare: Callable[[Callable[[], Collection[str]]], _Json]
     secrets: Mapping[str, str] = attrs.field(factory=dict, repr=False)
+    subject: str = ""
 
 
 def provide_buckets(variables: Variables, directories: Sequence[str]) -> Provision | None:
@@ -115,7 +117,9 @@ def _provide_webhook(variable: str, name: str, url: str, token: str) -> Provisio
         url, token = found[1] + found[3], token or f"Basic {basic}"
     target: _Json = {"settings": {"kind": "webhook", "url": url}}
     target |= {"token": {"env": "token"}} if token else {}
-    return Provision(variable, lambda _: {"targets": {name: target}}, {"token": token})
+    return Provision(
+        variable, lambda _: {"targets": {name: target}}, {"token": token}, f"target {name}"
+    )
 
 
 def provide_providers(variables: Variables) -> dict[str, Provision]:
@@ -148,12 +152,16 @@ def _provide_provider(variables: Variables, suffix: str) -> Provision:
     if scopes := _split(take("SCOPES")):
         settings["scopes"] = [scope for scope in scopes if scope != "openid"]
 
+    name = suffix[1:] or "openid"
+
     def declare(_: object) -> _Json:
         provider: _Json = {"settings": settings | {"issuer": _fetch_issuer(url)}}
         provider |= {"client_secret": {"env": "secret"}} if secret else {}
-        return {"oidc_providers": {suffix[1:] or "openid": provider}}
+        return {"oidc_providers": {name: provider}}
 
-    return Provision(f"{_OPENID}_CONFIG_URL{suffix}", declare, {"secret": secret})
+    return Provision(
+        f"{_OPENID}_CONFIG_URL{suffix}", declare, {"secret": secret}, f"provider {name}"
+    )
 
 
 def _fetch_issuer(url: str) -> str:

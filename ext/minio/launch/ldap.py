@@ -50,7 +50,7 @@ def provide_ldap(variables: Variables) -> Provision | None:
     if password := take("LOOKUP_BIND_PASSWORD"):  # without one, MinIO's bind is anonymous
         settings["bind_dn"] = require("LOOKUP_BIND_DN")
         directory["bind_password"] = {"env": "password"}
-    return Provision(_ADDRESS, lambda _: {"ldap": directory}, {"password": password})
+    return Provision(_ADDRESS, lambda _: {"ldap": directory}, {"password": password}, "ldap")
 
 
 def _split_names(text: str) -> list[str]:

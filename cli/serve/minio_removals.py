@@ -1,0 +1,59 @@
+"""Removes what MINIO_* variables have declared when they are gone, since MinIO has it only while they are set.
+
+The state directory remembers what that was, so nothing that an administrator has added is removed.
+"""
+
+from collections.abc import Collection
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from cli.client import send_request
+from cli.declared.steps import PlanStep
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.ldap import RemoveLdap
+from cluster.admin.api.providers import RemoveProvider
+from cluster.base.errors import ConfigError
+from cluster.state.durable_files import write_private
+from ext.notifications.api import RemoveTarget
+
+_FILE = "minio-variables.json"
+
+
+def plan_removals(subjects: Collection[str], state: Path) -> list[PlanStep]:
+    """The Planner for what the variables declare now; see Provision.subject."""
+    before = _read(state)
+    if not before.issuperset(subjects):
+        _write(state, before.union(subjects))
+    # The directory comes last, because it may be refused.
+    gone = sorted(before.difference(subjects), reverse=True)
+    return [PlanStep("delete", one, (), partial(_remove, state, one)) for one in gone]
+
+
+def _remove(state: Path, subject: str) -> None:
+    try:
+        match subject.split(" ", 1):
+            case ["target", name]:
+                send_request(state, RemoveTarget(name, force=True))
+            case ["provider", name]:
+                send_request(state, RemoveProvider(name))
+            case ["ldap"]:  # without force, which would cost its users their access keys
+                send_request(state, RemoveLdap())
+    except AdminError as error:
+        if error.status != 404:
+            raise
+    _write(state, _read(state) - {subject})
+
+
+def _read(state: Path) -> set[str]:
+    try:
+        return msgspec.json.decode((state / _FILE).read_bytes(), type=set[str])
+    except FileNotFoundError:
+        return set()
+    except msgspec.DecodeError as error:
+        raise ConfigError(f"{state / _FILE} is damaged, and can be removed: {error}") from error
+
+
+def _write(state: Path, subjects: set[str]) -> None:
+    write_private(state / _FILE, msgspec.json.encode(sorted(subjects)))
