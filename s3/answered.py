@@ -12,7 +12,7 @@ import msgspec
 import trio
 
 from cluster.base.meters import GaugeMeter
-from s3.protocol.messages import RequestHead, Response
+from s3.protocol.messages import ReadVersion, RequestHead, Response
 from s3.protocol.router import NOWHERE, Route
 from s3.protocol.version_ids import VERSION_ID
 from s3.request import ANONYMOUS, Identity
@@ -66,6 +66,7 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     version_id: str | None = None  # the version that was read, written or deleted
     copy_source: str | None = None  # the header x-amz-copy-source
     deleted: Sequence[tuple[str, str | None]] = ()  # the keys and version ids of a DeleteObjects
+    read: ReadVersion | None = None  # set if a read of an object's data or attributes has succeeded
     host: str | None = None
     scheme: str = "http"
     user_agent: str | None = None
@@ -87,6 +88,7 @@ class RequestTrace:
     _response_headers: Sequence[tuple[bytes, bytes]] = ()
     _length: int | None = None  # of the response
     _deleted: Sequence[tuple[str, str | None]] = ()
+    _read: ReadVersion | None = None
 
     def __init__(
         self, request_id: str, head: RequestHead, started: float, emit: Callable[[object], None]
@@ -104,7 +106,7 @@ class RequestTrace:
             if name == VERSION_ID:
                 self._version_id = value.decode()
         self._response_headers, self._length = response.headers, response.length
-        response.on_end, self._deleted = self._publish, response.deleted
+        response.on_end, self._deleted, self._read = self._publish, response.deleted, response.read
 
     def abandon(self, received: int) -> None:
         """Publishes the event for a request that was cancelled before it had a response."""
@@ -138,6 +140,7 @@ class RequestTrace:
                 version_id=self._version_id,
                 copy_source=self.headers.get(b"x-amz-copy-source"),
                 deleted=self._deleted,
+                read=self._read,
                 host=head.headers.get(b"host"),
                 scheme=head.scheme,
                 user_agent=head.headers.get(b"user-agent"),

@@ -191,6 +191,7 @@ class ChangeKind(enum.IntEnum):
     MARKER = 2  # it added a delete marker
     REMOVED = 3  # it removed a version or a delete marker
     UPDATED = 4  # it changed the attributes of a version, or where its data is
+    READ = 5  # nothing: an extension has queued the event of a read; level 2, and never in a record
 
 
 class PendingChange(_Record, frozen=True, kw_only=True):

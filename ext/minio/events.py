@@ -6,7 +6,7 @@ from urllib.parse import quote_plus
 
 from cluster.register.records import ChangeKind
 from ext.notifications.dialects import EventDialect, EventFacts
-from ext.notifications.events import EVENT_OF_CHANGE, event_record
+from ext.notifications.events import EVENT_OF_CHANGE, EVENT_OF_READ, event_record
 from s3.objects.causes import CauseName
 from s3.objects.metadata import ObjectMeta
 from s3.protocol.messages import decode_header
@@ -17,6 +17,7 @@ _UPDATED = ChangeKind.UPDATED
 _SAME_GROUPS = ("s3:ObjectCreated:", "s3:ObjectRemoved:", "s3:Replication:")
 _EVENTS = {
     **{change: name for change, name in EVENT_OF_CHANGE.items() if name.startswith(_SAME_GROUPS)},
+    **EVENT_OF_READ,
     (_UPDATED, CauseName.PUT_TAGS): "s3:ObjectCreated:PutTagging",
     (_UPDATED, CauseName.DELETE_TAGS): "s3:ObjectCreated:DeleteTagging",
     (_UPDATED, CauseName.RETENTION): "s3:ObjectCreated:PutRetention",
@@ -69,5 +70,4 @@ MINIO_EVENTS = EventDialect(
     events=_EVENTS,
     message=_format_message,
     needs_meta=True,
-    never_sent=frozenset({"s3:ObjectAccessed:*"}),  # `mc event add` names it unless told otherwise
 )

@@ -228,7 +228,7 @@ class WatchBucket(AdminRequest[WatchPage], frozen=True):
     """Returns the events of a bucket since the request that returned `cursor`. Without a cursor, a watch begins.
 
     A watch ends 15 seconds after its last request. `events` are names or patterns such as s3:ObjectCreated:*; by
-    default all events are returned. Nothing is stored, so use a target for events that must not be missed.
+    default all events but reads are returned. Nothing is stored, so use a target for events that must not be missed.
     """
 
     route = "GET /bucket/watch"

@@ -36,10 +36,10 @@ from ext.notifications.targets import TARGETS, close_sender, make_sender
 
 _IDLE_SECONDS = 60.0  # after which the connections to a target are closed
 _PROBLEM_SECONDS = 120.0  # a failure without another attempt in this time is no longer reported
-_MESSAGES = CounterMeter(
+MESSAGES = CounterMeter(
     "notification_messages_total",
-    "Attempts to send an event notification, by result: delivered, failed (and retried later), dead_letter, or "
-    "turned_off (dropped by a fork).",
+    "Attempts to send an event notification, by result: delivered, failed (and retried later), dead_letter, "
+    "turned_off (dropped by a fork), or lost (the event of a read that could not be queued).",
     "target",
     "result",
 )
@@ -137,7 +137,7 @@ class Deliveries:
     ) -> Collection[ObjectChange]:
         """See cluster.feed.model.Deliver."""
         if "notifications" in self._core.layout.turned_off:
-            _MESSAGES.add(len(changes), (queue.removeprefix(PENDING), "turned_off"))
+            MESSAGES.add(len(changes), (queue.removeprefix(PENDING), "turned_off"))
             return ()
         if reason := self._core.outbound.describe_suspicion():
             raise SubscriberUnavailableError(reason)  # a store that was only moved loses no event
@@ -205,19 +205,19 @@ class Deliveries:
             ):
                 batch.refused.append((change, str(error)))
                 return True
-            _MESSAGES.add(1, (name, "failed"))
+            MESSAGES.add(1, (name, "failed"))
             batch.failure = str(error)
             batch.is_down |= isinstance(error, TargetDownError)
             return False
         attempts.note_accepted(message.id)
-        _MESSAGES.add(1, (name, "delivered"))
+        MESSAGES.add(1, (name, "delivered"))
         _DELAY.observe(max(0, wall_ms() - change.time_ms) / 1000)
         return True
 
     async def _set_aside(self, name: str, refused: Sequence[tuple[ObjectChange, str]]) -> None:
         if refused:
             await DeadLetters(self._core, name).add(refused)
-            _MESSAGES.add(len(refused), (name, "dead_letter"))
+            MESSAGES.add(len(refused), (name, "dead_letter"))
             self._emit(DeadLettersAdded(name, len(refused), refused[0][1]))
 
     def _report(self, target: _Target, problem: str) -> None:

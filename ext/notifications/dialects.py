@@ -48,7 +48,6 @@ class EventDialect:
         events: The name of the event for the kind and the cause of a change.
         message: Returns the JSON document for a target.
         needs_meta: Whether that has attributes of the version, which costs a read for each message.
-        never_sent: Events that clients name by default. A rule may have them in addition to events that are sent.
     """
 
     name: str
@@ -57,7 +56,6 @@ class EventDialect:
     events: Mapping[tuple[ChangeKind, str], str]
     message: Callable[[EventFacts], dict[str, Any]]
     needs_meta: bool = False
-    never_sent: frozenset[str] = frozenset()
 
 
 def find_dialect(dialects: Sequence[EventDialect], name: str) -> EventDialect | None:

@@ -45,6 +45,22 @@ EVENT_OF_CHANGE: Mapping[tuple[ChangeKind, str], str] = {
     (_UPDATED, CauseName.REPLICATED): "s3:Replication:OperationCompletedReplication",
     (_UPDATED, CauseName.REPLICATION_FAILED): "s3:Replication:OperationFailedReplication",
 }
+CAUSE_OF_READ: Mapping[str, str] = {
+    "GetObject": CauseName.GET,
+    "HeadObject": CauseName.HEAD,
+    "GetObjectAttributes": CauseName.GET_ATTRIBUTES,
+    "GetObjectRetention": CauseName.GET_RETENTION,
+    "GetObjectLegalHold": CauseName.GET_LEGAL_HOLD,
+}
+# AWS has no events for reads. These are MinIO's names, which only watches and the rules of other dialects may use.
+EVENT_OF_READ: Mapping[tuple[ChangeKind, str], str] = {
+    (ChangeKind.READ, CauseName.GET): "s3:ObjectAccessed:Get",
+    (ChangeKind.READ, CauseName.HEAD): "s3:ObjectAccessed:Head",
+    (ChangeKind.READ, CauseName.GET_ATTRIBUTES): "s3:ObjectAccessed:Attributes",
+    (ChangeKind.READ, CauseName.GET_RETENTION): "s3:ObjectAccessed:GetRetention",
+    (ChangeKind.READ, CauseName.GET_LEGAL_HOLD): "s3:ObjectAccessed:GetLegalHold",
+}
+EVENT_NAMES = {**EVENT_OF_CHANGE, **EVENT_OF_READ}
 
 
 def _patterns_for(event: str) -> set[str]:
@@ -58,6 +74,7 @@ def patterns_of(events: Iterable[str]) -> frozenset[str]:
 
 
 EVENT_PATTERNS = patterns_of(EVENT_OF_CHANGE.values())
+READ_PATTERNS = patterns_of(EVENT_OF_READ.values())
 
 
 def is_named_by(event: str, patterns: Collection[str]) -> bool:
@@ -130,7 +147,7 @@ def _event_of(change: ObjectChange, cipher: DigestCipher) -> ObjectEvent:
     caller = "/".join(filter(None, (details.account, details.user)))
     return ObjectEvent(
         # Only the rules of another dialect select a change for which S3 has no event.
-        name=EVENT_OF_CHANGE.get((change.kind, change.cause), change.cause),
+        name=EVENT_NAMES.get((change.kind, change.cause), change.cause),
         bucket=change.bucket,
         key=change.key.decode(),
         time_ms=change.time_ms,

@@ -2,6 +2,8 @@
 
 from functools import partial
 
+import trio
+
 from cluster.admin.service import AdminOperation
 from cluster.base.supervision import Emit
 from cluster.node.running import Node
@@ -14,14 +16,21 @@ from ext.notifications.listening import listen_operation
 from ext.notifications.messages import MessageMaker
 from ext.notifications.operations import sample_targets, target_operations
 from ext.notifications.overflow import target_queue_owners
+from ext.notifications.reads import ReadEvents
 from ext.notifications.s3_operations import NOTIFICATION_OPERATIONS
 from ext.notifications.watching import FindChanges, RecentChanges, answer_watch
-from ext.site import SiteOfProcess
+from ext.site import S3PortSite, SiteOfProcess
+from s3.answered import Answered
 
 
 def setup_notifications() -> Extension:
     """Returns the extension."""
-    site, states = SiteOfProcess(), TargetStates()
+    site, states, recent = SiteOfProcess(), TargetStates(), RecentChanges()
+    reads = ReadEvents(recent)
+
+    async def serve(found: S3PortSite, has_stopped: trio.Event) -> None:
+        await site.attach(found, has_stopped)
+        await reads.run(found.core, has_stopped)
 
     async def deliver(node: Node, _emit: Emit) -> None:
         collector_of(node).add_source("notifications", partial(sample_targets, node.core))
@@ -36,7 +45,8 @@ def setup_notifications() -> Extension:
             *target_operations(states),
             AdminOperation(WatchBucket, answer_watch),
         ],
-        queries={FindChanges: RecentChanges().find},
+        consumers={Answered: reads.record},
+        queries={FindChanges: recent.find},
         task=deliver,
-        process_task=site.attach,
+        process_task=serve,
     )

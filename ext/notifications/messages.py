@@ -14,6 +14,7 @@ from cluster.register.records import ChangeKind
 from ext.notifications.dialects import EventDialect, EventFacts, dialect_in, find_dialect
 from ext.notifications.events import OWN_DIALECT, events_of, message_id_of
 from ext.notifications.senders.base import Notification, TargetDownError
+from s3.encryption.digests import is_encrypted
 from s3.objects.metadata import ObjectMeta, decode
 
 _PARALLEL_READS = 16
@@ -82,4 +83,8 @@ class MessageMaker:
         except NotFoundError:
             return None
         is_same = found.version.version_ballot.pack() <= change.sequencer
+        if change.kind is ChangeKind.READ and not is_encrypted(found.version.etag):
+            is_same &= (
+                found.version.etag == change.etag
+            )  # its sequencer is from the end of the download
         return decode(found.version.attributes) if is_same else None

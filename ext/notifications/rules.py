@@ -14,7 +14,7 @@ from cluster.register.changes import Resubscribe, Subscription
 from cluster.register.records import ChangeKind
 from ext.notifications.api import target_arn
 from ext.notifications.dialects import EventDialect, find_dialect, label_of
-from ext.notifications.events import OWN_DIALECT, is_named_by, patterns_of
+from ext.notifications.events import OWN_DIALECT, READ_PATTERNS, is_named_by, patterns_of
 from s3.buckets.extension_settings import ExtensionSetting
 from s3.errors import S3Error, invalid_argument
 from s3.protocol.documents import parse_document
@@ -151,12 +151,13 @@ def _parse_arn(arn: str, dialects: Sequence[EventDialect]) -> tuple[EventDialect
 
 def _check_events(events: Sequence[str], dialect: EventDialect) -> None:
     sent = patterns_of(dialect.events.values())
-    accepted = sent if sent.isdisjoint(events) else sent | dialect.never_sent
     for event in events:
-        if event not in accepted:
+        if event not in sent:
             problem = f"The event {event} is not supported for notifications."
-            if event.startswith("s3:ObjectAccessed:"):
-                problem += " Reads appear in the access log. With mc, add --event put,delete."
+            if event in READ_PATTERNS:
+                problem += (
+                    " Only a rule with MinIO's ARN has reads. With mc, add --event put,delete."
+                )
             raise invalid_argument("Event", event, problem)
 
 

@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-import msgspec
-
 from cluster.base.errors import UnavailableError
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket, Objects, Resubscribe
@@ -27,14 +25,6 @@ from s3.protocol.xml import xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket
 
 _MAX_BODY_BYTES = 64 * 1024
-
-
-class EventsNeverSent(msgspec.Struct, frozen=True):
-    """Event: a new rule names events that this store does not have. Its other events are sent."""
-
-    bucket: str
-    events: str
-    advice: str = "reads cause no notifications here, but appear in the bucket's access log"
 
 
 async def write_notification_rules(
@@ -78,9 +68,6 @@ async def _put_configuration(context: Context, request: S3Request) -> Response:
     await write_notification_rules(
         context.objects, bucket, rules, subscriptions_for(rules, dialects)
     )
-    named = {event for rule in rules for event in rule.events}
-    if silent := {event for one in dialects for event in one.never_sent & named}:
-        context.emit(EventsNeverSent(bucket.name, " ".join(sorted(silent))))
     return Response(status=200)
 
 

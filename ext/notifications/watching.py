@@ -19,10 +19,17 @@ from cluster.admin.cursors import format_cursor, parse_cursor
 from cluster.admin.service import AdminContext
 from cluster.base.errors import ConfigError
 from cluster.feed.model import ObjectChange
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.coordinator import Coordinator
 from cluster.node.queries import ProcessQuery
 from ext.notifications.api import WATCH_POLL_SECONDS, WatchBucket, WatchPage
-from ext.notifications.events import EVENT_OF_CHANGE, EVENT_PATTERNS, events_of, is_named_by
+from ext.notifications.events import (
+    EVENT_NAMES,
+    EVENT_PATTERNS,
+    READ_PATTERNS,
+    events_of,
+    is_named_by,
+)
 from ext.site import AdminExecutor
 
 _WATCH_MS = 15_000  # how long after a poll changes are still kept
@@ -45,11 +52,16 @@ class FindChanges(ProcessQuery[FoundChanges], frozen=True):
     until_ms: int
 
 
+_Kept = deque[tuple[int, ObjectChange]]
+
+
 class _Watch(msgspec.Struct):
+    """Reads are kept apart, and only while someone asks for them, so that they never push writes out."""
+
     ends_ms: int = 0
-    changes: deque[tuple[int, ObjectChange]] = msgspec.field(
-        default_factory=lambda: deque(maxlen=_KEPT)
-    )
+    reads_end_ms: int = 0
+    changes: _Kept = msgspec.field(default_factory=lambda: deque(maxlen=_KEPT))
+    reads: _Kept = msgspec.field(default_factory=lambda: deque(maxlen=_KEPT))
 
 
 class RecentChanges:
@@ -68,9 +80,24 @@ class RecentChanges:
             core.store.context.observers[request.bucket] = partial(self._add, core)
         watch = self._watches[request.bucket]
         watch.ends_ms = query.until_ms + _WATCH_MS
-        new = list(takewhile(lambda item: item[0] > query.after_ms, reversed(watch.changes)))
-        found = [one for at, one in new if at <= query.until_ms and _is_wanted(one, request)]
-        return FoundChanges(found[:_MAX_PAGE], len(found[_MAX_PAGE:]) + (len(new) == _KEPT))
+        sources, found, overflows = [watch.changes], list[ObjectChange](), 0
+        if not READ_PATTERNS.isdisjoint(request.events):
+            watch.reads_end_ms = watch.ends_ms
+            sources.append(watch.reads)
+        for kept in sources:
+            new = list(takewhile(lambda item: item[0] > query.after_ms, reversed(kept)))
+            found += [one for at, one in new if at <= query.until_ms and _is_wanted(one, request)]
+            overflows += len(new) == _KEPT
+        return FoundChanges(found[:_MAX_PAGE], len(found[_MAX_PAGE:]) + overflows)
+
+    def wants_reads(self, core: Coordinator, bucket: str) -> bool:
+        """Returns whether someone watches the reads of a bucket."""
+        watch = self._watches.get(bucket)
+        return watch is not None and core.runtime.steady_ms() <= watch.reads_end_ms
+
+    def add_read(self, core: Coordinator, read: ObjectChange) -> None:
+        """Keeps a read for which `wants_reads` has just returned true."""
+        self._watches[read.bucket].reads.append((core.runtime.steady_ms(), read))
 
     def _add(self, core: Coordinator, change: ObjectChange) -> None:
         watch, now_ms = self._watches.get(change.bucket), core.runtime.steady_ms()
@@ -84,17 +111,23 @@ class RecentChanges:
 
 
 def _is_wanted(change: ObjectChange, request: WatchBucket) -> bool:
-    event, key = EVENT_OF_CHANGE.get((change.kind, change.cause)), change.key.decode()
+    event, key = EVENT_NAMES.get((change.kind, change.cause)), change.key.decode()
     if event is None or (request.events and not is_named_by(event, request.events)):
         return False
     return key.startswith(request.prefix) and key.endswith(request.suffix)
 
 
+def watchable_events(*, has_second_level: bool) -> frozenset[str]:
+    """Returns what a watch may name. A node of version 1.0 would refuse to be asked for reads."""
+    return EVENT_PATTERNS | READ_PATTERNS if has_second_level else EVENT_PATTERNS
+
+
 async def answer_watch(context: AdminContext, request: WatchBucket) -> WatchPage:
     """See WatchBucket."""
     core, positions = context.node.core, parse_cursor(request.cursor)
-    for unknown in sorted(set(request.events) - EVENT_PATTERNS):
-        raise ConfigError(f"{unknown} is not one of {', '.join(sorted(EVENT_PATTERNS))}")
+    known = watchable_events(has_second_level=core.layout.feature_level >= SECOND_LEVEL)
+    for unknown in sorted(set(request.events) - known):
+        raise ConfigError(f"{unknown} is not one of {', '.join(sorted(known))}")
     if not request.cursor and not context.caller.via:
         await core.store.get_bucket(request.bucket)
 

@@ -32,6 +32,11 @@ class CauseName(enum.StrEnum):
     RESTORED = "restored"
     RESTORE_EXPIRED = "restore-expired"
     REPLICA = "replica"
+    GET = "get"  # this and the following are reads, which belong to feature level 2
+    HEAD = "head"
+    GET_ATTRIBUTES = "get-attributes"
+    GET_RETENTION = "get-retention"
+    GET_LEGAL_HOLD = "get-legal-hold"
 
 
 class ChangeDetails(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -14,7 +14,7 @@ from s3.objects.metadata import (
     decrypt_part,
     part_checksum_xml,
 )
-from s3.ops.objects import find_to_read
+from s3.ops.objects import describe_read, find_to_read
 from s3.protocol.messages import Response
 from s3.protocol.preconditions import (
     last_modified,
@@ -72,9 +72,8 @@ async def get_object_attributes(
     if "ObjectSize" in wanted:
         xml += element("ObjectSize", version.size)
     modified = (b"Last-Modified", last_modified(version, context.now()))
-    return xml_response(
-        "GetObjectAttributesResponse", xml, modified, *version_headers(bucket, version)
-    )
+    headers = modified, *version_headers(bucket, version)
+    return xml_response("GetObjectAttributesResponse", xml, *headers, read=describe_read(version))
 
 
 def _object_parts(request: S3Request, parts: Sequence[PartOutline], cipher: DigestCipher) -> str:

@@ -24,9 +24,9 @@ from s3.objects.lock import (
     parse_retention,
     protected,
 )
-from s3.objects.metadata import decode
+from s3.objects.metadata import decode, size_of
 from s3.ops.updates import write_attributes
-from s3.protocol.messages import Response
+from s3.protocol.messages import ReadVersion, Response
 from s3.protocol.version_ids import version_headers
 from s3.protocol.xml import element, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket
@@ -122,14 +122,19 @@ async def get_retention(context: Context, request: S3Request) -> Response:
     if not lock.mode:
         raise S3Error("NoSuchObjectLockConfiguration")
     xml = element("Mode", lock.mode) + element("RetainUntilDate", date_text(lock.until_ms))
-    return xml_response("Retention", xml, *version_headers(bucket, version))
+    return _answer_read("Retention", xml, bucket, version)
 
 
 async def get_legal_hold(context: Context, request: S3Request) -> Response:
     """GetObjectLegalHold."""
     bucket, version = await _locked(context, request)
     status = "ON" if decode(version.attributes).lock.hold else "OFF"
-    return xml_response("LegalHold", element("Status", status), *version_headers(bucket, version))
+    return _answer_read("LegalHold", element("Status", status), bucket, version)
+
+
+def _answer_read(root: str, xml: str, bucket: Bucket, version: Version) -> Response:
+    read = ReadVersion(version.version_id, size_of(version), version.etag)
+    return xml_response(root, xml, *version_headers(bucket, version), read=read)
 
 
 async def _locked(context: Context, request: S3Request) -> tuple[Bucket, Version]:

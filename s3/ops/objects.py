@@ -50,7 +50,7 @@ from s3.ops.new_objects import (
     with_default_retention,
 )
 from s3.ops.object_lock import remove
-from s3.protocol.messages import Response, http_date, is_replayable
+from s3.protocol.messages import ReadVersion, Response, http_date, is_replayable
 from s3.protocol.preconditions import (
     applicable_range,
     check_read,
@@ -157,12 +157,12 @@ async def get_object(context: Context, request: S3Request) -> Response:
 async def _get_object(context: Context, request: S3Request) -> Response:
     bucket, found = await find_to_read(context, request)
     start, stop, headers, status = await _selection(context, request, bucket, found)
-    size = stop - start
+    size, read = stop - start, describe_read(found.version)
     reader = await found.open(start, stop)
     if size <= _INLINE_RESPONSE_BYTES:
         body = await read_body(reader, size)
-        return Response(status=status, headers=headers, body=body)
-    return Response(status=status, headers=headers, body=reader, length=size)
+        return Response(status=status, headers=headers, body=body, read=read)
+    return Response(status=status, headers=headers, body=reader, length=size, read=read)
 
 
 async def read_body(reader: Reader, size: int) -> bytes:
@@ -180,7 +180,13 @@ async def head_object(context: Context, request: S3Request) -> Response:
     """HeadObject."""
     bucket, found = await find_to_read(context, request)
     start, stop, headers, status = await _selection(context, request, bucket, found)
-    return Response(status=status, headers=headers, length=stop - start)
+    read = describe_read(found.version)
+    return Response(status=status, headers=headers, length=stop - start, read=read)
+
+
+def describe_read(version: Version) -> ReadVersion:
+    """Describes a version that `find_to_read` has returned."""
+    return ReadVersion(version.version_id, version.size, version.etag)
 
 
 async def find_to_read(context: Context, request: S3Request) -> tuple[Bucket, Object]:

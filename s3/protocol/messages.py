@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable, Iterable, Sequence
 from email.utils import formatdate
-from typing import Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 from urllib.parse import unquote_to_bytes
 
 import attrs
@@ -196,6 +196,14 @@ class BodyError(Exception):
     """The client disconnected, sent malformed framing, or was too slow. The connection cannot be reused."""
 
 
+class ReadVersion(NamedTuple):
+    """The version that a request has read, with the size in bytes that clients see."""
+
+    version_id: bytes | None
+    size: int
+    etag: str
+
+
 @attrs.define(kw_only=True)
 class Response:
     """A response. `length` is the Content-Length of a streamed `body`, or of a HEAD.
@@ -212,6 +220,7 @@ class Response:
     length: int | None = None
     close: bool = False  # whether this response ends the connection
     deleted: Sequence[tuple[str, str | None]] = ()  # keys and version ids, for the audit log
+    read: ReadVersion | None = None  # for event notifications
     error: tuple[str, str] | None = None  # its code and message, which a HEAD has no body for
     on_end: Callable[[int, int, bool], None] | None = None  # gets the arguments of `end`
 

@@ -12,7 +12,7 @@ from xml.parsers import expat
 import msgspec
 
 from s3.errors import S3Error
-from s3.protocol.messages import Response
+from s3.protocol.messages import ReadVersion, Response
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 XML_TYPE = (b"Content-Type", b"application/xml")
@@ -51,9 +51,11 @@ def document(root: str, body: str) -> bytes:
     return f'{DECLARATION}<{root} xmlns="{NAMESPACE}">{body}</{root}>'.encode("utf-8", "replace")
 
 
-def xml_response(root: str, body: str, *headers: tuple[bytes, bytes]) -> Response:
+def xml_response(
+    root: str, body: str, *headers: tuple[bytes, bytes], read: ReadVersion | None = None
+) -> Response:
     """Returns a 200 response whose body is an XML document."""
-    return Response(status=200, headers=[XML_TYPE, *headers], body=document(root, body))
+    return Response(status=200, headers=[XML_TYPE, *headers], body=document(root, body), read=read)
 
 
 def timestamp(ms: int) -> str:

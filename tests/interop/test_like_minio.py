@@ -169,6 +169,7 @@ def comparable(post):
         (record, "eventTime"), (record, "responseElements"), (record["source"], "userAgent"), (about, "sequencer"),
     ):  # fmt: skip
         del holder[name]
+    record["requestParameters"].pop("range", None)
     about["versionId"] = "versionId" in about
     metadata = about.get("userMetadata", {})
     about["userMetadata"] = {k: v for k, v in metadata.items() if "object-lock" not in k}
@@ -195,6 +196,10 @@ def test_a_webhook_gets_the_same_messages(sides):
 
         with side.as_user("writer") as s3:
             announced(s3.put_object, **plain, **described, Body=b"hello")
+            announced(s3.get_object, **plain)
+            announced(s3.get_object, **plain, Range="bytes=1-2")
+            announced(s3.head_object, **plain)
+            announced(s3.get_object_attributes, **plain, ObjectAttributes=["ETag"])
             announced(s3.copy_object, **copy, CopySource=plain)
             upload = copy | {"UploadId": s3.create_multipart_upload(**copy)["UploadId"]}
             part = {"PartNumber": 1}
@@ -209,14 +214,15 @@ def test_a_webhook_gets_the_same_messages(sides):
                 announced(s3.put_object_legal_hold, **locked, LegalHold={"Status": status})
             retention = {"Mode": "GOVERNANCE", "RetainUntilDate": LATER}
             announced(s3.put_object_retention, **locked, Retention=retention)
+            announced(s3.get_object_retention, **locked)
+            announced(s3.get_object_legal_hold, **locked)
             announced(s3.delete_object, **locked)
             announced(s3.delete_object, **locked, VersionId=version, BypassGovernanceRetention=True)
         side.must(f"event rm s/events {ARN}")
         assert not side.must("event ls s/events")
         return [[one | {"id": ""} for one in rules], *map(comparable, side.hook.accepted)]
 
-    assert len(on_both(sides, observe)) == 13
-    sides[1].server.wait_logged("EventsNeverSent")
+    assert len(on_both(sides, observe)) == 19
 
 
 @pytest.mark.parametrize("name", ["Svc(1!", "q8/Zk+3w", "a:b*?$", "x" * 100])
@@ -355,7 +361,7 @@ def test_the_steps_of_provisioning_jobs_succeed(sides):
 @pytest.mark.parametrize(
     ("line", "advice"),
     [
-        (f"event add s/refused {ARN} --event get", "access log"),
+        (f"event add s/refused {ARN} --event scanner", "not supported"),
         ("event add s/refused arn:storectl:sqs::Primary:webhook", "--event put,delete"),
         ("event add s/refused arn:minio:sqs::missing:webhook", "storectl target add"),
         ("admin config set s notify_amqp:1 url=amqp://host", "storectl target add"),

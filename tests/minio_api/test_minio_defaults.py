@@ -81,8 +81,7 @@ def test_the_arn_of_a_rule_chooses_its_dialect():
 @pytest.mark.parametrize(
     "refused",
     [
-        ("arn:minio:sqs::a:webhook", "ObjectAccessed:*"),
-        ("arn:minio:sqs::a:webhook", "ObjectCreated:*", "ObjectAccessed:Get"),
+        ("arn:minio:sqs::a:webhook", "ObjectCreated:*", "Scanner:ManyVersions"),
         ("arn:minio:sqs::a:webhook", "ObjectTagging:*"),
         ("arn:minio:sqs::a:redis", "ObjectCreated:*"),
         ("arn:storectl:sqs::a:webhook", "ObjectCreated:*", "ObjectAccessed:*"),

@@ -367,7 +367,7 @@ def test_a_listener_gets_its_events_until_it_loses_the_permission(scene):
     pair = scene.admin(iam.CreateAccessKey("lisa"))
     with contextlib.closing(Client(node.endpoint, pair.access_key, pair.secret_key)) as lisa:
         path = f"/{scene.name}"
-        assert lisa.ask("GET", path, query="events=s3%3AObjectAccessed%3A%2A")[0] == 400
+        assert lisa.ask("GET", path, query="events=s3%3ABucketCreated%3A%2A")[0] == 400
         headers = lisa.sign("GET", path, query=query)
         lisa.connection.request("GET", f"{path}?{query}", headers=headers)
         with lisa.connection.getresponse() as lines:

@@ -18,6 +18,8 @@ const EVENTS = {
   "s3:ObjectRestore:*": "Restored",
   "s3:Replication:*": "Replicated",
 };
+// Only a rule with MinIO's ARN can have reads, so they are not offered for a new one.
+const LABELS = { ...EVENTS, "s3:ObjectAccessed:*": "Read" };
 
 /** Returns the content of the tab. */
 export async function eventsTab(bucket, signal) {
@@ -42,7 +44,7 @@ export async function eventsTab(bucket, signal) {
 }
 
 function labelOf(event) {
-  return EVENTS[event] ?? event;
+  return LABELS[event] ?? event;
 }
 
 function eventsOf(rule) {
