@@ -7,7 +7,9 @@ import yaml
 from playwright.sync_api import expect
 
 from cli import exits
+from cli.client import send_request
 from cluster.admin.api import iam, ldap
+from cluster.admin.api.ldap import GetLdap
 from tests.console.conftest import browser, console  # noqa: F401
 from tests.e2e.short_start import running_in
 from tests.e2e.test_access import code, done
@@ -15,6 +17,7 @@ from tests.identity.clients import ROLE, allowing, aws_client, trusting
 from tests.identity.directory import ask_sts, assume, connected_node, may_write
 from tests.identity.slapd import GROUPS, PEOPLE, READER, READER_PASSWORD, group_dn, password_of
 from tests.minio_api.test_server_command import ANY_PORTS, ROOT
+from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -178,3 +181,11 @@ def test_the_variables_of_minio_connect_the_directory(world, tmp_path):
             assume(node, "ann")
         assert node.output().count("MinioSettingUnused name=MINIO_") == 1
         assert "ALWAYS verified" in node.output()
+    with running_in(data, line, ROOT) as node:  # the keys of its users are not deleted unasked
+        block_until(lambda: "use force to remove them" in node.output())
+
+    unused = tmp_path / "unused"
+    for settings in environment, ROOT:
+        with running_in(unused, ("server", str(unused), *line[2:]), settings) as node:
+            found = send_request(unused / "storectl-state", GetLdap())
+            assert (found is None) == (settings is ROOT)

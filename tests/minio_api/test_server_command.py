@@ -97,6 +97,7 @@ def test_a_target_and_its_secrets_go_with_their_variables(tmp_path):
     line, plain = ("server", str(data), *ANY_PORTS), ROOT | {"MINIO_DEFAULT_BUCKETS": "inbox"}
     with Receiver() as old, Receiver() as new:
         both = webhook("KEPT", f"{old.url}?code=1", "old-token") | webhook("GONE", old.url)
+        both |= webhook("REFUSED", "no-url")
         with running_in(data, line, plain | both) as node, connect(node) as s3:
             rules = rules_xml("KEPT:webhook", "GONE:webhook")
             assert s3.ask("PUT", "/inbox", rules, "notification")[0] == 200
@@ -110,6 +111,7 @@ def test_a_target_and_its_secrets_go_with_their_variables(tmp_path):
             own = AddTarget("GONE", TargetSettings(kind="webhook", url=old.url))
             send_request(data / "storectl-state", own)
         assert not old.accepted
+        assert "DeclarationRefused" not in node.output()
 
         with running_in(data, line, plain) as node:
             assert names_in(node, "target", "name") == ["GONE"]
