@@ -1,11 +1,11 @@
-"""The console of a fork says on every page that it is not the original."""
+"""The console of a fork or a copy says on every page that it is not the original."""
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.console.driver import ADMIN_LISTENER
 from tests.e2e.node import running_node
-from tests.e2e.test_fork_of_a_node import fork
+from tests.e2e.test_fork_of_a_node import copy_of, fork, running
 from tests.tier.processes import run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -26,3 +26,15 @@ def test_a_fork_has_a_notice_until_it_is_promoted(console, tmp_path):
         console.visit("/overview")
         expect(notice).to_be_hidden()
         console.page.goto("about:blank")  # it would poll the stopped node
+
+
+def test_a_copy_that_was_not_forked_has_a_notice(console, tmp_path):
+    with running_node(tmp_path / "original", drives=1, arguments=ADMIN_LISTENER) as node:
+        assert node.stop() == 0
+    copy = copy_of(node, tmp_path / "copy")
+    with running(copy):
+        console.sign_in(copy)
+        console.visit("/buckets")
+        notice = console.page.get_by_role("note").filter(has_text="This store may be a copy")
+        expect(notice).to_contain_text("Turned off: replication, tiers, notifications")
+        console.page.goto("about:blank")
