@@ -106,7 +106,7 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
 def new_authority(drive: str, state: Path | None) -> None:
     """Make a new certificate authority for a cluster that has lost all its state directories and has no backup.
 
-    It also replaces an authority that may have leaked: stop all nodes, and remove its file from each state directory.
+    To replace an authority that may have leaked, use `storectl cluster rotate authority` instead.
 
     DRIVE is any drive of the cluster; it is only read. Run the command once, and copy the file that it writes into the
     state directories of all other nodes. If any node still has its state directory, use `storectl cluster backup` and

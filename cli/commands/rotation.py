@@ -57,6 +57,8 @@ def rotate(
 ) -> None:
     """Replace secrets of the cluster while it serves. Without a name, continue the rotation that is in progress.
 
+    The secrets are the master key and the certificate authority. After a theft, name both.
+
     Every member has to take part, so the command waits for those that are down. The new secrets are used only once a
     backup holds them. Object data is not rewritten. The command can be interrupted, and run again on any node.
     """

@@ -25,7 +25,11 @@ Step: TypeAlias = Literal["prepare", "activate", "rewrap", "confirm", "drop"]
 
 
 class Rotation(msgspec.Struct, frozen=True, array_like=True):
-    """A rotation that has not ended. Keys are named by cluster.state.secrets.identify_key."""
+    """A rotation that has not ended.
+
+    Master keys are named by cluster.state.secrets.identify_key, and certificate authorities by their fingerprints. The
+    names of a secret that is not being rotated are empty.
+    """
 
     step: Step
     started_ms: int
@@ -38,6 +42,8 @@ class Rotation(msgspec.Struct, frozen=True, array_like=True):
     problems: tuple[tuple[NodeId, str], ...] = ()  # why other members have not
     has_backup: bool = False
     is_confirmed: bool = False
+    new_authority: bytes = b""
+    old_authority: bytes = b""
 
     def waits_for(self, members: Collection[NodeId]) -> list[NodeId]:
         """Returns the members that have yet to do this step."""
@@ -70,12 +76,14 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
     rotation: Rotation | None = None
     retired_keys: tuple[bytes, ...] = ()  # the master keys that no state directory may keep
     key_rotated_ms: int = 0  # when a rotation last activated a master key; 0 if none has
+    authority: bytes = b""  # the certificate authority that a rotation has last activated
+    authority_rotated_ms: int = 0
 
     @property
     def position(self) -> tuple[object, ...]:
         """What identifies the rotation and its step. A report or a decision holds only for one position."""
         now = self.rotation
-        return () if now is None else (now.started_ms, now.new_key, now.step)
+        return () if now is None else (now.started_ms, now.new_key, now.new_authority, now.step)
 
     @property
     def active_key(self) -> bytes:
@@ -89,14 +97,11 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         fresh = replace(self.rotation, ready=(), problems=())
         match fresh.step:
             case "prepare":
-                return replace(
-                    self,
-                    rotation=replace(fresh, step="activate"),
-                    retired_keys=(*self.retired_keys, fresh.old_key),
-                    key_rotated_ms=max(1, now_ms),
-                )
+                return self._activated(replace(fresh, step="activate"), max(1, now_ms))
             case "activate":
-                return replace(self, rotation=replace(fresh, step="rewrap"))
+                return replace(
+                    self, rotation=replace(fresh, step="rewrap" if fresh.new_key else "drop")
+                )
             case "rewrap":
                 return replace(self, rotation=replace(fresh, step="confirm"))
             case "confirm":
@@ -104,11 +109,20 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
             case "drop":
                 return replace(self, rotation=None)
 
+    def _activated(self, rotation: Rotation, now_ms: int) -> "RotationRecord":
+        record = replace(self, rotation=rotation)
+        if rotation.new_key:
+            retired = (*self.retired_keys, rotation.old_key)
+            record = replace(record, retired_keys=retired, key_rotated_ms=now_ms)
+        if rotation.new_authority:
+            record = replace(record, authority=rotation.new_authority, authority_rotated_ms=now_ms)
+        return record
+
     def cancelled(self) -> "RotationRecord":
         """Returns the record without its rotation, whose new secrets have not been used."""
         assert self.rotation is not None
         assert self.rotation.step == "prepare"
-        retired = (*self.retired_keys, self.rotation.new_key)
+        retired = (*self.retired_keys, *filter(None, [self.rotation.new_key]))
         return replace(self, rotation=None, retired_keys=retired)
 
 

@@ -1,4 +1,4 @@
-"""Starts a rotation of the cluster's secrets, and does this node's part in each of its steps (ADR 68).
+"""Starts a rotation of the cluster's secrets, and does this node's part in each of its steps (ADR 68, ADR 69).
 
 All progress is in the rotation register, and every step can be repeated. So any node may crash at any time, and the
 command that has started the rotation need not go on running.
@@ -23,8 +23,11 @@ from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.core import Core
+from cluster.node.join.authority import AuthorityKeeper
+from cluster.node.join.member import ClusterMember
 from cluster.state.backup import is_backed_up
 from cluster.state.directory import StateDirectory
+from cluster.transport.tls.identity import Authority
 
 _IDLE_SECONDS = 5.0  # between two reads of the register
 _BUSY_SECONDS = 0.5  # likewise, during a rotation
@@ -63,10 +66,14 @@ class SecretRotation:
         core: Core,
         state: StateDirectory,
         master_key: MasterKeyKeeper,
+        member: ClusterMember | None,
         on_change: Callable[[], None],
     ) -> None:
         """`on_change` is called when the node's secrets may have changed."""
         self._core, self._state, self._master_key = core, state, master_key
+        self.authority = AuthorityKeeper(
+            core, state.path, member, partial(_fetch_authorities, core)
+        )
         self._on_change = on_change
         self._document = rotation_document(core.table)
         self.record = RotationRecord()  # as last read
@@ -82,8 +89,8 @@ class SecretRotation:
         """Reads the register from a quorum. Raises UnavailableError."""
         return await self._document.read()
 
-    async def start(self) -> None:
-        """Starts a rotation. Raises ConfigError, UnavailableError, or ExistsError if one is in progress."""
+    async def start(self, *, master_key: bool, authority: bool = False) -> None:
+        """Starts to rotate these secrets. Raises ConfigError, UnavailableError, or ExistsError during a rotation."""
         core = self._core
         require_level(
             core.layout.feature_level, SECOND_LEVEL, "a rotation of the cluster's secrets"
@@ -93,14 +100,17 @@ class SecretRotation:
             before = await self.read()
             _refuse_second(before)
             await core.directory.access_keys.check_master_key()
-            await self._master_key.follow(before)
+            rotation = Rotation("prepare", core.runtime.wall_ms())
             try:
-                rotation, key = await self._master_key.begin(
-                    Rotation("prepare", core.runtime.wall_ms())
-                )
+                await self._do_step(before)
+                self._done = None  # so that new secrets are removed again if the start fails
+                if authority:
+                    rotation = await self.authority.begin(rotation)
+                if master_key:
+                    rotation, key = await self._master_key.begin(rotation)
+                    await core.key_encryption_keys.prepare_for(key)
             except OSError as error:
                 raise ConfigError(f"the new secrets cannot be stored: {error}") from error
-            await core.key_encryption_keys.prepare_for(key)
 
             def begin(now: RotationRecord) -> RotationRecord:
                 if now != before:
@@ -144,14 +154,13 @@ class SecretRotation:
                         await self._take_turn()
             _IN_PROGRESS.set(self.record.rotation is not None)
             _ROTATED.set(self.record.key_rotated_ms / 1000, ("master-key",))
+            _ROTATED.set(self.record.authority_rotated_ms / 1000, ("authority",))
             with trio.move_on_after(_BUSY_SECONDS if self.record.rotation else _IDLE_SECONDS):
                 await self._woken.wait()
 
     async def _take_turn(self) -> None:
         record = self.record = await self.read()
         rotation, problem = record.rotation, ""
-        if record == RotationRecord():
-            return
         try:
             await self._do_step(record)
             if rotation is not None and await self._advance(record, rotation):
@@ -168,7 +177,9 @@ class SecretRotation:
         position = (*record.position, len(record.retired_keys))
         if position == self._done:
             return
-        await self._master_key.follow(record)
+        if record != RotationRecord():
+            await self._master_key.follow(record)
+        await self.authority.follow(record)
         self._on_change()
         if None in await self._core.gateways.sync():
             raise UnavailableError("a gateway of this node does not answer")
@@ -179,7 +190,7 @@ class SecretRotation:
 
     async def _report(self, record: RotationRecord, rotation: Rotation, problem: str) -> None:
         has_backup = rotation.has_backup or await self._core.runtime.offload(
-            partial(is_backed_up, self._state, rotation.new_key)
+            partial(is_backed_up, self._state, rotation.new_key, rotation.new_authority)
         )
 
         def report(now: RotationRecord) -> RotationRecord:
@@ -218,7 +229,8 @@ class SecretRotation:
         held = vault.keys.all if vault.is_open else ()
         # The node that has started a rotation has stored the new key before it holds it.
         stored = await self._core.runtime.offload(self._state.list_keys)
-        return rpc.Secrets(tuple(dict.fromkeys((*held, *stored))))
+        authorities = [(one.certificate, one.key) for one in await self.authority.list_held()]
+        return rpc.Secrets(tuple(dict.fromkeys((*held, *stored))), tuple(authorities))
 
 
 def list_members(layout: Layout) -> list[NodeId]:
@@ -229,6 +241,12 @@ def list_members(layout: Layout) -> list[NodeId]:
 async def fetch_master_keys(core: Core) -> Sequence[bytes]:
     """Returns the master keys of all peers that answer."""
     return [key for secrets in await _fetch_secrets(core) for key in secrets.master_keys]
+
+
+async def _fetch_authorities(core: Core) -> Sequence[Authority]:
+    return [
+        Authority(*one) for secrets in await _fetch_secrets(core) for one in secrets.authorities
+    ]
 
 
 async def _fetch_secrets(core: Core) -> list[rpc.Secrets]:

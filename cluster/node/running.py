@@ -113,7 +113,7 @@ class Node:
         self.waits: NodeWaits | None = None
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
         self.rotation = SecretRotation(
-            core, keyring.directory, keyring.master_key, self._update_joining
+            core, keyring.directory, keyring.master_key, member, self._update_joining
         )
         self._emit = emit
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
@@ -367,8 +367,9 @@ async def open_node(
                 member.open(await runtime.offload(state.read_key))
             services |= {
                 "joining": member.serve_joining,
-                "own entry": member.keep_entry,
-                "certificate": member.renew,
+                "key shares": partial(member.with_each_identity, node.keep_key_shares),
+                "own entry": partial(member.with_each_identity, member.keep_entry),
+                "certificate": partial(member.with_each_identity, member.renew),
                 "watermarks of peers": partial(peer_watermarks.keep, core),
                 "refusal as a copy": node.stop_while_refused,
             }

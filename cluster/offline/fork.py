@@ -34,6 +34,7 @@ from cluster.state.directory import (
     FORK_FILE,
     LAST_BACKUP_FILE,
     PEER_WATERMARKS_FILE,
+    ROTATING_AUTHORITY_FILES,
     NodeRecord,
     StateDirectory,
 )
@@ -46,7 +47,7 @@ from cluster.transport.tls.identity import Authority
 # The watermarks of the parent may be newer than the copies of the drives, which would then count as rolled back.
 _FILES_OF_THE_PARENT = (
     CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE, ENDPOINT_FILE, LAST_BACKUP_FILE, MARKS_FILE,
-    PEER_WATERMARKS_FILE,
+    PEER_WATERMARKS_FILE, *ROTATING_AUTHORITY_FILES,
 )  # fmt: skip
 
 

@@ -21,16 +21,22 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId
+from cluster.state.authority_files import (
+    forget_authorities,
+    read_next_authority,
+    write_next_authority,
+)
 from cluster.state.directory import (
     AUTHORITY_FILE,
     KEY_BYTES,
     LAST_BACKUP_FILE,
+    NEXT_AUTHORITY_FILE,
     NEXT_KEY_FILE,
     StateDirectory,
 )
 from cluster.state.durable_files import create_directory, write_private
 from cluster.state.secrets import identify_key
-from cluster.transport.tls.identity import Authority, make_authority
+from cluster.transport.tls.identity import Authority, fingerprint, make_authority
 
 MIN_PASSPHRASE = 12  # characters
 _KIND = "storectl cluster backup, version 1"
@@ -45,6 +51,7 @@ class Backup:
     master_key: bytes = attrs.field(repr=False)
     authority: Authority
     next_key: bytes | None = attrs.field(default=None, repr=False)
+    next_authority: Authority | None = None
 
     @property
     def master_keys(self) -> list[bytes]:
@@ -58,6 +65,7 @@ class _RotatingSecrets(msgspec.Struct, frozen=True, array_like=True):
     master_key: bytes
     authority: tuple[bytes, bytes]
     next_key: bytes | None
+    next_authority: tuple[bytes, bytes] | None = None
 
 
 _ROTATING_SECRETS = msgspec.msgpack.Decoder(_RotatingSecrets)
@@ -80,6 +88,8 @@ def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
             f"no node has finished a start with the state directory {state.path}: specify another one with --state, or "
             "wait until the node is ready"
         )
+    # The next secrets are read first, so that they are not missed while a rotation activates them.
+    next_authority = read_next_authority(state.path)
     keys, master_key, stored = state.list_keys(), state.read_key(), state.read_authority()
     if stored is not None:
         authority = Authority(*stored)
@@ -88,7 +98,11 @@ def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
         _write_authority(state, authority)
     next_key = next((key for key in keys[1:] if key != master_key), None)
     return Backup(
-        cluster=record.cluster, master_key=master_key, authority=authority, next_key=next_key
+        cluster=record.cluster,
+        master_key=master_key,
+        authority=authority,
+        next_key=next_key,
+        next_authority=next_authority,
     )
 
 
@@ -118,6 +132,11 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
     if state.read_authority() is None:
         _write_authority(state, backup.authority)
         written.append(state.path / AUTHORITY_FILE)
+    is_before = state.read_authority() == (backup.authority.certificate, backup.authority.key)
+    if backup.next_authority is not None and is_before and read_next_authority(state.path) is None:
+        write_next_authority(state.path, backup.next_authority)
+        _hand_to_owner(state.path / NEXT_AUTHORITY_FILE)
+        written.append(state.path / NEXT_AUTHORITY_FILE)
     if not state.has_key:
         state.write_key(backup.master_key)
         _hand_to_owner(state.key_path)
@@ -134,6 +153,8 @@ def note_backup(backup: Backup, state: StateDirectory) -> None:
     lines = [_fingerprint(key) for key in backup.master_keys]
     if backup.next_key is not None:
         lines.append(identify_key(backup.next_key).hex().encode())
+    if backup.next_authority is not None:
+        lines.append(fingerprint(backup.next_authority.certificate).hex().encode())
     with suppress(OSError):
         write_private(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
         _hand_to_owner(state.path / LAST_BACKUP_FILE)
@@ -154,7 +175,7 @@ def is_backed_up(state: StateDirectory, *ids: bytes) -> bool:
         noted = (state.path / LAST_BACKUP_FILE).read_bytes().split()
     except OSError:
         return False
-    return all(one.hex().encode() in noted for one in ids)
+    return all(one.hex().encode() in noted for one in ids if one)
 
 
 def _fingerprint(master_key: bytes) -> bytes:
@@ -176,6 +197,7 @@ def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> 
     if path.exists():
         raise ConfigError(f"{path} already exists: copy it to the nodes that lack it")
     create_directory(state.path, 0o700)
+    forget_authorities(state.path)
     _write_authority(state, make_authority(cluster, now_ms))
     return path
 
@@ -234,11 +256,14 @@ def decrypt_backup(data: bytes, passphrase: str) -> Backup:
 
 def _pack(backup: Backup) -> tuple[str, bytes]:
     """Returns the oldest format that can hold the backup, and its plaintext."""
-    authority = backup.authority
-    if backup.next_key is None:
+    authority, following = backup.authority, backup.next_authority
+    if backup.next_key is None and following is None:
         return _KIND, backup.master_key + authority.certificate + b"\0" + authority.key
     secrets = _RotatingSecrets(
-        backup.master_key, (authority.certificate, authority.key), backup.next_key
+        backup.master_key,
+        (authority.certificate, authority.key),
+        backup.next_key,
+        None if following is None else (following.certificate, following.key),
     )
     return _KIND_OF_A_ROTATION, msgspec.msgpack.encode(secrets)
 
@@ -254,6 +279,9 @@ def _unpack(kind: str, cluster: ClusterId, plaintext: bytes) -> Backup:
         master_key=secrets.master_key,
         authority=Authority(*secrets.authority),
         next_key=secrets.next_key,
+        next_authority=None
+        if secrets.next_authority is None
+        else Authority(*secrets.next_authority),
     )
 
 

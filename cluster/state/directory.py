@@ -37,14 +37,26 @@ ENDPOINT_FILE = "endpoint.json"  # the address for clients; exists while the nod
 AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with its key
 CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
+# The files that exist only during a rotation of the authority; see cluster.state.authority_files.
+NEXT_AUTHORITY_FILE = "authority.pem.next"
+PREVIOUS_AUTHORITY_FILE = "authority.pem.previous"
+NEXT_CERTIFICATE_KEY_FILE = "node-key.pem.next"
+ROTATING_AUTHORITY_FILES = (NEXT_CERTIFICATE_KEY_FILE, NEXT_AUTHORITY_FILE, PREVIOUS_AUTHORITY_FILE)
 ADMISSION_FILE = "admission"
 LAST_TOKEN_FILE = "last-token"  # noqa: S105 - holds the SHA-256 of the last join token
-SECRET_FILES = (KEY_FILE, NEXT_KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_KEY_FILE)
+SECRET_FILES = (
+    KEY_FILE,
+    NEXT_KEY_FILE,
+    NEXT_AUTHORITY_FILE,
+    CREDENTIALS_FILE,
+    AUTHORITY_FILE,
+    CERTIFICATE_KEY_FILE,
+)
 _LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 _FILES_OF_A_STORE = (
     NODE_FILE, KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,
-    NEXT_KEY_FILE,
+    NEXT_KEY_FILE, *ROTATING_AUTHORITY_FILES,
 )  # fmt: skip
 
 
@@ -214,14 +226,14 @@ class StateDirectory(msgspec.Struct, frozen=True):
         data = json.dumps(fields, indent=2).encode() + b"\n"
         write_private(self.path / CREDENTIALS_FILE, data)
 
-    def read_authority(self) -> tuple[bytes, bytes] | None:
+    def read_authority(self, name: str = AUTHORITY_FILE) -> tuple[bytes, bytes] | None:
         """Returns the certificate and key of the certificate authority, or None if it has no file.
 
         Raises ConfigError if the file is unreadable.
         """
-        if not (self.path / AUTHORITY_FILE).exists():
+        if not (self.path / name).exists():
             return None
-        certificate, _, key = read_private(self.path / AUTHORITY_FILE).partition(_CERTIFICATE_END)
+        certificate, _, key = read_private(self.path / name).partition(_CERTIFICATE_END)
         return certificate + _CERTIFICATE_END, key
 
     def members_secret(self) -> bytes | None:

@@ -1,6 +1,8 @@
 """Real nodes rotate their secrets under load, and a former member gains nothing from those that it has kept."""
 
 import shutil
+import socket
+import ssl
 
 import pytest
 
@@ -12,15 +14,16 @@ from cluster.offline.keys import find_data_secrets
 from cluster.offline.store import OfflineStore
 from cluster.state.directory import StateDirectory
 from cluster.state.key_shares import KEY_SHARE_FILE
+from cluster.transport.tls.contexts import PEER_ALPN
 from s3.objects.metadata import decode
-from tests.e2e.cluster import running_cluster
+from tests.e2e.cluster import is_ready, running_cluster
 from tests.e2e.node import running_node
 from tests.e2e.test_growing import id_of, said, wait_for
 from tests.e2e.test_master_key import done
 from tests.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
 
 pytestmark = pytest.mark.e2e
-SECRETS = ("master-key",)
+SECRETS = ("master-key", "authority")
 
 
 @pytest.fixture(autouse=True)
@@ -68,6 +71,22 @@ def read_keys(nodes, state):
     return set(opened), used
 
 
+def connects_with_old_authority(former, cluster, number):
+    """Returns whether a node's peer port accepts the certificate of the former member in the TLS handshake."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols([PEER_ALPN])
+    context.load_cert_chain(former.state / "node.pem", former.state / "node-key.pem")
+    address = "127.0.0.1", cluster.peer_ports[number]
+    with socket.create_connection(address, timeout=5) as tcp, context.wrap_socket(tcp) as tls:
+        try:
+            return tls.recv(1) != b""
+        except TimeoutError:
+            return True  # the node waits for a greeting
+        except OSError:
+            return False
+
+
 @pytest.mark.long
 def test_the_command_asks_for_a_backup_and_before_sessions_end(tmp_path):
     with running_node(tmp_path, drives=2) as node:
@@ -108,6 +127,7 @@ def test_three_nodes_rotate_under_load_and_lock_a_former_member_out(tmp_path):
             done(one, "node", "retire", name, "--yes")
             done(one, "node", "remove", name, "--yes")
             load.nodes.append(three)
+            assert connects_with_old_authority(former, cluster, 0)
             shutil.copytree(former.state, tmp_path / "stolen", ignore=lambda *_: ["admin.sock"])
 
             with load.without(three):  # it is absent when the rotation begins
@@ -141,9 +161,17 @@ def test_three_nodes_rotate_under_load_and_lock_a_former_member_out(tmp_path):
                     wait_for(lambda: all(row["is_up"] for row in said(one, "node", "list")))
                 load.go_on(3)
 
+        assert not any(connects_with_old_authority(former, cluster, n) for n in (0, 1, 3))
+        former.start(wait=False)
+        former.wait_logged("NodeWaits")
+        assert not is_ready(former)
+        former.kill()
+
         load.check(two)
         members = [one, two, three]
-        assert len({(node.state / "cluster.key").read_bytes() for node in members}) == 1
+        for name in "cluster.key", "authority.pem":
+            (held,) = {(node.state / name).read_bytes() for node in members}
+            assert held != (tmp_path / "stolen" / name).read_bytes()
         for node in members:
             node.stop()
             assert all(" bug " not in log.read_text() for log in node.root.glob("log-*"))

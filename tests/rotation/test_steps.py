@@ -108,7 +108,7 @@ async def test_a_rotation_goes_on_after_a_stop_at_each_step(tmp_path, left):
     async with store.running() as node:
         await store.fill(node)
         old = node.core.vault.key
-        await node.rotation.start()
+        await node.rotation.start(master_key=True)
         await node.rotation.confirm()
     backup = store.back_up()
     while "drop" not in steps:
@@ -155,9 +155,9 @@ async def test_sessions_last_until_the_old_key_is_dropped(tmp_path):
         late = node.core.vault.seal(
             KeyPair(access_key="AKROOT", secret_key="late"), node.core.runtime.rng
         )
-        await node.rotation.start()
+        await node.rotation.start(master_key=True)
         with pytest.raises(ExistsError):
-            await node.rotation.start()
+            await node.rotation.start(master_key=True)
         assert not (await node.rotation.read()).rotation.may_advance(())  # it has no backup
         store.back_up()
         await until_step(node, "confirm")
@@ -179,7 +179,7 @@ async def test_nothing_depends_on_the_key_of_a_cancelled_rotation(tmp_path):
     async with store.running() as node:
         await store.fill(node)
         keys, vault = node.core.key_encryption_keys, node.core.vault
-        await node.rotation.start()
+        await node.rotation.start(master_key=True)
         await until(lambda: vault.keys.pending is not None)
         assert len(await keys.default_secrets()) == 2  # it can read what a faster node writes
         assert await keys.current() == store.used[""]
@@ -198,7 +198,7 @@ async def test_drives_from_before_a_rotation_do_not_cost_the_new_key(tmp_path):
     for number in 1, 2:
         shutil.copytree(tmp_path / f"d{number}", tmp_path / f"copy/d{number}")
     async with store.running() as node:
-        await node.rotation.start()
+        await node.rotation.start(master_key=True)
         await node.rotation.confirm()
         backup = store.back_up()
         await until_step(node, None)
@@ -215,7 +215,7 @@ async def test_a_rotation_is_refused_at_the_first_level(tmp_path):
         agreement = node.core.agreement
         agreement.current = replace(agreement.current, feature_level=1)
         with pytest.raises(FeatureLevelError, match="storectl cluster upgrade"):
-            await node.rotation.start()
+            await node.rotation.start(master_key=True)
 
 
 def test_a_step_waits_for_every_member_and_for_the_backup():

@@ -6,7 +6,7 @@ import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
-SecretName: TypeAlias = Literal["master-key"]
+SecretName: TypeAlias = Literal["master-key", "authority"]
 RotationStep: TypeAlias = Literal["distribute", "backup", "activate", "rewrap", "confirm", "drop"]
 
 

@@ -7,6 +7,7 @@ from cluster.layout.names import name_of
 from cluster.node.core import Core
 from cluster.node.rotation import list_members
 from cluster.state.secrets import identify_key
+from cluster.transport.tls.identity import fingerprint
 
 _DESCRIPTIONS = {
     "distribute": "The members store the new secrets.",
@@ -23,8 +24,12 @@ async def _get_status(context: AdminContext, _: object) -> api.SecretsStatus:
     key = api.SecretInfo(
         "master-key", identify_key(core.vault.key).hex(), record.key_rotated_ms or None
     )
+    secrets = [key]
+    if (authority := await context.node.rotation.authority.read()) is not None:
+        shown = fingerprint(authority.certificate).hex()
+        secrets.append(api.SecretInfo("authority", shown, record.authority_rotated_ms or None))
     rotation = None if record.rotation is None else _describe(core, record.rotation)
-    return api.SecretsStatus([key], rotation)
+    return api.SecretsStatus(secrets, rotation)
 
 
 def _describe(core: Core, rotation: Rotation) -> api.RotationStatus:
@@ -38,13 +43,23 @@ def _describe(core: Core, rotation: Rotation) -> api.RotationStatus:
         shown: api.RotationStep = "distribute" if awaited or rotation.has_backup else "backup"
     else:
         shown = "drop" if step == "confirm" and rotation.is_confirmed else step
+    new: dict[api.SecretName, bytes] = {
+        "master-key": rotation.new_key,
+        "authority": rotation.new_authority,
+    }
     return api.RotationStatus(
-        ["master-key"], shown, _DESCRIPTIONS[shown], rotation.started_ms, awaited
+        [name for name in new if new[name]],
+        shown,
+        _DESCRIPTIONS[shown],
+        rotation.started_ms,
+        awaited,
     )
 
 
 async def _start(context: AdminContext, request: api.StartRotation) -> api.SecretsStatus:
-    await context.node.rotation.start()
+    await context.node.rotation.start(
+        master_key="master-key" in request.secrets, authority="authority" in request.secrets
+    )
     return await _get_status(context, request)
 
 

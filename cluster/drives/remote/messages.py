@@ -441,6 +441,8 @@ class Secrets(Wire, frozen=True, tag=30):
     """The secrets that a node holds. The caller finds out which of them are the cluster's."""
 
     master_keys: Annotated[tuple[_MasterKey, ...], msgspec.Meta(max_length=8)] = ()
+    # The certificate and the key of each certificate authority, as PEM.
+    authorities: Annotated[tuple[tuple[bytes, bytes], ...], msgspec.Meta(max_length=2)] = ()
 
     def __repr__(self) -> str:
         return "Secrets(…)"

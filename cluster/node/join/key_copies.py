@@ -34,6 +34,7 @@ from cluster.transport.tls.identity import (
 )
 
 KEY_COPY_FILE = "node-key"
+_EARLIER_COPY_FILE = "node-key.old"  # the copy under another CA
 
 
 async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: Runtime) -> None:
@@ -45,7 +46,10 @@ async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: 
 
     def write(root: Path) -> None:
         is_mounted = (root / COPIES[0]).exists()
-        if is_mounted and _read_copy(secret, root) != key:
+        if is_mounted and (held := _read_copy(secret, root)) != key:
+            if held is None and (root / KEY_COPY_FILE).exists():
+                # If this node was restored from an outdated backup, that is the last copy of its pinned key.
+                (root / KEY_COPY_FILE).replace(root / _EARLIER_COPY_FILE)
             write_private(root / KEY_COPY_FILE, encrypted)
 
     await on_all_drives(roots, write)
@@ -71,10 +75,11 @@ async def restore_node_key(
     if not pinned or _has_fingerprint(present, pinned):
         return
     secret = derive_members_secret(authority.key)
-    for key in await on_all_drives(roots, partial(_read_copy, secret)):
-        if key is not None and _has_fingerprint(key, pinned):
-            await runtime.offload(partial(write_private, path, key))
-            return
+    for name in KEY_COPY_FILE, _EARLIER_COPY_FILE:
+        for key in await on_all_drives(roots, partial(_read_copy, secret, name=name)):
+            if key is not None and _has_fingerprint(key, pinned):
+                await runtime.offload(partial(write_private, path, key))
+                return
     if len(layout.nodes) > 1:
         raise ConfigError(
             f"the other nodes know this node by a key that is neither in {path} nor on its drives: pass its own state "
@@ -83,9 +88,9 @@ async def restore_node_key(
         )
 
 
-def _read_copy(secret: bytes, root: Path) -> bytes | None:
+def _read_copy(secret: bytes, root: Path, name: str = KEY_COPY_FILE) -> bytes | None:
     with suppress(OSError, SealedError):
-        return unseal((root / KEY_COPY_FILE).read_bytes(), secret).secret_key.encode()
+        return unseal((root / name).read_bytes(), secret).secret_key.encode()
     return None
 
 

@@ -1,6 +1,6 @@
 """Runs a member's peer port: admits new nodes, keeps its layout entry up to date, and renews its certificate."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -29,6 +29,11 @@ from cluster.node.join.renewal import renew_certificate
 from cluster.node.join.server import ClusterSecrets, JoiningNode, JoinServer
 from cluster.node.join.token_uses import use_token
 from cluster.node.recovery_advice import LAST_RESORT
+from cluster.state.authority_files import (
+    activate_next_authority,
+    finish_activation,
+    read_next_authority,
+)
 from cluster.state.config import Config
 from cluster.state.directory import StateDirectory
 from cluster.topology.changes.members import add_node
@@ -70,6 +75,7 @@ class ClusterMember:
         self._config, self._state, self._secret = config, state, secret
         self._core, self._runtime = core, core.runtime
         self._opened = trio.Event()
+        self._replaced = trio.Event()  # set and replaced by `replace_identity`
 
     def open(self, master_key: bytes) -> None:
         """Enables the join server with this master key. Called after startup, and whenever the key is replaced."""
@@ -89,6 +95,25 @@ class ClusterMember:
             self._opened.set()
         self.join_server.secrets = secrets
 
+    async def replace_identity(self, identity: PeerIdentity) -> None:
+        """Uses this identity for new connections, and has the layout pin its key."""
+        self.transport.replace_credentials(identity.credentials)
+        await (
+            self._core.gateways.sync()
+        )  # the peers refuse their old key once the new one is pinned
+        self.transport.replace_credentials(identity.credentials)  # in case of a renewal meanwhile
+        replaced, self.identity, self._replaced = self._replaced, identity, trio.Event()
+        replaced.set()
+
+    async def with_each_identity(self, service: Callable[[], Awaitable[None]]) -> None:
+        """Runs a service that depends on the identity, and restarts it for each new one, until cancelled."""
+        while True:
+            replaced = self._replaced
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(service)
+                await replaced.wait()
+                nursery.cancel_scope.cancel()
+
     async def serve_joining(self) -> None:
         """Runs the join server until cancelled."""
         await self._opened.wait()
@@ -104,6 +129,12 @@ class ClusterMember:
             return core.layout
         if lost := core.describe_lost_quorum(SYSTEM):
             raise UnavailableError(f"{lost}, so no node can join. {LAST_RESORT}")
+        credentials = self.identity.credentials
+        if self.identity.authority.certificate != credentials.authorities[-1]:
+            raise UnavailableError(
+                "the certificate authority is about to be replaced. Finish that rotation and make a new token, or "
+                "cancel it: see `storectl cluster rotate`"
+            )
         await use_token(core.table, joining.token, entry.fingerprint, self._runtime.wall_ms())
 
         def add(layout: Layout) -> Layout:
@@ -154,6 +185,7 @@ async def open_peer_port(
         yield None
         return
     peer_address(config)  # fails early for an address that other nodes could not dial
+    await runtime.offload(partial(_catch_up_with_layout, state.path, layout, me))
     await restore_node_key(state, layout, me, drive_roots, runtime)
     identity = await runtime.offload(partial(_find_identity, state, layout, me, runtime))
     await _refuse_copy(identity, book, runtime)
@@ -169,6 +201,15 @@ async def open_peer_port(
     ) as transport:
         book.own = peer_address(config, split_address(transport.address)[1])
         yield PeerPort(transport, identity)
+
+
+def _catch_up_with_layout(state: Path, layout: Layout, me: NodeId) -> None:
+    """Activates the next CA if the node has done so before, and was then restored from a backup with both. Blocking."""
+    finish_activation(state)
+    following = read_next_authority(state)
+    wanted = b"" if following is None else fingerprint(following.certificate)
+    if wanted and any(entry.node == me and entry.authority == wanted for entry in layout.nodes):
+        activate_next_authority(state, with_new_key=False)
 
 
 async def _refuse_copy(identity: PeerIdentity, book: AddressBook, runtime: Runtime) -> None:

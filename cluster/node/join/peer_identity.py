@@ -7,6 +7,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, NodeId
+from cluster.state.authority_files import list_trusted
 from cluster.state.directory import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
@@ -24,6 +25,7 @@ from cluster.transport.tls.identity import (
     make_authority,
     make_key,
     make_request,
+    to_der,
 )
 
 
@@ -62,9 +64,11 @@ def read_identity(state: Path) -> PeerIdentity | None:
         return None
     certificate, key = map(read_private, files)
     try:
-        return PeerIdentity(authority, PeerCredentials(certificate, key, (authority.certificate,)))
+        credentials = PeerCredentials(certificate, key, list_trusted(state, authority))
     except IdentityError:
         return None
+    is_current = to_der(credentials.issuer) == to_der(authority.certificate)
+    return PeerIdentity(authority, credentials) if is_current else None
 
 
 def read_authority(state: Path) -> Authority | None:

@@ -77,8 +77,8 @@ class Authority:
 class PeerCredentials:
     """A node's certificate and key, and the CAs that it trusts, all as PEM.
 
-    A node trusts exactly one CA, that of its cluster. The constructor raises IdentityError if the parts do not belong
-    together.
+    A node trusts the CA of its cluster, and two during a rotation, of which the newer is last. The constructor raises
+    IdentityError if the parts do not belong together.
     """
 
     certificate: bytes
@@ -105,6 +105,11 @@ class PeerCredentials:
         if name.cluster != self.name.cluster:
             raise IdentityError(f"node {name.node} belongs to cluster {name.cluster.hex()}")
         return name
+
+    def find_issuer(self, certificate_untrusted: bytes) -> bytes:
+        """Returns the one of `authorities` that has signed a certificate (DER). Raises IdentityError."""
+        anchor = _find_issuer(_parse_certificate(certificate_untrusted), self._anchors)
+        return self.authorities[self._anchors.index(anchor)]
 
     def needs_renewal(self, now_ms: int) -> bool:
         """Returns whether two thirds of the certificate's lifetime have passed, or the signer's clock was ahead."""

@@ -56,7 +56,12 @@ class Keyring:
         return name
 
     def _check_key(self, name: PeerName, certificate: bytes) -> None:
-        pinned = self._peers.pinned_key(name.node, fingerprint(self.credentials.issuer))
+        trusted = self.credentials.authorities
+        issuer = self.credentials.find_issuer(certificate) if len(trusted) > 1 else trusted[0]
+        pinned = self._peers.pinned_key(name.node, fingerprint(issuer))
+        if not pinned and issuer != trusted[-1]:
+            # The node has moved on to the newer CA, and former members can sign with this one.
+            raise IdentityError(f"the certificate of node {name.node} is from the old authority")
         if pinned and key_fingerprint(to_pem(certificate)) != pinned:
             raise IdentityError(
                 f"the certificate of node {name.node} does not have the key that the layout pins"

@@ -12,7 +12,7 @@ import { table } from "../../ui/table.js";
 import { timeAgo } from "../../ui/text.js";
 import { addButton, listIfAllowed, nameCell } from "./lists.js";
 
-const LABELS = { "master-key": "Master key" };
+const LABELS = { "master-key": "Master key", authority: "Certificate authority" };
 const WAITING_PERIODS = [30, 14, 7].map((days) => [days, `${days} days`]);
 
 /** Loads the tab. */

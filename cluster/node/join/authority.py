@@ -1,0 +1,132 @@
+"""Keeps this node's certificate authority (CA), key and certificate in step with a rotation (ADR 69)."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+import attrs
+import trio
+from msgspec.structs import replace
+
+from cluster.access.rotation import Rotation, RotationRecord
+from cluster.base.errors import ConfigError, UnavailableError
+from cluster.layout.document import NodeEntry
+from cluster.layout.names import name_of
+from cluster.node.core import Core
+from cluster.node.join.member import ClusterMember
+from cluster.node.join.peer_identity import read_authority, read_identity, recover_identity
+from cluster.state.authority_files import (
+    activate_next_authority,
+    forget_authorities,
+    list_trusted,
+    read_next_authority,
+    write_next_authority,
+)
+from cluster.transport.tls.identity import Authority, fingerprint, make_authority
+
+_PIN_SECONDS = 10.0
+
+
+@attrs.frozen
+class AuthorityKeeper:
+    """The CA of one node. `member` is None without a peer port, and the CA is then only a file.
+
+    The coroutines raise ConfigError, UnavailableError and OSError.
+    """
+
+    _core: Core
+    _state: Path
+    _member: ClusterMember | None
+    _ask_peers: Callable[[], Awaitable[Sequence[Authority]]]
+
+    async def read(self) -> Authority | None:
+        """Returns the current CA. A store that has had neither peers nor a backup has none."""
+        found = await self._core.runtime.offload(partial(read_authority, self._state))
+        return found if found is not None and found.is_intact else None
+
+    async def list_held(self) -> list[Authority]:
+        """Returns the next CA and the current one, as far as they exist."""
+        following = await self._core.runtime.offload(partial(read_next_authority, self._state))
+        return [one for one in (following, await self.read()) if one is not None]
+
+    async def begin(self, rotation: Rotation) -> Rotation:
+        """Makes a new CA and stores it beside the current one. Returns the rotation to it."""
+        core, current = self._core, await self.read()
+        if current is None:
+            raise ConfigError(
+                "this store has no certificate authority to rotate: it gets one with its first peer port or backup"
+            )
+        old = fingerprint(current.certificate)
+        peers = [
+            one for one in core.layout.nodes if one.node not in {core.me, *core.layout.excluded}
+        ]
+        # While two CAs are trusted, the older one is accepted only with a pinned key.
+        if unpinned := [name_of(core.layout, one.node) for one in peers if not one.pinned_key(old)]:
+            raise UnavailableError(
+                f"these nodes have not run with the current certificate authority yet: {', '.join(unpinned)}. Start "
+                "them, or retire and remove them"
+            )
+        new = make_authority(core.layout.cluster, core.runtime.wall_ms())
+        await core.runtime.offload(partial(write_next_authority, self._state, new))
+        return replace(rotation, new_authority=fingerprint(new.certificate), old_authority=old)
+
+    async def follow(self, record: RotationRecord) -> None:
+        """Does what the step of the rotation asks of this node."""
+        rotation, offload, current = record.rotation, self._core.runtime.offload, await self.read()
+        if current is None:
+            if rotation is not None and rotation.new_authority and self._member is not None:
+                raise ConfigError(
+                    f"the certificate authority in {self._state} is missing or damaged"
+                )
+            return
+        # With any other CA than these two, the node is of a fork or `cluster new-authority` has been run since.
+        is_due = rotation is not None and rotation.old_authority == fingerprint(current.certificate)
+        if rotation is not None and is_due:
+            await self._store_next(rotation.new_authority)
+        following = await offload(partial(read_next_authority, self._state))
+        if following is not None and fingerprint(following.certificate) == record.authority:
+            await offload(partial(activate_next_authority, self._state, with_new_key=True))
+        if not (rotation is not None and is_due and rotation.step == "prepare"):
+            keeps = rotation is not None and rotation.step not in {"prepare", "drop"}
+            await offload(partial(forget_authorities, self._state, keeps_previous=keeps))
+        if self._member is not None:
+            await self._reload(self._member)
+            if rotation is not None and rotation.new_authority:
+                await self._wait_for_pin(self._member)
+
+    async def _store_next(self, wanted: bytes) -> None:
+        if any(fingerprint(one.certificate) == wanted for one in await self.list_held()):
+            return
+        for found in await self._ask_peers():
+            if found.is_intact and fingerprint(found.certificate) == wanted:
+                await self._core.runtime.offload(partial(write_next_authority, self._state, found))
+                return
+        raise UnavailableError("no node that answers has the new certificate authority")
+
+    async def _reload(self, member: ClusterMember) -> None:
+        """Makes the node use the CAs that its state directory holds."""
+        runtime, held, current = self._core.runtime, member.identity, await self.read()
+        if current is None:
+            return
+        trusted = await runtime.offload(partial(list_trusted, self._state, current))
+        if (current, trusted) != (held.authority, held.credentials.authorities):
+            identity = await runtime.offload(
+                lambda: (
+                    read_identity(self._state)
+                    or recover_identity(self._state, held.name, runtime.wall_ms(), has_peers=True)
+                )
+            )
+            await member.replace_identity(identity)
+
+    async def _wait_for_pin(self, member: ClusterMember) -> None:
+        core, identity = self._core, member.identity
+        authority = fingerprint(identity.authority.certificate)
+
+        def is_pinned(entry: NodeEntry) -> bool:
+            return entry.node == core.me and entry.authority == authority
+
+        with trio.move_on_after(_PIN_SECONDS):
+            while not any(map(is_pinned, core.layout.nodes)):
+                await core.agreement.wait_changed()
+            return
+        raise UnavailableError("the layout does not pin the new key of this node yet")

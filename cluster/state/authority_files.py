@@ -1,0 +1,77 @@
+"""The files of the certificate authority (CA) in a state directory, while a rotation replaces it (ADR 69).
+
+The node trusts the next CA before it uses it, and the previous one afterwards. All functions block, and raise OSError.
+"""
+
+from contextlib import suppress
+from pathlib import Path
+
+from cluster.state.directory import (
+    AUTHORITY_FILE,
+    CERTIFICATE_KEY_FILE,
+    NEXT_AUTHORITY_FILE,
+    NEXT_CERTIFICATE_KEY_FILE,
+    PREVIOUS_AUTHORITY_FILE,
+    StateDirectory,
+)
+from cluster.state.durable_files import sync_directory, write_private
+from cluster.transport.tls.identity import Authority, IdentityError, make_key, to_der
+
+
+def read_next_authority(state: Path) -> Authority | None:
+    """Returns the next CA, or None if its file is missing or damaged. Raises ConfigError if it is unreadable."""
+    found = StateDirectory(state).read_authority(NEXT_AUTHORITY_FILE)
+    return Authority(*found) if found is not None and Authority(*found).is_intact else None
+
+
+def write_next_authority(state: Path, authority: Authority) -> None:
+    """Stores the next CA."""
+    write_private(state / NEXT_AUTHORITY_FILE, authority.certificate + authority.key)
+
+
+def list_trusted(state: Path, current: Authority) -> tuple[bytes, ...]:
+    """Returns the certificates of the CAs that the node trusts, oldest first."""
+    trusted, following = [current.certificate], read_next_authority(state)
+    with suppress(FileNotFoundError, IdentityError):
+        previous = (state / PREVIOUS_AUTHORITY_FILE).read_bytes()
+        to_der(previous)
+        trusted.insert(0, previous)
+    if following is not None:
+        trusted.append(following.certificate)
+    return tuple(dict.fromkeys(trusted))
+
+
+def activate_next_authority(state: Path, *, with_new_key: bool) -> None:
+    """Makes the next CA the current one. The node's certificate is then invalid, and has to be issued again.
+
+    The node's private key has a copy on the drives that the old CA's key decrypts, so `with_new_key` replaces it.
+    """
+    current = StateDirectory(state).read_authority()
+    if current is not None:
+        write_private(state / PREVIOUS_AUTHORITY_FILE, current[0])
+    if with_new_key:
+        write_private(state / NEXT_CERTIFICATE_KEY_FILE, make_key())
+    (state / NEXT_AUTHORITY_FILE).replace(state / AUTHORITY_FILE)  # the commit point
+    sync_directory(state)
+    finish_activation(state)
+
+
+def finish_activation(state: Path) -> None:
+    """Completes `activate_next_authority` if a crash has interrupted it after its commit point."""
+    new_key = state / NEXT_CERTIFICATE_KEY_FILE
+    if new_key.exists() and not (state / NEXT_AUTHORITY_FILE).exists():
+        new_key.replace(state / CERTIFICATE_KEY_FILE)
+        sync_directory(state)
+
+
+def forget_authorities(state: Path, *, keeps_previous: bool = False) -> None:
+    """Removes the next CA, and the previous one unless it is to be kept."""
+    finish_activation(state)
+    names = [
+        NEXT_CERTIFICATE_KEY_FILE,
+        NEXT_AUTHORITY_FILE,
+    ]  # the key first, or it would be activated
+    for name in names if keeps_previous else [*names, PREVIOUS_AUTHORITY_FILE]:
+        if (state / name).exists():
+            (state / name).unlink()
+            sync_directory(state)

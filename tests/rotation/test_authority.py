@@ -1,0 +1,139 @@
+"""Real nodes in one process replace their certificate authority, and the old one admits nobody on the way."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from cluster.base.errors import UnavailableError
+from cluster.layout.document import NodeEntry
+from cluster.membership.addresses import AddressBook
+from cluster.node.join.peer_identity import make_identity, read_identity, recover_identity
+from cluster.node.join.server import JoiningNode
+from cluster.state import authority_files
+from cluster.state.backup import collect_backup, note_backup, restore_backup
+from cluster.transport.base import PeerDownError
+from cluster.transport.claims import MUST_CLAIM
+from cluster.transport.peer_transport import open_peer_transport
+from cluster.transport.tls.identity import PeerCredentials, make_authority
+from tests.cluster.test_clock_ahead import ShiftedRuntime
+from tests.joining.test_revocation import first_node, start
+from tests.rotation.test_steps import until
+from tests.transport.networks import issue
+
+
+@pytest.fixture(autouse=True)
+def short_polls(monkeypatch):
+    monkeypatch.setattr("cluster.node.rotation._IDLE_SECONDS", 0.1)
+    monkeypatch.setattr("cluster.node.rotation._BUSY_SECONDS", 0.05)
+
+
+def back_up(node):
+    backup = collect_backup(node.keyring.directory, 0)
+    note_backup(backup, node.keyring.directory)
+    return backup
+
+
+def has_ready(node, step, count):
+    rotation = node.rotation.record.rotation
+    return rotation is not None and (rotation.step, len(rotation.ready)) == (step, count)
+
+
+async def connects(credentials, target):
+    """Returns whether a gateway with these credentials, which trusts the target's authorities, passes as their node."""
+    trusted = (*credentials.authorities, *target.member.identity.credentials.authorities)
+    credentials = PeerCredentials(credentials.certificate, credentials.key, trusted)
+    book = AddressBook(credentials.name.node, lambda: target.layout)
+    async with open_peer_transport(
+        credentials, ShiftedRuntime(), "", book, is_gateway=True
+    ) as transport:
+        try:
+            await transport.open_stream(target.core.me)
+        except PeerDownError as error:
+            return MUST_CLAIM in str(error)
+    return True
+
+
+async def test_the_old_authority_admits_only_members_that_have_not_moved_on(tmp_path):
+    async with first_node(tmp_path) as first:
+        old, now_ms = first.member.identity, ShiftedRuntime().wall_ms()
+        async with start(tmp_path, "late", first) as late:
+            await first.rotation.start(master_key=False, authority=True)
+            await until(lambda: has_ready(first, "prepare", 2))
+            entry = NodeEntry(7, "127.0.0.1:1")
+            with pytest.raises(UnavailableError, match="about to be replaced"):
+                await first.member.join_server.admit(
+                    JoiningNode(entry=entry, drives=(), token=None)
+                )
+        back_up(first)
+        await until(lambda: has_ready(first, "activate", 1))
+
+        assert first.member.identity.credentials.key != old.credentials.key
+        assert await connects(late.member.identity.credentials, first)
+        assert not await connects(old.credentials, first)
+        for name in first.core.me, late.core.me:
+            forged = issue(old.authority, name, cluster=first.layout.cluster, now_ms=now_ms)
+            assert not await connects(forged, first)
+
+        async with start(tmp_path, "joins", first), start(tmp_path, "late") as again:
+            await until(lambda: first.rotation.record.rotation is None)
+            assert again.member.identity.authority == first.member.identity.authority
+        assert await connects(again.member.identity.credentials, first)
+        assert not await connects(late.member.identity.credentials, first)
+        assert len(first.member.transport.credentials.authorities) == 1
+    assert [path.name for path in tmp_path.glob("*/state/*.pem.*")] == []
+
+
+async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_old_one(tmp_path):
+    async with first_node(tmp_path) as first:
+        outdated = back_up(first)
+        async with start(tmp_path, "second", first) as second:
+            await first.rotation.start(master_key=True, authority=True)
+            await first.rotation.confirm()
+            backup, state = back_up(first), second.keyring.directory
+            await until(lambda: first.rotation.record.rotation is None)
+            key = second.member.identity.credentials.key
+        for restored in outdated, backup:
+            shutil.rmtree(state.path)
+            restore_backup(restored, state)
+            async with start(tmp_path, "second") as second:
+                assert (second.waits is None) == (restored is backup)
+        assert second.member.identity.credentials.key == key
+        assert state.list_keys() == [first.core.vault.key]
+
+
+async def test_a_cancelled_rotation_leaves_no_trust_behind(tmp_path):
+    async with first_node(tmp_path) as first:
+        before = first.member.identity
+        await first.rotation.start(master_key=False, authority=True)
+        await until(lambda: len(first.member.transport.credentials.authorities) == 2)
+        await first.rotation.cancel()
+        await until(lambda: first.member.identity == before)
+    assert list(tmp_path.glob("*/state/*.pem.*")) == []
+
+
+class CrashError(Exception):
+    pass
+
+
+@pytest.mark.parametrize("renames", range(4))
+def test_a_crash_never_leaves_the_old_key_with_the_new_authority(tmp_path, monkeypatch, renames):
+    old = make_identity(tmp_path, bytes(16), 1, 0)
+    new, rename, left = make_authority(bytes(16), 0), Path.replace, iter(range(renames))
+    authority_files.write_next_authority(tmp_path, new)
+
+    def rename_or_crash(path, target):
+        if next(left, None) is None:
+            raise CrashError
+        return rename(path, target)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "replace", rename_or_crash)
+        with pytest.raises(CrashError):
+            authority_files.activate_next_authority(tmp_path, with_new_key=True)
+    authority_files.finish_activation(tmp_path)
+    found = read_identity(tmp_path) or recover_identity(tmp_path, old.name, 0, has_peers=True)
+    assert (
+        (found.authority == new) == (found.credentials.key != old.credentials.key) == (renames == 3)
+    )
+    assert found.credentials.authorities == (old.authority.certificate, new.certificate)
