@@ -151,6 +151,10 @@ postgres: $(STAMP) clients debian-packages
 .cache/grpcurl/bin/grpcurl:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/grpcurl --override-channels --channel conda-forge grpcurl
 
+.cache/key-servers/bin/vault:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/key-servers --override-channels --channel conda-forge \
+	  vault=2.0 moto=5.1 flask flask-cors
+
 .cache/minio/bin/minio:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge \
 	  minio-server=2025.01.20.14.49.07
@@ -163,7 +167,7 @@ application-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="buildah debootstrap docker-registry skopeo pgbackrest postgresql"
 
 INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio \
-  .cache/stores/bin/garage
+  .cache/stores/bin/garage .cache/key-servers/bin/vault
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 

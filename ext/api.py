@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import attrs
 import trio
 
+from cluster.access.key_server import KeyServer
 from cluster.admin.service import AdminOperation
 from cluster.base.events import EventBus
 from cluster.base.supervision import Emit
@@ -42,6 +43,7 @@ class Extension:
         default_cors: Decides on the requests of browsers that concern no bucket with CORS rules.
         keeps_raw_metadata: Metadata beyond ASCII from a form is stored as UTF-8, and not as an encoded word.
         contributions: Objects for other extensions, which find them by their class with `Context.contributed`.
+        key_server: Wraps the master key, once the operator has moved the store to it. A node can have only one.
         admin_operations: Served by the storage process.
         routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
             Starlette inside it. The routes of admin operations take precedence.
@@ -67,6 +69,7 @@ class Extension:
     default_cors: DefaultCors | None = None
     keeps_raw_metadata: bool = False
     contributions: Sequence[object] = ()
+    key_server: KeyServer | None = None
     admin_operations: Sequence[AdminOperation[Any]] = ()
     routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
     listener: Callable[[ListenerSite], Awaitable[None]] | None = None

@@ -16,6 +16,7 @@ BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "access_log": "ext.access_log.extension:setup_access_log",
     "console": "ext.console.extension:setup_console",
     "ldap": "ext.identity.ldap.extension:setup_ldap",
+    "key_server": "ext.key_server.extension:setup_key_server",
     "metrics": "ext.metrics.extension:setup_metrics",
     "notifications": "ext.notifications.extension:setup_notifications",
     "oidc": "ext.identity.oidc.extension:setup",
@@ -50,6 +51,8 @@ def load_extensions(
     for name, extension in loaded.items():
         for missing in sorted(set(extension.requires) - loaded.keys()):
             raise ConfigError(f"the extension {name!r} needs {missing!r}, which is not enabled")
+    if len(servers := [name for name, one in loaded.items() if one.key_server is not None]) > 1:
+        raise ConfigError(f"the extensions {' and '.join(servers)} each add a key server: keep one")
     return loaded
 
 

@@ -18,6 +18,7 @@ from cli.exits import fail
 from cli.output.console import show, warn
 from cli.output.text import escaped
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
+from cluster.admin.api.rotation import ExportMasterKeys
 from cluster.base.errors import ConfigError, SealedError
 from cluster.state.directory import StateDirectory
 from cluster.state.durable_files import write_private
@@ -44,7 +45,8 @@ def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None
     """Write the secrets of the cluster to FILE, encrypted with a passphrase.
 
     With this file and the drives, the cluster can be restored on new machines. One backup, made on any node, serves all
-    nodes, including those that join later. It holds no objects. The node need not be running.
+    nodes, including those that join later. It holds no objects. The node need not be running, unless a key
+    server has the master key.
     """
     prepare_backup(file, passphrase_file, state)()
 
@@ -57,15 +59,23 @@ def prepare_backup(
     from cluster.state import backup as backups  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
+
+    def collect() -> "Backup":
+        held = []
+        if directory.has_key_server:
+            silent = "a key server has the master key, so only a running node can be backed up"
+            held = call_node(directory.path, ExportMasterKeys(), if_silent=silent)
+        return backups.collect_backup(directory, system_ms(), held)
+
     with _exit_on_error():
         if file.exists():
             fail(f"{file} exists: name another file", exits.FAILED)
-        backups.collect_backup(directory, system_ms())
+        collect()
         passphrase = backups.check_passphrase(_read_passphrase(passphrase_file, is_new=True))
 
     def write() -> None:
         with _exit_on_error():
-            found = backups.collect_backup(directory, system_ms())
+            found = collect()
             write_private(file, backups.encrypt_backup(found, passphrase))
         backups.note_backup(found, directory)
         print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")

@@ -42,6 +42,11 @@ def secrets(*, state: Path | None, as_json: bool) -> None:
     is_flag=True,
     help="Stop before the old master key is dropped, which ends all sessions and admin tokens.",
 )
+@click.option(
+    "--key-server/--no-key-server",
+    default=None,
+    help="Move the master key to the nodes' key server, or back. By default it stays where it is.",
+)
 @click.option("--cancel", is_flag=True, help="End a rotation whose secrets are not in use yet.")
 @YES
 @STATE
@@ -51,6 +56,7 @@ def rotate(
     file: Path | None,
     passphrase_file: Path | None,
     keep_sessions: bool,
+    key_server: bool | None,
     cancel: bool,
     yes: bool,
     state: Path | None,
@@ -63,8 +69,8 @@ def rotate(
     backup holds them. Object data is not rewritten. The command can be interrupted, and run again on any node.
     """
     if cancel:
-        if names or file or keep_sessions:
-            fail("--cancel takes neither names, nor --backup or --keep-sessions", exits.USAGE)
+        if names or file or keep_sessions or key_server is not None:
+            fail("--cancel takes no names, and no options of a rotation", exits.USAGE)
         call_node(state, api.CancelRotation())
         paragraph("The rotation is cancelled. The secrets are those from before.")
         return
@@ -75,8 +81,18 @@ def rotate(
     write_backup = prepare_backup(file, passphrase_file, state) if file and needs_backup else None
     if file and not needs_backup:
         paragraph(f"The new secrets have a backup already, so {file} is not written.")
-    if rotation is None or not set(names) <= set(rotation.secrets):
-        call_node(state, api.StartRotation(frozenset(names)))
+    if rotation is None and key_server:
+        paragraph(
+            "The nodes will remove root-credentials.json, so keep the root key pair elsewhere."
+        )
+        confirm(yes=yes)
+    if rotation is None or key_server is not None or not set(names) <= set(rotation.secrets):
+        call_node(
+            state,
+            api.StartRotation(
+                frozenset(names or (rotation.secrets if rotation else ())), key_server
+            ),
+        )
     _follow(state, write_backup, keep_sessions=keep_sessions, yes=yes)
 
 
@@ -138,12 +154,13 @@ def _describe(rotation: api.RotationStatus) -> list[str]:
 
 def _print_status(status: api.SecretsStatus) -> None:
     table(
-        ("secret", "fingerprint", "rotated"),
+        ("secret", "fingerprint", "rotated", "kept by"),
         [
             (
                 one.secret,
                 one.fingerprint[:16],
                 format_time(one.rotated_ms) if one.rotated_ms else "never",
+                "key server" if one.is_on_key_server else "nodes",
             )
             for one in status.secrets
         ],

@@ -194,7 +194,7 @@ def print_key_pair(pair: iam.NewKeyPair) -> None:
     """Prints a new secret. It is never wrapped, so that it can be copied."""
     print(f"access key  {pair.access_key}")
     print(f"secret key  {pair.secret_key}")
-    if isinstance(pair, iam.NewRootKeyPair):
+    if isinstance(pair, iam.NewRootKeyPair) and pair.is_in_file:
         print("Both are also in root-credentials.json in the state directory.")
     else:
         print("Store the secret now: it is not shown again.")

@@ -129,7 +129,8 @@ def _given_keys(
         try:
             state.read_key()
         except SealedError as error:  # STORECTL_STATE may name the directory that was lost
-            warnings.append(str(error))
+            on_server = "a key server has the master key of this store: pass its backup to --backup"
+            warnings.append(on_server if state.has_key_server else str(error))
         if (authority := state.read_authority()) is not None:
             authority_keys.append(authority[1])
     return master_keys, authority_keys

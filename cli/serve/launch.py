@@ -61,7 +61,7 @@ def describe_node(endpoint: str, admin_url: str | None, state: Path) -> str:
         if admin_url
         else ""
     )
-    return (
-        f"\nstorectl is running.\n\n  endpoint   {endpoint}\n{console}"
-        f"  root keys  in {state / CREDENTIALS_FILE}\n\n"
-    )
+    keys = f"  root keys  in {state / CREDENTIALS_FILE}\n"
+    if not (state / CREDENTIALS_FILE).exists():  # as with a key server
+        keys = ""
+    return f"\nstorectl is running.\n\n  endpoint   {endpoint}\n{console}{keys}\n"

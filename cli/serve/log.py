@@ -50,6 +50,8 @@ _WARNINGS = frozenset({
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",
     "RotationStalled", "EncryptionKeyDeleted",
+    "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "EventsNeverSent", "CopySuspected",
+    "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

@@ -180,7 +180,10 @@ class _Running:
         # Load it first, so that a mistake is reported before any drive is formatted.
         self._certificate = load_certificate(config, machine)
         _import_optional_parts(config)
-        options = attrs.evolve(options, bootstrap_admin=self._open_bootstrap_admin)
+        servers = (one.key_server for one in self._extensions.values() if one.key_server)
+        options = attrs.evolve(
+            options, bootstrap_admin=self._open_bootstrap_admin, key_server=next(servers, None)
+        )
         with self._starting:
             async with open_node(
                 shared.for_process(config), machine, os.environ, options,

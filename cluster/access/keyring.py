@@ -14,14 +14,15 @@ import trio
 
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
+from cluster.access.key_server import KeyServer
 from cluster.access.master_key import AskPeers, MasterKeyKeeper, ask_no_peers
 from cluster.access.records import ROOT
-from cluster.access.rotation import rotation_document
+from cluster.access.rotation import RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
-from cluster.state.directory import KEY_BYTES, StateDirectory
+from cluster.state.directory import CREDENTIALS_FILE, KEY_BYTES, StateDirectory
 from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import ALLOW_WELL_KNOWN, KeyPair, MasterKeys, Vault, draw_key_pair, seal
 
@@ -60,12 +61,13 @@ class ClusterKeys:
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _saved: KeyPair | None = attrs.field(default=None, init=False)
     _ask_peers: AskPeers = attrs.field(default=ask_no_peers, kw_only=True)
+    _key_server: KeyServer | None = attrs.field(default=None, kw_only=True)
     master_key: MasterKeyKeeper = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.master_key = MasterKeyKeeper(
             self.directory, self._table, self._vault, self._runtime, self._shares, self._members_secret,
-            self._ask_peers,
+            self._ask_peers, self._key_server,
         )  # fmt: skip
 
     async def recall(self) -> None:
@@ -147,6 +149,12 @@ class ClusterKeys:
                 await self._save(self._credentials.root)
             await changed.wait()
 
+    async def follow_rotation(self, record: RotationRecord) -> None:
+        """Like MasterKeyKeeper.follow. The root key pair leaves the state directory with the master key, or returns."""
+        await self.master_key.follow(record)
+        if self._saved is not None:
+            await self._save(None)
+
     def _check_well_known(self, pair: KeyPair) -> None:
         if not pair.is_well_known:
             return
@@ -164,8 +172,14 @@ class ClusterKeys:
         await self._table.write_document(ROOT, sealed, expect=(HeadIs(version_ballot=None),))
         return MasterKeys(key), pair
 
-    async def _save(self, pair: KeyPair) -> None:
+    async def _save(self, pair: KeyPair | None) -> None:
+        """Stores a root key pair, by default the last one, unless a key server protects the store."""
         async with self._saving:
-            await self._runtime.offload(partial(self.directory.write_credentials, pair))
+            pair = pair or self._saved
+            assert pair is not None
+            if self.master_key.is_wrapped(self._vault.key):
+                await self._runtime.offload(partial(self.directory.remove, CREDENTIALS_FILE))
+            else:
+                await self._runtime.offload(partial(self.directory.write_credentials, pair))
             self._saved = pair
             self._credentials.saved_keys = self._vault.key, pair

@@ -2,6 +2,8 @@
 
 The copies are the state directory, the shares on the node's drives, and the escrow register. A key is erased from the
 state directory only if the rotation register names it as retired. Any other one may still be needed by somebody.
+
+A key that a key server has wrapped has none of these copies, and is not handed to peers (ADR 70).
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -13,12 +15,15 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.access.key_server import KeyServer, KeyServerError
 from cluster.access.rotation import Rotation, RotationRecord, rotation_document
-from cluster.base.errors import SealedError
+from cluster.base.errors import ConfigError, SealedError
+from cluster.base.meters import GaugeMeter
 from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
 from cluster.register.mutations import DeleteVersion, HeadIs
-from cluster.state.directory import KEY_BYTES, StateDirectory
+from cluster.state.backup import note_key_server
+from cluster.state.directory import KEY_BYTES, KEY_SERVER_FILE, StateDirectory
 from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import MasterKeys, Vault, identify_key, seal_key, unseal_key
 
@@ -26,7 +31,26 @@ from cluster.state.secrets import MasterKeys, Vault, identify_key, seal_key, uns
 # first rotation removes it for good, because a former member knows that secret.
 ESCROW_DOCUMENT = b"master-key"
 
+_NO_SERVER = (
+    "this node has no key server: add [ext.key_server] to its configuration, and restart it"
+)
+_SERVER_UP = GaugeMeter(
+    "key_server_up",
+    "1 if the key server unwrapped the master key at the last attempt.",
+    is_summed=False,
+)
+
 AskPeers = Callable[[], Awaitable[Sequence[bytes]]]  # returns the master keys of other members
+
+
+class KeyServerFails(msgspec.Struct, frozen=True):
+    """The event that the key server does not unwrap the master key, so that this node could not start now."""
+
+    reason: str
+
+
+class KeyServerWorks(msgspec.Struct, frozen=True):
+    """The event that the key server unwraps the master key again."""
 
 
 class MasterKeyMade(msgspec.Struct, frozen=True):
@@ -68,7 +92,22 @@ class MasterKeyKeeper:
     _shares: KeyShares | None
     _members_secret: Callable[[], bytes | None]  # it may block
     _ask_peers: AskPeers
+    _server: KeyServer | None
+    # The ids of all keys that this process has known to be wrapped.
+    _wrapped: set[bytes] = attrs.field(factory=set, init=False)
+    server_problem: str = attrs.field(default="", init=False)  # of the last request to the server
     _sharing: trio.Lock = attrs.field(factory=trio.Lock, init=False)
+
+    def is_wrapped(self, key: bytes) -> bool:
+        """Returns whether only the key server may give this key to a node."""
+        return identify_key(key) in self._wrapped
+
+    async def list_for_peers(self) -> list[bytes]:
+        """Returns the keys that a peer may have."""
+        held = (self._vault.key, self._vault.keys.pending) if self._vault.is_open else ()
+        # The node that has started a rotation has stored the new key before it holds it.
+        stored = await self._runtime.offload(self._directory.list_keys)
+        return [key for key in dict.fromkeys((*held, *stored)) if key and not self.is_wrapped(key)]
 
     # -- starting
 
@@ -96,6 +135,11 @@ class MasterKeyKeeper:
                     if not is_own:
                         self._runtime.emit(MasterKeyRecovered(str(self._directory.key_path)))
                     return keys
+        if record.wrapped_keys and self.server_problem:
+            raise KeyServerError(
+                f"a key server has the master key, but {self.server_problem}. If it is lost for good, restore the "
+                f"backup: storectl cluster restore FILE --state {self._directory.path}"
+            )
         state, problem = (
             self._directory.path,
             "this secret was encrypted with a different master key",
@@ -114,11 +158,23 @@ class MasterKeyKeeper:
     async def renew_shares(self) -> None:
         """Writes new shares of the master key if an open drive lacks one. Does nothing before the key is known."""
         async with self._sharing:
-            if self._shares is not None and self._vault.is_open:
+            if self._shares is None or not self._vault.is_open:
+                return
+            if self.is_wrapped(self._vault.key):
+                await self._shares.remove()
+            else:
                 await self._shares.keep(self._vault.key)
 
     async def announce_replacement(self, record: RotationRecord, key: bytes) -> None:
-        """Prepares the cluster for a key that replaces a lost one. A rotation of the lost key ends."""
+        """Prepares the cluster for a key that replaces a lost one. A rotation of the lost key ends.
+
+        Raises ConfigError if the key server may only be down.
+        """
+        if record.wrapped_keys and self.server_problem and self._server is not None:
+            raise ConfigError(
+                f"a key server has the master key, but {self.server_problem}. Only if its key is lost for good, and "
+                "there is no backup, start the node without [ext.key_server], and run this command again"
+            )
         if record.rotation is not None:
             await rotation_document(self._table).update(lambda now: replace(now, rotation=None))
         if not record.key_rotated_ms:
@@ -126,15 +182,21 @@ class MasterKeyKeeper:
 
     # -- rotating
 
-    async def begin(self, rotation: Rotation) -> tuple[Rotation, bytes]:
-        """Makes a new key and stores it beside the current one. Returns the rotation to it, and the key."""
-        old, new = self._vault.key, self._runtime.rng.randbytes(KEY_BYTES)
-        await self._runtime.offload(partial(self._directory.write_next_key, new))
+    async def begin(self, rotation: Rotation, *, on_server: bool) -> tuple[Rotation, bytes, bytes]:
+        """Makes a new key, and stores it beside the current one unless the key server is to wrap it.
+
+        Returns the rotation to it, the key, and the wrapped key or b"". Raises ConfigError or KeyServerError.
+        """
+        old, new, wrapped = self._vault.key, self._runtime.rng.randbytes(KEY_BYTES), b""
+        if on_server:
+            wrapped = await self._wrap(new)
+        else:
+            await self._runtime.offload(partial(self._directory.write_next_key, new))
         sealed = seal_key(old, new, self._runtime.rng)
         named = replace(
             rotation, new_key=identify_key(new), old_key=identify_key(old), sealed_old_key=sealed
         )
-        return named, new
+        return named, new, wrapped
 
     async def follow(self, record: RotationRecord) -> None:
         """Does what the step of the rotation asks of a running node. Raises SealedError if it lacks the new key."""
@@ -147,7 +209,12 @@ class MasterKeyKeeper:
         await self.renew_shares()
         wanted = b"" if record.rotation is None else record.rotation.new_key
         if wanted and wanted not in map(identify_key, keys.all):
-            raise SealedError("no node that answers has the new master key")
+            raise self._describe_lack(record, wanted)
+
+    def _describe_lack(self, record: RotationRecord, wanted: bytes) -> SealedError:
+        if wanted in dict(record.wrapped_keys):
+            return KeyServerError(self.server_problem)
+        return SealedError("no node that answers has the new master key")
 
     async def _complete(self, record: RotationRecord, key: bytes) -> MasterKeys:
         """Returns the keys to hold if `key` is the current one. Raises SealedError if it cannot be."""
@@ -158,13 +225,30 @@ class MasterKeyKeeper:
             pending = await self._find(record, rotation.new_key)
             return MasterKeys(key, pending=None if pending == key else pending)
         if identify_key(key) != rotation.new_key:
-            raise SealedError("no node that answers has the new master key")
+            raise self._describe_lack(record, rotation.new_key)
         sealed = rotation.sealed_old_key
         return MasterKeys(key, previous=unseal_key(sealed, key) if sealed else None)
 
     async def _store(self, record: RotationRecord, keys: MasterKeys) -> None:
-        keep = partial(self._directory.keep_keys, keys.current, keys.pending, record.retired_keys)
-        await self._runtime.offload(keep)
+        self._wrapped.update(dict(record.wrapped_keys))
+        directory = self._directory
+        current, pending = (
+            None if key is None or self.is_wrapped(key) else key
+            for key in (keys.current, keys.pending)
+        )
+        has_server = (current, pending) != (keys.current, keys.pending)
+
+        def store() -> None:
+            if has_server:
+                note_key_server(directory, keys.current)
+            directory.keep_keys(current, pending, record.retired_keys)
+            if not has_server:
+                directory.remove(KEY_SERVER_FILE)
+
+        await self._runtime.offload(store)
+        if not has_server and record.rotation is None:
+            self.server_problem = ""
+            _SERVER_UP.series.clear()
 
     # -- searching
 
@@ -179,16 +263,55 @@ class MasterKeyKeeper:
         return None
 
     async def _search(self, record: RotationRecord) -> AsyncGenerator[tuple[bytes, bool], None]:
-        """Yields all keys within reach, the nearest first, and whether each is from the state directory."""
+        """Yields all keys within reach, the nearest first, and whether each is from its usual place."""
         for key in await self._runtime.offload(self._directory.list_keys):
             yield key, True
         for key in await self._shares.candidates() if self._shares is not None else ():
             yield key, False
+        for key_id, wrapped in reversed(record.wrapped_keys):
+            with suppress(KeyServerError):
+                unwrapped = await self._unwrap(key_id, wrapped)
+                yield unwrapped, True
         if (escrowed := (await self._read_escrow())[0]) is not None:
             yield escrowed, False
         if record != RotationRecord():  # which shows that the peers know the request
             for key in await self._ask_peers():
                 yield key, False
+
+    # -- the key server
+
+    async def check_server(self, record: RotationRecord) -> None:
+        """Finds out whether the node could start now, and then erases a restored copy of a wrapped key."""
+        key_id = identify_key(self._vault.key)
+        if (wrapped := dict(record.wrapped_keys).get(key_id)) is not None:
+            with suppress(KeyServerError):
+                await self._unwrap(key_id, wrapped)
+                await self._runtime.offload(partial(self._directory.erase_keys, [key_id]))
+
+    async def _wrap(self, key: bytes) -> bytes:
+        if self._server is None:
+            raise ConfigError(_NO_SERVER)
+        wrapped = await self._server.wrap(key)
+        await self._unwrap(identify_key(key), wrapped)
+        return wrapped
+
+    async def _unwrap(self, key_id: bytes, wrapped: bytes) -> bytes:
+        key, problem = b"", _NO_SERVER
+        if self._server is not None:
+            try:
+                key = await self._server.unwrap(wrapped)
+                problem = (
+                    "" if identify_key(key) == key_id else "the key server returns another key"
+                )
+            except KeyServerError as error:
+                problem = str(error)
+        if problem != self.server_problem:
+            self._runtime.emit(KeyServerFails(problem) if problem else KeyServerWorks())
+        self.server_problem = problem
+        _SERVER_UP.set(not problem)
+        if problem:
+            raise KeyServerError(problem)
+        return key
 
     # -- the escrow register
 

@@ -78,6 +78,8 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
     key_rotated_ms: int = 0  # when a rotation last activated a master key; 0 if none has
     authority: bytes = b""  # the certificate authority that a rotation has last activated
     authority_rotated_ms: int = 0
+    # The master keys that a key server has wrapped, by their ids. No node stores these in any other form.
+    wrapped_keys: tuple[tuple[bytes, bytes], ...] = ()
 
     @property
     def position(self) -> tuple[object, ...]:
@@ -110,20 +112,26 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
                 return replace(self, rotation=None)
 
     def _activated(self, rotation: Rotation, now_ms: int) -> "RotationRecord":
-        record = replace(self, rotation=rotation)
+        record = self
         if rotation.new_key:
-            retired = (*self.retired_keys, rotation.old_key)
-            record = replace(record, retired_keys=retired, key_rotated_ms=now_ms)
+            record = replace(self._without(rotation.old_key), key_rotated_ms=now_ms)
         if rotation.new_authority:
             record = replace(record, authority=rotation.new_authority, authority_rotated_ms=now_ms)
-        return record
+        return replace(record, rotation=rotation)
 
     def cancelled(self) -> "RotationRecord":
         """Returns the record without its rotation, whose new secrets have not been used."""
         assert self.rotation is not None
         assert self.rotation.step == "prepare"
-        retired = (*self.retired_keys, *filter(None, [self.rotation.new_key]))
-        return replace(self, rotation=None, retired_keys=retired)
+        new_key = self.rotation.new_key
+        return replace(self._without(new_key) if new_key else self, rotation=None)
+
+    def _without(self, key_id: bytes) -> "RotationRecord":
+        return replace(
+            self,
+            retired_keys=(*self.retired_keys, key_id),
+            wrapped_keys=tuple(one for one in self.wrapped_keys if one[0] != key_id),
+        )
 
 
 ROTATION_DECODER = msgspec.msgpack.Decoder(RotationRecord)

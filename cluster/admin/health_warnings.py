@@ -56,10 +56,7 @@ def list_warnings(
     if settings is not None and settings.is_paused:
         warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
-    if node.rotation.record.rotation is not None:
-        warnings.append(
-            "a rotation of the cluster's secrets has not ended: `storectl cluster secrets` shows what it waits for"
-        )
+    warnings += _warn_of_secrets(node)
     if node.waits is not None:
         warnings.append(node.waits.reason)
     warnings += list_recovery_warnings(layout, core.describe_lost_quorum())
@@ -70,6 +67,13 @@ def list_warnings(
     elif len({layout.machines[entry.node] for entry in layout.nodes}) == 1:
         warnings.append("all drives are on one node: the store is down whenever this machine is")
     return list(dict.fromkeys(warnings))
+
+
+def _warn_of_secrets(node: Node) -> Iterator[str]:
+    if node.waits is None and (problem := node.keyring.master_key.server_problem):
+        yield f"the key server fails, so do not restart this node: {problem}"
+    if node.rotation.record.rotation is not None:
+        yield "a rotation of the cluster's secrets has not ended: `storectl cluster secrets` shows what it waits for"
 
 
 def _warn_of_nodes(core: Core) -> Iterator[str]:

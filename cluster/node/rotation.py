@@ -12,7 +12,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.access.master_key import MasterKeyKeeper
+from cluster.access.keyring import ClusterKeys
 from cluster.access.rewrap import rewrap_records
 from cluster.access.rotation import Rotation, RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, ExistsError, UnavailableError
@@ -26,11 +26,11 @@ from cluster.node.core import Core
 from cluster.node.join.authority import AuthorityKeeper
 from cluster.node.join.member import ClusterMember
 from cluster.state.backup import is_backed_up
-from cluster.state.directory import StateDirectory
 from cluster.transport.tls.identity import Authority
 
 _IDLE_SECONDS = 5.0  # between two reads of the register
 _BUSY_SECONDS = 0.5  # likewise, during a rotation
+_CHECK_SECONDS = 300.0  # between two checks of a key server that works
 _MAX_PROBLEM = 500  # characters
 _IN_PROGRESS = GaugeMeter(
     "rotation_in_progress",
@@ -64,21 +64,21 @@ class SecretRotation:
     def __init__(
         self,
         core: Core,
-        state: StateDirectory,
-        master_key: MasterKeyKeeper,
+        keyring: ClusterKeys,
         member: ClusterMember | None,
         on_change: Callable[[], None],
     ) -> None:
         """`on_change` is called when the node's secrets may have changed."""
-        self._core, self._state, self._master_key = core, state, master_key
+        self._core, self._keyring = core, keyring
+        self._state, self._master_key = keyring.directory, keyring.master_key
         self.authority = AuthorityKeeper(
-            core, state.path, member, partial(_fetch_authorities, core)
+            core, self._state.path, member, partial(_fetch_authorities, core)
         )
         self._on_change = on_change
         self._document = rotation_document(core.table)
         self.record = RotationRecord()  # as last read
         self._done: tuple[object, ...] | None = None  # the position whose step this node has done
-        self._problem = ""
+        self._problem, self._check_at = "", 0.0
         self._working = trio.Lock()
         self._woken = trio.Event()
         core.server.share_secrets = self._share_secrets
@@ -89,8 +89,13 @@ class SecretRotation:
         """Reads the register from a quorum. Raises UnavailableError."""
         return await self._document.read()
 
-    async def start(self, *, master_key: bool, authority: bool = False) -> None:
-        """Starts to rotate these secrets. Raises ConfigError, UnavailableError, or ExistsError during a rotation."""
+    async def start(
+        self, *, master_key: bool, authority: bool = False, on_server: bool | None = None
+    ) -> None:
+        """Starts to rotate these secrets. Raises ConfigError, UnavailableError, or ExistsError during a rotation.
+
+        `on_server` says whether the key server wraps the new master key. By default it does if it wraps the old one.
+        """
         core = self._core
         require_level(
             core.layout.feature_level, SECOND_LEVEL, "a rotation of the cluster's secrets"
@@ -100,14 +105,22 @@ class SecretRotation:
             before = await self.read()
             _refuse_second(before)
             await core.directory.access_keys.check_master_key()
-            rotation = Rotation("prepare", core.runtime.wall_ms())
+            rotation, wrapped_keys = (
+                Rotation("prepare", core.runtime.wall_ms()),
+                before.wrapped_keys,
+            )
             try:
                 await self._do_step(before)
                 self._done = None  # so that new secrets are removed again if the start fails
                 if authority:
                     rotation = await self.authority.begin(rotation)
                 if master_key:
-                    rotation, key = await self._master_key.begin(rotation)
+                    if on_server is None:
+                        on_server = self._master_key.is_wrapped(core.vault.key)
+                    rotation, key, wrapped = await self._master_key.begin(
+                        rotation, on_server=on_server
+                    )
+                    wrapped_keys += ((rotation.new_key, wrapped),) if wrapped else ()
                     await core.key_encryption_keys.prepare_for(key)
             except OSError as error:
                 raise ConfigError(f"the new secrets cannot be stored: {error}") from error
@@ -115,7 +128,7 @@ class SecretRotation:
             def begin(now: RotationRecord) -> RotationRecord:
                 if now != before:
                     raise ExistsError("another rotation has just been started")
-                return replace(now, rotation=rotation)
+                return replace(now, rotation=rotation, wrapped_keys=wrapped_keys)
 
             await self._change(begin)
 
@@ -152,11 +165,18 @@ class SecretRotation:
                 async with self._working:
                     with suppress(UnavailableError):
                         await self._take_turn()
+                await self._check_key_server()
             _IN_PROGRESS.set(self.record.rotation is not None)
             _ROTATED.set(self.record.key_rotated_ms / 1000, ("master-key",))
             _ROTATED.set(self.record.authority_rotated_ms / 1000, ("authority",))
             with trio.move_on_after(_BUSY_SECONDS if self.record.rotation else _IDLE_SECONDS):
                 await self._woken.wait()
+
+    async def _check_key_server(self) -> None:
+        is_due = self._master_key.server_problem or trio.current_time() >= self._check_at
+        if self.record.wrapped_keys and self.record.rotation is None and is_due:
+            self._check_at = trio.current_time() + _CHECK_SECONDS
+            await self._master_key.check_server(self.record)
 
     async def _take_turn(self) -> None:
         record = self.record = await self.read()
@@ -178,7 +198,7 @@ class SecretRotation:
         if position == self._done:
             return
         if record != RotationRecord():
-            await self._master_key.follow(record)
+            await self._keyring.follow_rotation(record)
         await self.authority.follow(record)
         self._on_change()
         if None in await self._core.gateways.sync():
@@ -225,12 +245,8 @@ class SecretRotation:
         return True
 
     async def _share_secrets(self) -> rpc.Secrets:
-        vault = self._core.vault
-        held = vault.keys.all if vault.is_open else ()
-        # The node that has started a rotation has stored the new key before it holds it.
-        stored = await self._core.runtime.offload(self._state.list_keys)
         authorities = [(one.certificate, one.key) for one in await self.authority.list_held()]
-        return rpc.Secrets(tuple(dict.fromkeys((*held, *stored))), tuple(authorities))
+        return rpc.Secrets(tuple(await self._master_key.list_for_peers()), tuple(authorities))
 
 
 def list_members(layout: Layout) -> list[NodeId]:

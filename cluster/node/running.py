@@ -14,6 +14,7 @@ import trio
 
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
+from cluster.access.key_server import KeyServerError
 from cluster.access.keyring import ClusterKeys
 from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
@@ -112,9 +113,7 @@ class Node:
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
-        self.rotation = SecretRotation(
-            core, keyring.directory, keyring.master_key, member, self._update_joining
-        )
+        self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
         slots.is_given_up = lambda one: one in core.layout.given_up
@@ -169,9 +168,15 @@ class Node:
             self._update_joining()
         return pair
 
+    def open_joining(self) -> None:
+        """Lets new nodes join, if this one has a peer port. They get the master key unless a key server has it."""
+        if self.member is not None:
+            key = self.core.vault.key
+            self.member.open(key, is_wrapped=self.keyring.master_key.is_wrapped(key))
+
     def _update_joining(self) -> None:
         if self.member is not None and self.member.join_server is not None:
-            self.member.open(self.core.vault.key)
+            self.open_joining()
 
     async def keep_key_shares(self) -> None:
         """Gives each new drive a share of the master key and a copy of the node's key. Runs until cancelled."""
@@ -193,6 +198,8 @@ class Node:
                 what, error = "the operator: this node was removed", ConfigError(REMOVED)
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"
+            case KeyServerError():
+                what = "the key server"
             case SealedError():
                 what = "the master key"
             case UnavailableError():
@@ -340,7 +347,7 @@ async def open_node(
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
             state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,
-            ask_peers=partial(fetch_master_keys, core),
+            ask_peers=partial(fetch_master_keys, core), key_server=options.key_server,
         )  # fmt: skip
         await keyring.recall()
         member = (
@@ -362,7 +369,7 @@ async def open_node(
             "unequal drives": partial(log_unequal_drives, core, runtime),
         }
         if member is not None:
-            if admission is not None:
+            if admission is not None and state.has_key:
                 # The first nodes of a cluster need each other to finish their starts.
                 member.open(await runtime.offload(state.read_key))
             services |= {
@@ -417,8 +424,7 @@ class _Start(msgspec.Struct, frozen=True):
             await add_uses(node.table, self.admission.uses)
         await node.suspicion.settle()
         await self.runtime.offload(self._record)
-        if node.member is not None:
-            node.member.open(node.core.vault.key)
+        node.open_joining()
         if node.core.excluded.is_set():
             raise UnavailableError(EXCLUDED)
         if warning := warn_of_two_machines(node.layout):

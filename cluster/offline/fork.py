@@ -125,7 +125,11 @@ class CopiedNode:
         """Returns whether nothing is left to do for this identity."""
         clusters = {form.cluster for form in self.formats.values()}
         is_whole = clusters == {identity.cluster} and self.find_own_identity() == identity
-        return is_whole and self.state.has_key and self.find_interrupted() is None
+        return (
+            is_whole
+            and (self.state.has_key or self.state.has_key_server)
+            and self.find_interrupted() is None
+        )
 
     def check(self, identity: ForkIdentity, backup: Backup | None) -> None:
         """Raises ConfigError unless all parts belong to the fork or to its parent, and the master key is at hand."""
@@ -143,7 +147,7 @@ class CopiedNode:
             )
         if backup is not None and backup.cluster not in {*identity.ancestors, identity.cluster}:
             raise ConfigError(f"the backup is of cluster {backup.cluster.hex()[:8]}, but {fork}")
-        if backup is None and not state.has_key:
+        if backup is None and not (state.has_key or state.has_key_server):
             raise ConfigError(
                 f"{state.path} does not hold the master key: name a copy of the node's state directory, or the file "
                 "of `storectl cluster backup` with --backup"
@@ -154,7 +158,12 @@ class CopiedNode:
                 "state directory"
             )
         is_parents = self.record is not None and self.record.cluster == identity.parent
-        if backup is not None and is_parents and state.has_key and not self.find_interrupted():
+        if (
+            backup is not None
+            and is_parents
+            and (state.has_key or state.has_key_server)
+            and not self.find_interrupted()
+        ):
             raise ConfigError(
                 f"{state.path} may be the state directory of the original, which could not start afterwards. Name a "
                 "new directory. If this one is a copy, leave out --backup"

@@ -72,6 +72,4 @@ def forget_authorities(state: Path, *, keeps_previous: bool = False) -> None:
         NEXT_AUTHORITY_FILE,
     ]  # the key first, or it would be activated
     for name in names if keeps_previous else [*names, PREVIOUS_AUTHORITY_FILE]:
-        if (state / name).exists():
-            (state / name).unlink()
-            sync_directory(state)
+        StateDirectory(state).remove(name)

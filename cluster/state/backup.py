@@ -8,6 +8,7 @@ functions block.
 import hmac
 import json
 import os
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import SystemRandom
@@ -29,6 +30,7 @@ from cluster.state.authority_files import (
 from cluster.state.directory import (
     AUTHORITY_FILE,
     KEY_BYTES,
+    KEY_SERVER_FILE,
     LAST_BACKUP_FILE,
     NEXT_AUTHORITY_FILE,
     NEXT_KEY_FILE,
@@ -71,8 +73,10 @@ class _RotatingSecrets(msgspec.Struct, frozen=True, array_like=True):
 _ROTATING_SECRETS = msgspec.msgpack.Decoder(_RotatingSecrets)
 
 
-def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
+def collect_backup(state: StateDirectory, now_ms: int, held: Sequence[bytes] = ()) -> Backup:
     """Reads the secrets from a state directory. The node may be running.
+
+    `held` is the master key and the next one, if they are from a node that has a key server.
 
     A node that has never had peers has no certificate authority, so one is created here and used when the cluster
     grows. Otherwise the backup would become stale when the second node joins.
@@ -90,7 +94,8 @@ def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
         )
     # The next secrets are read first, so that they are not missed while a rotation activates them.
     next_authority = read_next_authority(state.path)
-    keys, master_key, stored = state.list_keys(), state.read_key(), state.read_authority()
+    keys = held or state.list_keys()
+    master_key, stored = held[0] if held else state.read_key(), state.read_authority()
     if stored is not None:
         authority = Authority(*stored)
     else:
@@ -163,10 +168,19 @@ def note_backup(backup: Backup, state: StateDirectory) -> None:
 def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "none"]:
     """Returns whether the last backup that this directory knows of holds its master key."""
     try:
-        noted, key = (state.path / LAST_BACKUP_FILE).read_bytes(), state.read_key()
+        noted = (state.path / LAST_BACKUP_FILE).read_bytes()
+        marker = state.path / KEY_SERVER_FILE
+        wanted = marker.read_bytes() if state.has_key_server else _fingerprint(state.read_key())
     except (OSError, SealedError):
         return "none"
-    return "current" if _fingerprint(key) in noted.split() else "outdated"
+    return "current" if wanted in noted.split() else "outdated"
+
+
+def note_key_server(state: StateDirectory, master_key: bytes) -> None:
+    """Records that a key server has the master key or the next one, and by what a backup of the former is known."""
+    path = state.path / KEY_SERVER_FILE
+    if not path.exists() or path.read_bytes() != _fingerprint(master_key):
+        write_private(path, _fingerprint(master_key))
 
 
 def is_backed_up(state: StateDirectory, *ids: bytes) -> bool:

@@ -25,6 +25,7 @@ DEFAULT_STATE = "storectl-state"  # the name of a state directory that the opera
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
 NEXT_KEY_FILE = "cluster.key.next"  # the master key of a rotation that has not activated it yet
+KEY_SERVER_FILE = "key-server"  # exists while a key server wraps the master key, or the next one
 CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
 CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
@@ -56,7 +57,7 @@ _LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 _FILES_OF_A_STORE = (
     NODE_FILE, KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,
-    NEXT_KEY_FILE, *ROTATING_AUTHORITY_FILES,
+    NEXT_KEY_FILE, KEY_SERVER_FILE, *ROTATING_AUTHORITY_FILES,
 )  # fmt: skip
 
 
@@ -168,6 +169,11 @@ class StateDirectory(msgspec.Struct, frozen=True):
         return self.key_path.exists()
 
     @property
+    def has_key_server(self) -> bool:
+        """Whether a key server wraps the master key or the next one, so that only a running node has it."""
+        return (self.path / KEY_SERVER_FILE).exists()
+
+    @property
     def is_joining(self) -> bool:
         """Whether the node has begun to join a cluster, and has not finished a start in it yet."""
         return (self.path / CERTIFICATE_KEY_FILE).exists() and not (self.path / NODE_FILE).exists()
@@ -191,21 +197,31 @@ class StateDirectory(msgspec.Struct, frozen=True):
         self._put_key(self.path / NEXT_KEY_FILE, key)
 
     def keep_keys(
-        self, current: bytes, following: bytes | None, retired: Collection[bytes]
+        self, current: bytes | None, following: bytes | None, retired: Collection[bytes]
     ) -> None:
-        """Makes the files hold these keys, and removes the keys whose ids are `retired`. Any other key is kept."""
-        if (held := _find_key(self.key_path)) != current:
+        """Stores those keys that are not None, and removes the keys whose ids are `retired`. Any other key is kept."""
+        if current is not None and (held := _find_key(self.key_path)) != current:
             if held is not None and identify_key(held) in retired:
                 write_private(self.key_path, _encode_key(current))
             else:
                 self.write_key(current)
         if following is not None and _find_key(self.path / NEXT_KEY_FILE) != following:
             self.write_next_key(following)
-        for path in self.path.glob(f"{KEY_FILE}.*") if retired else ():
-            key = _find_key(path)
-            if key is not None and (key == current or identify_key(key) in retired):
-                path.unlink()
-                sync_directory(self.path)
+        if current is not None and _find_key(self.path / NEXT_KEY_FILE) == current:
+            self.remove(NEXT_KEY_FILE)
+        self.erase_keys(retired)
+
+    def erase_keys(self, ids: Collection[bytes]) -> None:
+        """Removes all files that hold a master key with one of these ids."""
+        for path in self.path.glob(f"{KEY_FILE}*") if ids else ():
+            if (key := _find_key(path)) is not None and identify_key(key) in ids:
+                self.remove(path.name)
+
+    def remove(self, name: str) -> None:
+        """Removes a file durably, if it exists."""
+        if (self.path / name).exists():
+            (self.path / name).unlink()
+            sync_directory(self.path)
 
     def _put_key(self, path: Path, key: bytes) -> None:
         if path.exists():

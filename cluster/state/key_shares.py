@@ -18,7 +18,7 @@ import trio
 from Crypto.Protocol.SecretSharing import Shamir
 from msgspec.structs import replace
 
-from cluster.state.durable_files import write_private
+from cluster.state.durable_files import sync_directory, write_private
 
 KEY_SHARE_FILE = "key-share"
 _DRIVE_SECONDS = 5.0  # timeout per drive, so that a hung disk does not block the start
@@ -78,6 +78,11 @@ def _write(directory: Path, share: _Share) -> None:
         write_private(directory / KEY_SHARE_FILE, msgspec.json.encode(share) + b"\n")
 
 
+def _remove(directory: Path) -> None:
+    (directory / KEY_SHARE_FILE).unlink()
+    sync_directory(directory)
+
+
 class KeyShares(msgspec.Struct, frozen=True):
     """The shares of the master key on this node's drives.
 
@@ -110,6 +115,10 @@ class KeyShares(msgspec.Struct, frozen=True):
         shares = await trio.to_thread.run_sync(_split, key, threshold, len(directories), family)
         by_drive = dict(zip(directories, shares, strict=True))
         await on_all_drives(directories, lambda directory: _write(directory, by_drive[directory]))
+
+    async def remove(self) -> None:
+        """Removes the shares from all open drives."""
+        await on_all_drives(self.find_directories(), _remove)
 
 
 async def on_all_drives(directories: Sequence[Path], work: Callable[[Path], _T]) -> list[_T | None]:

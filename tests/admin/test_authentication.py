@@ -74,7 +74,13 @@ def test_a_policy_allows_actions_under_its_conditions(node):
 def test_some_operations_are_out_of_reach_of_any_policy(node):
     administrator = add_user(node, "administrator", {"Action": "admin:*"})
     assert administrator.post("/key/rotate-root").status_code == 403
-    for path in ("/chaos/node", "/chaos/clock", "/chaos/drive", "/master-key/replace"):
+    for path in (
+        "/chaos/node",
+        "/chaos/clock",
+        "/chaos/drive",
+        "/master-key/replace",
+        "/master-key/export",
+    ):
         assert "own machine" in as_root(node).post(path).json()["error"]
     change(as_root(node), "/account/create", account="tenant")
     tenant = add_user(node, "tenant", {"Action": "admin:*"}, account="tenant")

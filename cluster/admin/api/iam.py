@@ -114,6 +114,7 @@ class NewRootKeyPair(NewKeyPair, frozen=True):
     """The new root key pair."""
 
     was_given: bool  # the node was started with the old pair in its environment
+    is_in_file: bool = True  # false if a key server protects the store
 
 
 class ListAccessKeys(AdminRequest[list[AccessKeyInfo]], frozen=True):

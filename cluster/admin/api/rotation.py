@@ -34,6 +34,7 @@ class SecretInfo(AdminResponse, frozen=True):
     secret: SecretName
     fingerprint: str  # of the one that the answering node uses
     rotated_ms: int | None
+    is_on_key_server: bool = False
 
 
 class SecretsStatus(AdminResponse, frozen=True):
@@ -50,10 +51,14 @@ class GetSecretsStatus(AdminRequest[SecretsStatus], frozen=True):
 
 
 class StartRotation(AdminRequest[SecretsStatus], frozen=True):
-    """Makes new secrets and hands them to all members, which use them once a backup holds them."""
+    """Makes new secrets and hands them to all members, which use them once a backup holds them.
+
+    `key_server` says whether the key server is to wrap the new master key. By default it does if it wraps the old one.
+    """
 
     route = "POST /cluster/rotation/start"
     secrets: Annotated[frozenset[SecretName], msgspec.Meta(min_length=1)]
+    key_server: bool | None = None
 
 
 class ConfirmRotation(AdminRequest[SecretsStatus], frozen=True):
@@ -66,3 +71,10 @@ class CancelRotation(AdminRequest[SecretsStatus], frozen=True):
     """Ends a rotation whose new secrets are not in use yet."""
 
     route = "POST /cluster/rotation/cancel"
+
+
+class ExportMasterKeys(AdminRequest[list[bytes]], frozen=True):
+    """Returns the master key and the next one, for the backup of a store whose key server has them."""
+
+    route = "POST /master-key/export"
+    audience = "local"

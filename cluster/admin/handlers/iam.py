@@ -104,7 +104,10 @@ async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> ap
 async def _rotate_root_key(context: AdminContext, _: api.RotateRootKey) -> api.NewRootKeyPair:
     keyring = context.node.keyring
     pair = await keyring.rotate_root()
-    return api.NewRootKeyPair(pair.access_key, pair.secret_key, was_given=keyring.given is not None)
+    is_in_file = not keyring.master_key.is_wrapped(context.node.core.vault.key)
+    return api.NewRootKeyPair(
+        pair.access_key, pair.secret_key, keyring.given is not None, is_in_file
+    )
 
 
 async def _remove_key(context: AdminContext, request: api.RemoveAccessKey) -> None:

@@ -1,8 +1,11 @@
 """Handles the operations that rotate the cluster's secrets."""
 
+import trio
+
 from cluster.access.rotation import Rotation
 from cluster.admin.api import rotation as api
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ConfigError
 from cluster.layout.names import name_of
 from cluster.node.core import Core
 from cluster.node.rotation import list_members
@@ -22,7 +25,10 @@ _DESCRIPTIONS = {
 async def _get_status(context: AdminContext, _: object) -> api.SecretsStatus:
     core, record = context.node.core, await context.node.rotation.read()
     key = api.SecretInfo(
-        "master-key", identify_key(core.vault.key).hex(), record.key_rotated_ms or None
+        "master-key",
+        identify_key(core.vault.key).hex(),
+        record.key_rotated_ms or None,
+        context.node.keyring.master_key.is_wrapped(core.vault.key),
     )
     secrets = [key]
     if (authority := await context.node.rotation.authority.read()) is not None:
@@ -57,8 +63,14 @@ def _describe(core: Core, rotation: Rotation) -> api.RotationStatus:
 
 
 async def _start(context: AdminContext, request: api.StartRotation) -> api.SecretsStatus:
+    if request.key_server is not None and "master-key" not in request.secrets:
+        raise ConfigError(
+            "a store moves to a key server, or back, only with a new master key: rotate that"
+        )
     await context.node.rotation.start(
-        master_key="master-key" in request.secrets, authority="authority" in request.secrets
+        master_key="master-key" in request.secrets,
+        authority="authority" in request.secrets,
+        on_server=request.key_server,
     )
     return await _get_status(context, request)
 
@@ -73,7 +85,14 @@ async def _cancel(context: AdminContext, request: api.CancelRotation) -> api.Sec
     return await _get_status(context, request)
 
 
+async def _export(context: AdminContext, _: api.ExportMasterKeys) -> list[bytes]:
+    await trio.lowlevel.checkpoint()
+    keys = context.node.core.vault.keys
+    return [keys.current, *filter(None, [keys.pending])]
+
+
 ROTATION_OPERATIONS = (
+    AdminOperation(api.ExportMasterKeys, _export),
     AdminOperation(api.GetSecretsStatus, _get_status),
     AdminOperation(api.StartRotation, _start),
     AdminOperation(api.ConfirmRotation, _confirm),

@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager
 import attrs
 import msgspec
 
+from cluster.access.key_server import KeyServer
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.slots.start_plan import AssignedNames
@@ -91,6 +92,7 @@ class StartOptions:
     bootstrap_admin: BootstrapAdmin | None = None
     take_over_from: str = ""  # the value of --take-over-from
     adopts_root: bool = False  # whether a single node stores a root key pair that has changed
+    key_server: KeyServer | None = None
 
     @property
     def seeds(self) -> tuple[str, ...]:

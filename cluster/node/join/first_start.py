@@ -278,6 +278,6 @@ def _store_membership(
     write_identity(
         state.path, Authority(accepted.authority, accepted.authority_key), accepted.certificate
     )
-    if not state.has_key or state.read_key() != accepted.master_key:
+    if accepted.master_key and not (state.has_key and state.read_key() == accepted.master_key):
         state.write_key(accepted.master_key)
     return keep_admission(state, Admission(NodeId(accepted.node), drives, accepted.layout))

@@ -77,12 +77,13 @@ class ClusterMember:
         self._opened = trio.Event()
         self._replaced = trio.Event()  # set and replaced by `replace_identity`
 
-    def open(self, master_key: bytes) -> None:
+    def open(self, master_key: bytes, *, is_wrapped: bool = False) -> None:
         """Enables the join server with this master key. Called after startup, and whenever the key is replaced."""
         secrets = ClusterSecrets(
             cluster=self.identity.name.cluster,
             authority=self.identity.authority,
             master_key=master_key,
+            is_wrapped=is_wrapped,
         )
         if self.join_server is None:
             self.join_server = JoinServer(

@@ -53,7 +53,7 @@ class JoinAccepted(_JoinMessage, frozen=True):
     certificate: bytes  # PEM
     authority: bytes  # the CA certificate, PEM
     authority_key: bytes  # the CA's private key, PEM; every member can sign certificates
-    master_key: bytes  # decrypts the secrets that are stored in registers
+    master_key: bytes  # decrypts the secrets that are stored in registers; empty with a key server
     layout: bytes  # serialized
 
 

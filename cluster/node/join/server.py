@@ -59,6 +59,7 @@ class ClusterSecrets:
     cluster: ClusterId
     authority: Authority
     master_key: bytes = attrs.field(repr=False)
+    is_wrapped: bool = False  # a new node has to get the master key from the key server
 
 
 class BootstrapNode(msgspec.Struct, frozen=True):
@@ -168,7 +169,7 @@ class JoinServer:
         self._runtime.emit(NodeJoins(name_of(layout, node), request.address, "is a member"))
         name = PeerName(secrets.cluster, node)
         return JoinAccepted(
-            node=node, layout=encode_layout(layout), master_key=secrets.master_key,
+            node=node, layout=encode_layout(layout), master_key=b"" if secrets.is_wrapped else secrets.master_key,
             certificate=issue_certificate(secrets.authority, request.signing_request, name, now_ms),
             authority=secrets.authority.certificate, authority_key=secrets.authority.key,
         )  # fmt: skip

@@ -41,6 +41,7 @@ function secretsTable(rows, rotation) {
     columns: [
       { title: "Secret", wide: true, cell: ({ secret }) => nameCell(LABELS[secret]) },
       { title: "Fingerprint", cell: (row) => h("span.mono", row.fingerprint.slice(0, 16)) },
+      { title: "Kept by", cell: (row) => (row.is_on_key_server ? "Key server" : "Nodes") },
       { title: "Rotated", cell: ({ rotated_ms: time }) => (time ? timeAgo(time) : "Never") },
       { title: "Actions", actions: true, cell: actions },
     ],

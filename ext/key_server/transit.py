@@ -1,0 +1,98 @@
+"""A key server with the transit API of Vault and OpenBao.
+
+A node needs the server only about once in five minutes, so it signs in for each use, and has no token to renew.
+"""
+
+from collections.abc import Mapping
+from typing import Generic, TypeVar
+from urllib.parse import quote
+
+import msgspec
+import trio
+
+from cluster.access.key_server import KeyServerError
+from cluster.base.errors import ConfigError
+from ext.key_server.endpoint import KeyServerEndpoint
+from ext.key_server.settings import TransitSettings
+
+_T = TypeVar("_T")
+
+
+class _Answer(msgspec.Struct, Generic[_T]):
+    data: _T
+
+
+class _Encrypted(msgspec.Struct):
+    ciphertext: str
+
+
+class _Decrypted(msgspec.Struct):
+    plaintext: bytes  # Base64 in JSON
+
+
+class _Token(msgspec.Struct):
+    client_token: str
+
+
+class _SignedIn(msgspec.Struct):
+    auth: _Token
+
+
+class TransitServer:
+    """A KeyServer. The constructor blocks, and raises ConfigError."""
+
+    def __init__(self, settings: TransitSettings) -> None:
+        methods = settings.token_file, settings.role_id, settings.kubernetes_role
+        if sum(map(bool, methods)) != 1 or bool(settings.role_id) != bool(settings.secret_id_file):
+            raise ConfigError(
+                "[ext.key_server.transit] needs exactly one of these: token_file, role_id with secret_id_file, or "
+                "kubernetes_role"
+            )
+        self._settings = settings
+        self._endpoint = KeyServerEndpoint(settings.url, settings.ca_file)
+
+    async def wrap(self, key: bytes) -> bytes:
+        """See KeyServer."""
+        answer = await self._use("encrypt", {"plaintext": key}, _Answer[_Encrypted])
+        return answer.data.ciphertext.encode()
+
+    async def unwrap(self, wrapped: bytes) -> bytes:
+        """See KeyServer."""
+        request = {"ciphertext": wrapped.decode(errors="replace")}
+        return (await self._use("decrypt", request, _Answer[_Decrypted])).data.plaintext
+
+    async def _use(self, verb: str, request: Mapping[str, object], kind: type[_T]) -> _T:
+        settings = self._settings
+        token = await self._find_token()
+        return await self._post(f"{settings.mount}/{verb}/{settings.key}", token, request, kind)
+
+    async def _find_token(self) -> str:
+        settings = self._settings
+        if settings.token_file:
+            return await _read_credential(settings.token_file)
+        if settings.role_id:
+            method, secret = "approle", await _read_credential(settings.secret_id_file)
+            request = {"role_id": settings.role_id, "secret_id": secret}
+        else:
+            method, jwt = "kubernetes", await _read_credential(settings.jwt_file)
+            request = {"role": settings.kubernetes_role, "jwt": jwt}
+        path = f"auth/{settings.auth_mount or method}/login"
+        return (await self._post(path, "", request, _SignedIn)).auth.client_token
+
+    async def _post(
+        self, path: str, token: str, request: Mapping[str, object], kind: type[_T]
+    ) -> _T:
+        given = {"x-vault-token": token, "x-vault-namespace": self._settings.namespace}
+        headers = {name: value for name, value in given.items() if value}
+        headers |= {"content-type": "application/json", "x-vault-request": "true"}
+        body = msgspec.json.encode(request)
+        return await self._endpoint.post(f"/v1/{quote(path)}", headers, body, kind)
+
+
+async def _read_credential(path: str) -> str:
+    try:
+        return (await trio.Path(path).read_bytes()).decode("ascii").strip()
+    except OSError as error:
+        raise KeyServerError(f"{path} cannot be read: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise KeyServerError(f"{path} does not hold a credential") from None
