@@ -49,8 +49,6 @@ _WARNINGS = frozenset({
     "NodeStaysRoot", "LdapGroupMissing", "LdapSignInFailed", "LdapSyncFailed",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",
-    "RotationStalled", "EncryptionKeyDeleted",
-    "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "EventsNeverSent", "CopySuspected",
     "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings

@@ -166,7 +166,7 @@ class SecretRotation:
                     with suppress(UnavailableError):
                         await self._take_turn()
                 await self._check_key_server()
-            _IN_PROGRESS.set(self.record.rotation is not None)
+            _IN_PROGRESS.set(int(self.record.rotation is not None))
             _ROTATED.set(self.record.key_rotated_ms / 1000, ("master-key",))
             _ROTATED.set(self.record.authority_rotated_ms / 1000, ("authority",))
             with trio.move_on_after(_BUSY_SECONDS if self.record.rotation else _IDLE_SECONDS):

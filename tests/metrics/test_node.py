@@ -127,6 +127,10 @@ def test_every_metric_of_a_node_changes(tmp_path):
     assert METERS.keys() - metrics.checked - elsewhere == CLUSTER_FAMILIES | {
         "internal_errors_total",
         "node_may_be_copy",  # see tests/e2e/test_copied_stores.py
+        "key_server_up",  # see tests/rotation/test_key_server.py
+        "rewrapped_records_total",  # see tests/rotation/test_steps.py, also for the next two
+        "rotation_in_progress",
+        "secret_rotated_timestamp_seconds",
         "role_sessions_total",  # see tests/identity/test_iam_api.py
         "fork_turned_off",  # see tests/e2e/test_fork_of_a_node.py
         "copies_refused_total",  # see tests/transport/test_claims.py

@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.keywrap import aes_key_unwrap, aes_key_wrap
 
 from cluster.access.key_server import KeyServerError
 from cluster.base.errors import ConfigError
+from cluster.base.meters import METERS
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.rotation import fetch_master_keys
 from cluster.node.running import open_node
@@ -95,10 +96,12 @@ async def test_no_copy_of_the_key_is_left_and_a_starting_node_waits(tmp_path):
     server.is_up = False
     async with start(tmp_path, "one", server) as one:
         assert "the server is down" in one.waits.reason
+        assert METERS["key_server_up"].series[()] == [0]
         with pytest.raises(ConfigError, match="lost for good"):
             await one.replace_master_key()
         server.is_up = True
         await until(lambda: one.waits is None)
+        assert METERS["key_server_up"].series[()] == [1]
         assert await one.core.key_encryption_keys.find(used[0]) == used[1]
 
 

@@ -12,6 +12,7 @@ from cluster.access.registries import EntryKind
 from cluster.access.resolve import user_origin
 from cluster.access.rotation import Rotation
 from cluster.base.errors import ConfigError, ExistsError
+from cluster.base.meters import METERS
 from cluster.layout.levels import FeatureLevelError
 from cluster.node.rotation import RotationAdvanced
 from cluster.node.running import open_node
@@ -158,9 +159,13 @@ async def test_sessions_last_until_the_old_key_is_dropped(tmp_path):
         await node.rotation.start(master_key=True)
         with pytest.raises(ExistsError):
             await node.rotation.start(master_key=True)
+        (rewrapped,) = METERS["rewrapped_records_total"].series.get((), [0])
         assert not (await node.rotation.read()).rotation.may_advance(())  # it has no backup
         store.back_up()
         await until_step(node, "confirm")
+        assert METERS["rewrapped_records_total"].series[()] == [rewrapped + 3]
+        assert METERS["rotation_in_progress"].series[()] == [1]
+        assert METERS["secret_rotated_timestamp_seconds"].series["master-key",] != [0]
         with pytest.raises(ConfigError, match="in use already"):
             await node.rotation.cancel()
         after = await issuer.sign_in("ann", PASSWORD)
@@ -216,6 +221,18 @@ async def test_a_rotation_is_refused_at_the_first_level(tmp_path):
         agreement.current = replace(agreement.current, feature_level=1)
         with pytest.raises(FeatureLevelError, match="storectl cluster upgrade"):
             await node.rotation.start(master_key=True)
+
+
+async def test_a_node_deletes_a_key_when_its_waiting_period_has_ended(tmp_path, monkeypatch):
+    monkeypatch.setattr("cluster.node.key_deletion._POLL_SECONDS", 0.05)
+    monkeypatch.setattr("cluster.access.key_encryption_keys._DAY_MS", 10)
+    async with Store(tmp_path).running() as node:
+        keys = node.core.key_encryption_keys
+        for name in "kept", "shop":
+            await keys.create(name)
+        await keys.schedule_deletion("shop", 7)
+        await until(lambda: "shop" not in keys._keys)
+        assert [key.name for key in await keys.list()] == ["kept"]
 
 
 def test_a_step_waits_for_every_member_and_for_the_backup():

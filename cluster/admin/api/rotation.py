@@ -57,7 +57,7 @@ class StartRotation(AdminRequest[SecretsStatus], frozen=True):
     """
 
     route = "POST /cluster/rotation/start"
-    secrets: Annotated[frozenset[SecretName], msgspec.Meta(min_length=1)]
+    names: Annotated[frozenset[SecretName], msgspec.Meta(min_length=1)]
     key_server: bool | None = None
 
 

@@ -63,13 +63,13 @@ def _describe(core: Core, rotation: Rotation) -> api.RotationStatus:
 
 
 async def _start(context: AdminContext, request: api.StartRotation) -> api.SecretsStatus:
-    if request.key_server is not None and "master-key" not in request.secrets:
+    if request.key_server is not None and "master-key" not in request.names:
         raise ConfigError(
             "a store moves to a key server, or back, only with a new master key: rotate that"
         )
     await context.node.rotation.start(
-        master_key="master-key" in request.secrets,
-        authority="authority" in request.secrets,
+        master_key="master-key" in request.names,
+        authority="authority" in request.names,
         on_server=request.key_server,
     )
     return await _get_status(context, request)

@@ -23,7 +23,6 @@ _ADVICE = {
     r"IDENTITY_OPENID": "see `storectl oidc set --help`",
     r"KMS_AUTO_ENCRYPTION": "objects are NOT encrypted unless their bucket says so: `mc encrypt set sse-s3`",
     r"KMS_": "the store has its own master key; add a key that clients name with `storectl encryption-key create`",
-    r"KMS_": "SSE-S3 and SSE-KMS use the store's own master key; see `storectl encryption-key` and [ext.key_server]",
     r"NOTIFY_WEBHOOK_QUEUE": "events always wait on the drives until they are delivered",
     r"NOTIFY_WEBHOOK": "a target needs ENABLE=on and an ENDPOINT",
     r"NOTIFY_": "add targets for NATS, Redis and Kafka with `storectl target add`",

@@ -54,7 +54,7 @@ function start(secret) {
     body: h("p", "The store goes on serving. You will have to make a new backup on a node."),
     submit: "Start",
     done: "The rotation has begun.",
-    action: () => api.post("/cluster/rotation/start", { secrets: [secret] }),
+    action: () => api.post("/cluster/rotation/start", { names: [secret] }),
   });
 }
 
