@@ -54,7 +54,7 @@ def may_write(server, credential, key="key"):
 class Connected:
     """A node with the bucket `data`, its directory, and its audit file."""
 
-    def __init__(self, node, slapd, audit):
+    def __init__(self, node, slapd, audit=None):
         self.node, self.slapd, self.audit = node, slapd, audit
 
     def send(self, request):

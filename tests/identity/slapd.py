@@ -1,6 +1,7 @@
 """Debian's slapd on loopback, with StartTLS and LDAPS, and with the attributes of Active Directory that matter."""
 
 import contextlib
+import signal
 import socket
 import subprocess
 import warnings
@@ -86,6 +87,15 @@ class Slapd:
     def stop(self):
         self._process.terminate()
         self._process.wait()
+
+    @contextlib.contextmanager
+    def hanging(self):
+        """During the block, connections are accepted, and nothing is answered."""
+        self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
 
     def log(self):
         return (self.root / "log.txt").read_text()

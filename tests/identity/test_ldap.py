@@ -172,6 +172,21 @@ def test_a_person_who_takes_the_name_of_another_loses_access_and_not_the_other(w
     assert world.sync() == {"ldap:boss": "active", "ldap:gus": "unresolved"}
 
 
+def test_nobody_escapes_the_synchronization_through_a_name_that_cannot_be_used(world):
+    slapd, deep = world.slapd, GROUPS
+    world.connect(user_filter="(mail=%s)")
+    padded = world.add_writer("quinn", mail="quinn")
+    buried = world.add_writer("rex", mail="rex")
+    keys = [world.new_key("quinn"), world.new_key("rex")]
+    slapd.change(padded, mail=["quinn" + " " * 300])
+    for letter in "abcdef":
+        deep = f"ou={letter * 200},{deep}"
+        slapd.add(deep, "organizationalUnit")
+    slapd.add(f"cn=deep,{deep}", "groupOfNames", member=[buried])
+    assert world.sync() == {"ldap:quinn": "unresolved", "ldap:rex": "unresolved"}
+    assert not any(may_write(world.node, key) for key in keys)
+
+
 @pytest.mark.parametrize(
     ("name", "disabled"),
     [("hal", {"userAccountControl": ["514"]}), ("ida", {"accountExpires": ["130000000000000000"]})],

@@ -10,8 +10,8 @@ DEFAULT_USER_FILTER, DEFAULT_GROUP_FILTER = "(uid=%s)", "(member=%d)"
 DEFAULT_SYNC_SECONDS = 300
 MAX_USERNAME_LENGTH = 256
 
-# What the directory says of a person. Only an active one has access. A person is "unresolved" if its name is not
-# unique, or if it has more groups than can be read.
+# What the directory says of a person. Only an active one has access. A person is "unresolved" if it has no
+# readable and unique name, or if its groups cannot all be read.
 LdapState: TypeAlias = Literal["active", "disabled", "left", "unresolved"]
 
 

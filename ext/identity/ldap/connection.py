@@ -22,7 +22,7 @@ from ext.identity.ldap.errors import (
     TooManyEntriesError,
 )
 
-_SOCKET_SECONDS = 5
+_SOCKET_SECONDS, _SEARCH_SECONDS = 5, 20
 # The results with which servers refuse the password or the account of a bind.
 _REFUSALS = frozenset({
     results.RESULT_INVALID_CREDENTIALS, results.RESULT_INAPPROPRIATE_AUTHENTICATION, results.RESULT_NO_SUCH_OBJECT,
@@ -32,6 +32,8 @@ _SEARCH_ERRORS = {
     results.RESULT_NO_SUCH_OBJECT: NoSuchBaseError,
     results.RESULT_INVALID_DN_SYNTAX: NoSuchBaseError,
     results.RESULT_SIZE_LIMIT_EXCEEDED: TooManyEntriesError,
+    results.RESULT_BUSY: DirectoryDownError,
+    results.RESULT_UNAVAILABLE: DirectoryDownError,
 }
 
 
@@ -104,6 +106,7 @@ class LdapConnection:
     ) -> list[LdapEntry]:
         """Returns all entries below `base` that match, and never only some. Without a filter, returns `base` itself."""
         with self._translate_errors():
+            self._connection.socket.settimeout(_SEARCH_SECONDS)
             self._connection.search(
                 base,
                 search_filter or "(objectClass=*)",

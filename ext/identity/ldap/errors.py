@@ -2,6 +2,8 @@
 
 from cluster.base.errors import UnavailableError
 
+UNRESOLVED = "has no readable and unique name, or has groups that cannot all be read"
+
 
 class DirectoryError(UnavailableError):
     """The directory has not given a complete answer."""

@@ -35,7 +35,7 @@ from ext.identity.ldap.client import (
     find_access,
     require_access,
 )
-from ext.identity.ldap.errors import DirectoryError
+from ext.identity.ldap.errors import UNRESOLVED, DirectoryError
 from ext.identity.ldap.filters import name_attributes
 from ext.identity.ldap.searches import DirectorySearch
 from ext.identity.ldap.sync import SYNC_STATUS, LdapSyncStatus, Synchronizer
@@ -150,9 +150,7 @@ class LdapHandlers:
     async def _add_user(self, context: AdminContext, request: api.AddLdapUser) -> api.LdapUserInfo:
         person, users = await self._require_person(context, request.person), LdapUsers(context.node)
         if person.state == "unresolved":
-            raise ConfigError(
-                f"{person.dn} shares its name with another person, or has too many groups"
-            )
+            raise ConfigError(f"{person.dn} {UNRESOLVED}")
         return _describe_user(await users.admit(person), await users.grants())
 
     async def _require_person(self, context: AdminContext, text: str) -> LdapPerson:

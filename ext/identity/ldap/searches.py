@@ -87,11 +87,11 @@ class DirectorySearch:
         entry = (
             found[0] if found else self._find_by_id(known.entry_id, self._search_people, attributes)
         )
-        person = (
-            None
-            if entry is None
-            else self._describe(entry, found_as=known.username if found else "")
-        )
+        try:
+            found_as = known.username if found else ""
+            person = None if entry is None else self._describe(entry, found_as=found_as)
+        except ConfigError:  # its DN cannot be used; an error would let the person keep its access
+            return replace(known, state="unresolved")
         if person is None:
             return replace(known, state="left")
         return (
@@ -105,16 +105,16 @@ class DirectorySearch:
         choose it.
         """
         name = entries.username_of(entry, self._settings)
-        if not name and found_as:
-            raise DirectoryError(f"the account that searches may not read the name of {entry.dn}")
         person = LdapPerson(
             entry_id=self._id_of(entry), dn=normalize_dn(entry.dn), username=name, groups=(),
             password_set=entries.password_set(entry), state="unresolved",
         )  # fmt: skip
-        with suppress(TooManyEntriesError):
+        if found_as and not name:
+            return person
+        with suppress(TooManyEntriesError, ConfigError):  # the latter for the DN of a group
             ids = (
                 [person.entry_id]
-                if name == found_as != ""
+                if name and name == found_as
                 else [*map(self._id_of, self._find_all(name))]
             )
             if person.entry_id not in ids:

@@ -15,7 +15,7 @@ from cluster.base.errors import OverloadedError
 from cluster.base.ids import principal_id
 from ext.identity.attempts import ADDRESS_BURST, SignInAttempts
 from ext.identity.ldap.client import LdapClient, require_access
-from ext.identity.ldap.errors import DirectoryError
+from ext.identity.ldap.errors import UNRESOLVED, DirectoryError
 from ext.identity.ldap.users import LdapUsers
 
 # An attempt counts as a failure while it runs, so that more at a time would limit a job with the right password.
@@ -50,7 +50,7 @@ class PasswordCheck:
             emit(LdapSignInFailed(request.username, str(error)))
             raise AdminError(503, "the directory cannot be searched: try again later") from error
         if person.state != "active":
-            reason = f"{person.dn} shares its name with another person, or has too many groups"
+            reason = f"{person.dn} {UNRESOLVED}"
             emit(LdapSignInFailed(request.username, reason))
             raise AdminError(403, "the directory's answer is ambiguous: ask an administrator")
         has_policy, user = (await users.grants()).policies_of(person), await users.find(person)

@@ -197,7 +197,7 @@ def _refresh_people(users: Sequence[User], search: DirectorySearch) -> list[Ldap
             answers.append(search.refresh_person(user.ldap))
         except DirectoryDownError:
             raise
-        except (DirectoryError, ConfigError) as error:
+        except DirectoryError as error:
             answers.append(str(error))
     return answers
 
