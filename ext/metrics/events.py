@@ -31,7 +31,7 @@ _ADMIN = CounterMeter(
 )
 _SIGN_INS = CounterMeter(
     "sign_ins_total",
-    "Attempts to sign in with a password, a key, a provider or LDAP that succeeded, were refused or limited, or failed.",
+    "Attempts to sign in by password, key, provider or LDAP that succeeded, were refused or limited, or failed.",
     "method",
     "result",
 )

@@ -85,7 +85,8 @@ def test_nested_groups_give_policies_and_fill_their_variables(world):
 
 def test_no_name_changes_the_filter_and_no_empty_password_binds(world):
     world.add_writer("bob")
-    for name in ("*", "b*", "bob)(uid=*", "*)(|(uid=bob", "\\62ob", "bob\0", "%s", person_dn("bob"), " ", "x" * 300):  # fmt: skip
+    injections = ("*", "b*", "bob)(uid=*", "*)(|(uid=bob", "\\62ob", "bob\0", "%s")
+    for name in (*injections, person_dn("bob"), " ", "x" * 300):
         assert is_refused(world, name, password_of("bob")), name
     binds = world.slapd.log().count(f'BIND dn="{person_dn("bob")}"')
     assert ask_sts(world.node, "bob", "")["Code"] == "MissingParameter"

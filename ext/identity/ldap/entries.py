@@ -1,4 +1,4 @@
-"""Reads the identity, the name and the state of an entry, for OpenLDAP, Active Directory and 389 Directory Server. Pure."""
+"""Reads the identity, the name and the state of an entry, for OpenLDAP, Active Directory and 389 DS. Pure."""
 
 from collections.abc import Mapping, Sequence
 

@@ -1,4 +1,4 @@
-"""The built-in extension `ldap`. Without it, a node signs nobody in, but still accepts the keys and sessions of people."""
+"""The built-in extension `ldap`. Without it, a node signs nobody in, but accepts people's keys and sessions."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

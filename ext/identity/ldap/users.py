@@ -1,7 +1,7 @@
 """Creates, updates and removes the users who stand for people of the directory.
 
-Such a user is an ordinary one, with access keys, policies and a quota. It belongs to the id of an entry, so it follows a
-person who is renamed, and is out of reach for a new person with the same name.
+Such a user is an ordinary one, with access keys, policies and a quota. It belongs to the id of an entry, so it follows
+a person who is renamed, and is out of reach for a new person with the same name.
 """
 
 import re

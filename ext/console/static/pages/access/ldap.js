@@ -74,7 +74,12 @@ function settingsCard({ settings, synced_ms: synced }, users) {
     });
   const actions = menu("Actions for the directory", [
     may("admin:SetLdap") && { label: "Edit", icon: "edit", onclick: () => editSettings(settings) },
-    may("admin:RemoveLdap") && { label: "Disconnect", icon: "trash", kind: "danger", onclick: remove },
+    may("admin:RemoveLdap") && {
+      label: "Disconnect",
+      icon: "trash",
+      kind: "danger",
+      onclick: remove,
+    },
   ]);
   const search = (filter, bases) => (bases.length ? `${filter} in ${bases.join("; ")}` : "None");
   return card(

@@ -77,7 +77,8 @@ function actions(row) {
     item("AttachPolicy", "Policies", "policy", () => editPolicies("user", row)),
     ...inlinePolicyItems("user", row),
     item("AddGroupMember", "Groups", "user", () => editGroups(row)),
-    !user.startsWith("ldap:") && item("SetPassword", "Set password", "lock", () => setPassword(row)),
+    !user.startsWith("ldap:") &&
+      item("SetPassword", "Set password", "lock", () => setPassword(row)),
     item("CreateAccessKey", "Create access key", "key", () => createKey("/key/create", { user })),
     item("SetUserQuota", "Quota", "drive", () => editQuota("user", row)),
     user !== caller().user && switchItem("user", user, row.disabled),
