@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import attrs
 import trio
 
+from cluster.access.key_server import KeyServer
 from cluster.admin.service import AdminOperation
 from cluster.base.events import EventBus
 from cluster.base.supervision import Emit
@@ -33,6 +34,8 @@ class Extension:
         s3_operations: Served by every process. One with the name or address of a built-in operation replaces it.
         s3_paths: For the beginning of a path on the S3 port, the function that answers all path-style requests to it,
             in every process. It must authenticate them itself. Such a path no longer reaches a bucket.
+        s3_services: For the name of a service of AWS, such as "iam", the function that answers the requests to / of
+            the S3 port that are signed for it, in every process. It must verify the signature itself.
         s3_hosts: Takes over host names of the S3 port. It is called once in every process, and returns a HostClaim.
         s3_front_page: Answers a GET of the path / on the S3 port that has neither a signature nor a query, or returns
             None to leave it to S3.
@@ -40,6 +43,7 @@ class Extension:
         default_cors: Decides on the requests of browsers that concern no bucket with CORS rules.
         keeps_raw_metadata: Metadata beyond ASCII from a form is stored as UTF-8, and not as an encoded word.
         contributions: Objects for other extensions, which find them by their class with `Context.contributed`.
+        key_server: Wraps the master key, once the operator has moved the store to it. A node can have only one.
         admin_operations: Served by the storage process.
         routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
             Starlette inside it. The routes of admin operations take precedence.
@@ -58,12 +62,14 @@ class Extension:
 
     s3_operations: Sequence[S3Operation[Any]] = ()
     s3_paths: Mapping[bytes, S3PathHandler] = attrs.field(factory=dict)
+    s3_services: Mapping[str, S3PathHandler] = attrs.field(factory=dict)
     s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
     s3_front_page: FrontPage | None = None
     ignores_public_acls: bool = False
     default_cors: DefaultCors | None = None
     keeps_raw_metadata: bool = False
     contributions: Sequence[object] = ()
+    key_server: KeyServer | None = None
     admin_operations: Sequence[AdminOperation[Any]] = ()
     routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
     listener: Callable[[ListenerSite], Awaitable[None]] | None = None

@@ -15,6 +15,8 @@ _ENTRY_POINT_GROUP = "storectl.extensions"
 BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "access_log": "ext.access_log.extension:setup_access_log",
     "console": "ext.console.extension:setup_console",
+    "ldap": "ext.identity.ldap.extension:setup_ldap",
+    "key_server": "ext.key_server.extension:setup_key_server",
     "metrics": "ext.metrics.extension:setup_metrics",
     "notifications": "ext.notifications.extension:setup_notifications",
     "oidc": "ext.identity.oidc.extension:setup",
@@ -23,6 +25,8 @@ BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "website": "ext.website.extension:setup_website",
     "tier": "ext.tier.extension:setup_tier",
 }
+# Those that every node has, but loads only if node.extensions names them.
+_ON_REQUEST: Mapping[str, str] = {"iam": "ext.iam.extension:setup_iam"}
 
 
 def load_extensions(
@@ -47,15 +51,17 @@ def load_extensions(
     for name, extension in loaded.items():
         for missing in sorted(set(extension.requires) - loaded.keys()):
             raise ConfigError(f"the extension {name!r} needs {missing!r}, which is not enabled")
+    if len(servers := [name for name, one in loaded.items() if one.key_server is not None]) > 1:
+        raise ConfigError(f"the extensions {' and '.join(servers)} each add a key server: keep one")
     return loaded
 
 
 def _find(name: str) -> EntryPoint:
-    if name in BUILT_IN_EXTENSIONS:
-        return EntryPoint(name, BUILT_IN_EXTENSIONS[name], _ENTRY_POINT_GROUP)
+    if setup := BUILT_IN_EXTENSIONS.get(name) or _ON_REQUEST.get(name):
+        return EntryPoint(name, setup, _ENTRY_POINT_GROUP)
     installed = entry_points(group=_ENTRY_POINT_GROUP)
     if name not in installed.names:
-        known = ", ".join(sorted(installed.names)) or "none"
+        known = ", ".join(sorted({*installed.names, *_ON_REQUEST}))
         raise ConfigError(f"node.extensions: {name!r} is not installed (installed: {known})")
     return installed[name]
 

@@ -3,7 +3,7 @@
 import copy
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,6 +18,7 @@ from cli.exits import fail
 from cli.output.console import show, warn
 from cli.output.text import escaped
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
+from cluster.admin.api.rotation import ExportMasterKeys
 from cluster.base.errors import ConfigError, SealedError
 from cluster.state.directory import StateDirectory
 from cluster.state.durable_files import write_private
@@ -44,20 +45,43 @@ def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None
     """Write the secrets of the cluster to FILE, encrypted with a passphrase.
 
     With this file and the drives, the cluster can be restored on new machines. One backup, made on any node, serves all
-    nodes, including those that join later. It holds no objects. The node need not be running.
+    nodes, including those that join later. It holds no objects. The node need not be running, unless a key
+    server has the master key.
     """
+    prepare_backup(file, passphrase_file, state)()
+
+
+def prepare_backup(
+    file: Path, passphrase_file: Path | None, state: Path | None
+) -> Callable[[], None]:
+    """Checks the arguments of a backup, asks for its passphrase, and returns the function that writes it."""
     from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
-    from cluster.state.backup import collect_backup, encrypt_backup, note_backup  # noqa: PLC0415 - slow to load
+    from cluster.state import backup as backups  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
+
+    def collect() -> "Backup":
+        held = []
+        if directory.has_key_server:
+            silent = "a key server has the master key, so only a running node can be backed up"
+            held = call_node(directory.path, ExportMasterKeys(), if_silent=silent)
+        return backups.collect_backup(directory, system_ms(), held)
+
     with _exit_on_error():
         if file.exists():
             fail(f"{file} exists: name another file", exits.FAILED)
-        found = collect_backup(directory, system_ms())
-        write_private(file, encrypt_backup(found, _read_passphrase(passphrase_file, is_new=True)))
-    note_backup(found, directory)
-    print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")
-    print("Keep it, and the passphrase, apart from the nodes and their drives.")
+        collect()
+        passphrase = backups.check_passphrase(_read_passphrase(passphrase_file, is_new=True))
+
+    def write() -> None:
+        with _exit_on_error():
+            found = collect()
+            write_private(file, backups.encrypt_backup(found, passphrase))
+        backups.note_backup(found, directory)
+        print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")
+        print("Keep it, and the passphrase, apart from the nodes and their drives.")
+
+    return write
 
 
 @click.command("restore")
@@ -92,7 +116,7 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
 def new_authority(drive: str, state: Path | None) -> None:
     """Make a new certificate authority for a cluster that has lost all its state directories and has no backup.
 
-    It also replaces an authority that may have leaked: stop all nodes, and remove its file from each state directory.
+    To replace an authority that may have leaked, use `storectl cluster rotate authority` instead.
 
     DRIVE is any drive of the cluster; it is only read. Run the command once, and copy the file that it writes into the
     state directories of all other nodes. If any node still has its state directory, use `storectl cluster backup` and

@@ -7,7 +7,7 @@ block, and raise AdminError, S3Refusal or OSError if a request fails.
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -16,22 +16,27 @@ from cli.client import send_request
 from cli.declared import current, destinations, identities
 from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.buckets import plan_buckets
-from cli.declared.model import Declaration
-from cli.declared.steps import DeclarationPlan, PlanStep
+from cli.declared.ldap import plan_ldap, read_ldap
+from cli.declared.model import Declaration, DeclaredLdap
+from cli.declared.steps import DeclarationPlan, PlanStep, given
 from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.groups import ListGroups
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 
+_T = TypeVar("_T")
 # In an order in which everything exists before it is referred to.
 _PLANNERS: dict[str, Any] = {
     "encryption_keys": identities.plan_encryption_keys,
     "policies": identities.plan_policies,
+    "policy_details": identities.plan_policy_details,
     "accounts": identities.plan_accounts,
     "groups": identities.plan_groups,
     "users": identities.plan_users,
     "oidc_providers": identities.plan_providers,
+    "ldap": plan_ldap,
+    "roles": identities.plan_roles,
     "remotes": destinations.plan_remotes,
     "tiers": destinations.plan_tiers,
     "targets": destinations.plan_targets,
@@ -46,12 +51,13 @@ def plan_declaration(
     *,
     prunes: bool = False,
     environment: Mapping[str, str] = os.environ,
+    has_all_secrets: bool = False,
 ) -> list[PlanStep]:
     """Returns the steps that bring a store to the declared state, and changes nothing. Raises ConfigError.
 
     For the arguments, see DeclarationPlan. Sections that the declaration omits are neither read nor pruned.
     """
-    plan = DeclarationPlan(state, directory, prunes, environment)
+    plan = DeclarationPlan(state, directory, prunes, environment, has_all_secrets)
     for section, planner in _PLANNERS.items():
         if (declared := getattr(declaration, section)) is not UNSET:
             planner(plan, declared)
@@ -91,10 +97,13 @@ def export_declaration(state: Path | None) -> Declaration:
     return Declaration(
         encryption_keys=current.read_encryption_keys(state),
         policies=current.read_policies(state),
+        policy_details=current.read_policy_details(state) or UNSET,
         accounts=_without_defaults(accounts),
         groups=_without_defaults(current.read_groups(state)),
-        users=_without_defaults(current.read_users(state)),
+        users=_without_defaults(current.without_ldap(current.read_users(state))),
+        roles=_if_served(lambda state: _without_defaults(current.read_roles(state)), state),
         oidc_providers=current.read_providers(state),
+        ldap=_if_served(_export_ldap, state),
         remotes=_if_served(current.read_remotes, state),
         tiers=_if_served(current.read_tiers, state),
         targets=_if_served(current.read_targets, state),
@@ -102,10 +111,14 @@ def export_declaration(state: Path | None) -> Declaration:
     )
 
 
-def _if_served(
-    read: Callable[[Path | None], dict[str, Any]], state: Path | None
-) -> dict[str, Any] | UnsetType:
-    """Returns a section, or UNSET if the node has disabled the extension that serves it."""
+def _export_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
+    if (found := read_ldap(state)) is UNSET:
+        return UNSET
+    return msgspec.structs.replace(found, users=_without_defaults(given(found.users, {})))
+
+
+def _if_served(read: Callable[[Path | None], _T], state: Path | None) -> _T | UnsetType:
+    """Returns a section, or UNSET if the node is too old for it, or has disabled the extension that serves it."""
     try:
         return read(state)
     except AdminError as error:

@@ -171,8 +171,17 @@ def _granted(settings: providers.ProviderSettings) -> str:
 def print_encryption_keys(rows: list[iam.EncryptionKeyInfo]) -> None:
     """Prints the output of `encryption-key list`."""
     table(
-        ("encryption key", "state", "created", "rotations"),
-        [(row.encryption_key, _state(row), _date(row.created_ms), row.secrets - 1) for row in rows],
+        ("encryption key", "state", "created", "rotations", "deletion"),
+        [
+            (
+                row.encryption_key,
+                _state(row),
+                _date(row.created_ms),
+                row.secrets - 1,
+                _date(row.delete_ms) if row.delete_ms else "-",
+            )
+            for row in rows
+        ],
     )
 
 
@@ -185,7 +194,7 @@ def print_key_pair(pair: iam.NewKeyPair) -> None:
     """Prints a new secret. It is never wrapped, so that it can be copied."""
     print(f"access key  {pair.access_key}")
     print(f"secret key  {pair.secret_key}")
-    if isinstance(pair, iam.NewRootKeyPair):
+    if isinstance(pair, iam.NewRootKeyPair) and pair.is_in_file:
         print("Both are also in root-credentials.json in the state directory.")
     else:
         print("Store the secret now: it is not shown again.")

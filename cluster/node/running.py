@@ -14,6 +14,7 @@ import trio
 
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
+from cluster.access.key_server import KeyServerError
 from cluster.access.keyring import ClusterKeys
 from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
@@ -51,9 +52,11 @@ from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.peer_watermarks import PeerWatermarks
 from cluster.node.join.token_uses import add_uses
+from cluster.node.key_deletion import delete_due_keys
 from cluster.node.preparation import open_state_directory, prepare_drives, write_node_record
 from cluster.node.recent_writes import RecentWrites
 from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
+from cluster.node.rotation import SecretRotation, fetch_master_keys
 from cluster.node.space_warnings import log_unequal_drives
 from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.objects.write_counts import WriteCounts
@@ -110,6 +113,7 @@ class Node:
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
+        self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
         slots.is_given_up = lambda one: one in core.layout.given_up
@@ -160,15 +164,25 @@ class Node:
     async def replace_master_key(self) -> KeyPair | None:
         """See ClusterKeys.replace_key. Nodes that join from now on get the new key."""
         pair = await self.keyring.replace_key()
-        if pair is not None and self.member is not None and self.member.join_server is not None:
-            self.member.open(self.core.vault.key)
+        if pair is not None:
+            self._update_joining()
         return pair
+
+    def open_joining(self) -> None:
+        """Lets new nodes join, if this one has a peer port. They get the master key unless a key server has it."""
+        if self.member is not None:
+            key = self.core.vault.key
+            self.member.open(key, is_wrapped=self.keyring.master_key.is_wrapped(key))
+
+    def _update_joining(self) -> None:
+        if self.member is not None and self.member.join_server is not None:
+            self.open_joining()
 
     async def keep_key_shares(self) -> None:
         """Gives each new drive a share of the master key and a copy of the node's key. Runs until cancelled."""
         while True:
             drives = self.slots.by_id
-            await self.keyring.renew_shares()
+            await self.keyring.master_key.renew_shares()
             if self.member is not None:
                 roots = self.slots.find_open_directories()
                 await copy_node_key(self.member.identity, roots, self.core.runtime)
@@ -184,6 +198,8 @@ class Node:
                 what, error = "the operator: this node was removed", ConfigError(REMOVED)
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"
+            case KeyServerError():
+                what = "the key server"
             case SealedError():
                 what = "the master key"
             case UnavailableError():
@@ -333,6 +349,7 @@ async def open_node(
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
             state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,
+            ask_peers=partial(fetch_master_keys, core), key_server=options.key_server,
         )  # fmt: skip
         await keyring.recall()
         member = (
@@ -345,6 +362,8 @@ async def open_node(
         services: dict[str, Callable[[], Awaitable[object]]] = {
             "root credentials": keyring.follow,
             "key shares": node.keep_key_shares,
+            "rotation": partial(node.rotation.run, lambda: not node.describe_absence()),
+            "deletion of encryption keys": partial(delete_due_keys, core, node.is_assigned),
             "exclusion": node.stop_when_excluded,
             "suspicion of a copy": partial(suspicion.keep, lambda: node.waits is None),
             "drives that left": node_drives.follow_layout,
@@ -352,13 +371,14 @@ async def open_node(
             "unequal drives": partial(log_unequal_drives, core, runtime),
         }
         if member is not None:
-            if admission is not None:
+            if admission is not None and state.has_key:
                 # The first nodes of a cluster need each other to finish their starts.
                 member.open(await runtime.offload(state.read_key))
             services |= {
                 "joining": member.serve_joining,
-                "own entry": member.keep_entry,
-                "certificate": member.renew,
+                "key shares": partial(member.with_each_identity, node.keep_key_shares),
+                "own entry": partial(member.with_each_identity, member.keep_entry),
+                "certificate": partial(member.with_each_identity, member.renew),
                 "watermarks of peers": partial(peer_watermarks.keep, core),
                 "refusal as a copy": node.stop_while_refused,
             }
@@ -408,8 +428,7 @@ class _Start(msgspec.Struct, frozen=True):
             await add_uses(node.table, self.admission.uses)
         await node.suspicion.settle()
         await self.runtime.offload(self._record)
-        if node.member is not None and node.member.join_server is None:
-            node.member.open(await self.runtime.offload(self.state.read_key))
+        node.open_joining()
         if node.core.excluded.is_set():
             raise UnavailableError(EXCLUDED)
         if warning := warn_of_two_machines(node.layout):

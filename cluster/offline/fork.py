@@ -34,6 +34,7 @@ from cluster.state.directory import (
     FORK_FILE,
     LAST_BACKUP_FILE,
     PEER_WATERMARKS_FILE,
+    ROTATING_AUTHORITY_FILES,
     NodeRecord,
     StateDirectory,
 )
@@ -46,7 +47,7 @@ from cluster.transport.tls.identity import Authority
 # The watermarks of the parent may be newer than the copies of the drives, which would then count as rolled back.
 _FILES_OF_THE_PARENT = (
     CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE, ENDPOINT_FILE, LAST_BACKUP_FILE, MARKS_FILE,
-    PEER_WATERMARKS_FILE,
+    PEER_WATERMARKS_FILE, *ROTATING_AUTHORITY_FILES,
 )  # fmt: skip
 
 
@@ -124,7 +125,11 @@ class CopiedNode:
         """Returns whether nothing is left to do for this identity."""
         clusters = {form.cluster for form in self.formats.values()}
         is_whole = clusters == {identity.cluster} and self.find_own_identity() == identity
-        return is_whole and self.state.has_key and self.find_interrupted() is None
+        return (
+            is_whole
+            and (self.state.has_key or self.state.has_key_server)
+            and self.find_interrupted() is None
+        )
 
     def check(self, identity: ForkIdentity, backup: Backup | None) -> None:
         """Raises ConfigError unless all parts belong to the fork or to its parent, and the master key is at hand."""
@@ -142,18 +147,23 @@ class CopiedNode:
             )
         if backup is not None and backup.cluster not in {*identity.ancestors, identity.cluster}:
             raise ConfigError(f"the backup is of cluster {backup.cluster.hex()[:8]}, but {fork}")
-        if backup is None and not state.has_key:
+        if backup is None and not (state.has_key or state.has_key_server):
             raise ConfigError(
                 f"{state.path} does not hold the master key: name a copy of the node's state directory, or the file "
                 "of `storectl cluster backup` with --backup"
             )
-        if state.has_key and backup is not None and state.read_key() != backup.master_key:
+        if state.has_key and backup is not None and state.read_key() not in backup.master_keys:
             raise ConfigError(
                 f"{state.key_path} holds a different master key than the backup: leave out --backup, or name a new "
                 "state directory"
             )
         is_parents = self.record is not None and self.record.cluster == identity.parent
-        if backup is not None and is_parents and state.has_key and not self.find_interrupted():
+        if (
+            backup is not None
+            and is_parents
+            and (state.has_key or state.has_key_server)
+            and not self.find_interrupted()
+        ):
             raise ConfigError(
                 f"{state.path} may be the state directory of the original, which could not start afterwards. Name a "
                 "new directory. If this one is a copy, leave out --backup"
@@ -180,6 +190,8 @@ class CopiedNode:
         if identity_file is not None:
             write_fork_identity(identity_file, identity)
         if backup is not None and not state.has_key:
+            if backup.next_key is not None:
+                state.write_next_key(backup.next_key)
             state.write_key(backup.master_key)
         paths = {form.drive: path for path, form in self.formats.items()}
         self._fork_state(identity, paths)

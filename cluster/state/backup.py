@@ -1,44 +1,82 @@
 """The backup of a cluster: the secrets of its state directories, encrypted with a passphrase.
 
 Everything else (the layout, node ids, users, access keys, encryption keys) is stored on the drives. So a backup is the
-same for all nodes, and stays valid while the cluster changes. The format is in docs/formats/state-directory.md. All
+same for all nodes, and stays valid until the secrets are rotated. The format is in docs/formats/state-directory.md. All
 functions block.
 """
 
 import hmac
 import json
 import os
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import SystemRandom
 from typing import Literal
 
 import attrs
+import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId
-from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, LAST_BACKUP_FILE, StateDirectory
+from cluster.state.authority_files import (
+    forget_authorities,
+    read_next_authority,
+    write_next_authority,
+)
+from cluster.state.directory import (
+    AUTHORITY_FILE,
+    KEY_BYTES,
+    KEY_SERVER_FILE,
+    LAST_BACKUP_FILE,
+    NEXT_AUTHORITY_FILE,
+    NEXT_KEY_FILE,
+    StateDirectory,
+)
 from cluster.state.durable_files import create_directory, write_private
-from cluster.transport.tls.identity import Authority, make_authority
+from cluster.state.secrets import identify_key
+from cluster.transport.tls.identity import Authority, fingerprint, make_authority
 
 MIN_PASSPHRASE = 12  # characters
 _KIND = "storectl cluster backup, version 1"
+_KIND_OF_A_ROTATION = "storectl cluster backup, version 2"
 
 
 @attrs.frozen(kw_only=True)
 class Backup:
-    """The secrets that all nodes of a cluster share."""
+    """The secrets that all nodes of a cluster share. During a rotation, it holds both the old and the new ones."""
 
     cluster: ClusterId
     master_key: bytes = attrs.field(repr=False)
     authority: Authority
+    next_key: bytes | None = attrs.field(default=None, repr=False)
+    next_authority: Authority | None = None
+
+    @property
+    def master_keys(self) -> list[bytes]:
+        """The master key, and the next one if there is one."""
+        return [self.master_key, *filter(None, [self.next_key])]
 
 
-def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
+class _RotatingSecrets(msgspec.Struct, frozen=True, array_like=True):
+    """The plaintext of version 2."""
+
+    master_key: bytes
+    authority: tuple[bytes, bytes]
+    next_key: bytes | None
+    next_authority: tuple[bytes, bytes] | None = None
+
+
+_ROTATING_SECRETS = msgspec.msgpack.Decoder(_RotatingSecrets)
+
+
+def collect_backup(state: StateDirectory, now_ms: int, held: Sequence[bytes] = ()) -> Backup:
     """Reads the secrets from a state directory. The node may be running.
+
+    `held` is the master key and the next one, if they are from a node that has a key server.
 
     A node that has never had peers has no certificate authority, so one is created here and used when the cluster
     grows. Otherwise the backup would become stale when the second node joins.
@@ -54,13 +92,23 @@ def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
             f"no node has finished a start with the state directory {state.path}: specify another one with --state, or "
             "wait until the node is ready"
         )
-    master_key, stored = state.read_key(), state.read_authority()
+    # The next secrets are read first, so that they are not missed while a rotation activates them.
+    next_authority = read_next_authority(state.path)
+    keys = held or state.list_keys()
+    master_key, stored = held[0] if held else state.read_key(), state.read_authority()
     if stored is not None:
         authority = Authority(*stored)
     else:
         authority = make_authority(record.cluster, now_ms)
         _write_authority(state, authority)
-    return Backup(cluster=record.cluster, master_key=master_key, authority=authority)
+    next_key = next((key for key in keys[1:] if key != master_key), None)
+    return Backup(
+        cluster=record.cluster,
+        master_key=master_key,
+        authority=authority,
+        next_key=next_key,
+        next_authority=next_authority,
+    )
 
 
 def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
@@ -79,7 +127,7 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
             f"the backup is of cluster {backup.cluster.hex()[:8]}, and {state.path} belongs to cluster "
             f"{record.cluster.hex()[:8]}: specify a new state directory with --state"
         )
-    if state.has_key and state.read_key() != backup.master_key:
+    if state.has_key and state.read_key() not in backup.master_keys:
         raise ConfigError(
             f"{state.key_path} holds a different master key than the backup. If that key is wrong, move it away and "
             "run this command again"
@@ -89,27 +137,59 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
     if state.read_authority() is None:
         _write_authority(state, backup.authority)
         written.append(state.path / AUTHORITY_FILE)
+    is_before = state.read_authority() == (backup.authority.certificate, backup.authority.key)
+    if backup.next_authority is not None and is_before and read_next_authority(state.path) is None:
+        write_next_authority(state.path, backup.next_authority)
+        _hand_to_owner(state.path / NEXT_AUTHORITY_FILE)
+        written.append(state.path / NEXT_AUTHORITY_FILE)
     if not state.has_key:
         state.write_key(backup.master_key)
         _hand_to_owner(state.key_path)
         written.append(state.key_path)
+    if backup.next_key is not None and backup.next_key not in state.list_keys():
+        state.write_next_key(backup.next_key)
+        _hand_to_owner(state.path / NEXT_KEY_FILE)
+        written.append(state.path / NEXT_KEY_FILE)
     return written
 
 
 def note_backup(backup: Backup, state: StateDirectory) -> None:
-    """Records for `storectl doctor` that this backup exists. A directory that cannot be written is left alone."""
+    """Records this backup for `storectl doctor` and rotations. A directory that cannot be written is left alone."""
+    lines = [_fingerprint(key) for key in backup.master_keys]
+    if backup.next_key is not None:
+        lines.append(identify_key(backup.next_key).hex().encode())
+    if backup.next_authority is not None:
+        lines.append(fingerprint(backup.next_authority.certificate).hex().encode())
     with suppress(OSError):
-        write_private(state.path / LAST_BACKUP_FILE, _fingerprint(backup.master_key))
+        write_private(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
         _hand_to_owner(state.path / LAST_BACKUP_FILE)
 
 
 def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "none"]:
     """Returns whether the last backup that this directory knows of holds its master key."""
     try:
-        noted, key = (state.path / LAST_BACKUP_FILE).read_bytes(), state.read_key()
+        noted = (state.path / LAST_BACKUP_FILE).read_bytes()
+        marker = state.path / KEY_SERVER_FILE
+        wanted = marker.read_bytes() if state.has_key_server else _fingerprint(state.read_key())
     except (OSError, SealedError):
         return "none"
-    return "current" if noted == _fingerprint(key) else "outdated"
+    return "current" if wanted in noted.split() else "outdated"
+
+
+def note_key_server(state: StateDirectory, master_key: bytes) -> None:
+    """Records that a key server has the master key or the next one, and by what a backup of the former is known."""
+    path = state.path / KEY_SERVER_FILE
+    if not path.exists() or path.read_bytes() != _fingerprint(master_key):
+        write_private(path, _fingerprint(master_key))
+
+
+def is_backed_up(state: StateDirectory, *ids: bytes) -> bool:
+    """Returns whether the last backup that this directory knows of holds the new secrets with these ids."""
+    try:
+        noted = (state.path / LAST_BACKUP_FILE).read_bytes().split()
+    except OSError:
+        return False
+    return all(one.hex().encode() in noted for one in ids if one)
 
 
 def _fingerprint(master_key: bytes) -> bytes:
@@ -131,6 +211,7 @@ def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> 
     if path.exists():
         raise ConfigError(f"{path} already exists: copy it to the nodes that lack it")
     create_directory(state.path, 0o700)
+    forget_authorities(state.path)
     _write_authority(state, make_authority(cluster, now_ms))
     return path
 
@@ -148,41 +229,73 @@ def _hand_to_owner(path: Path) -> None:
         os.chown(path, directory.st_uid, directory.st_gid, follow_symlinks=False)
 
 
+def check_passphrase(passphrase: str) -> str:
+    """Returns the passphrase of a new backup unchanged. Raises ConfigError if it is too short."""
+    if len(passphrase) < MIN_PASSPHRASE:
+        raise ConfigError(f"the passphrase must have at least {MIN_PASSPHRASE} characters")
+    return passphrase
+
+
 def encrypt_backup(backup: Backup, passphrase: str) -> bytes:
     """Returns the content of a backup file, encrypted with AES-256-GCM.
 
     The key derivation (scrypt) deliberately takes about half a second. Raises ConfigError if the passphrase is too
     short.
     """
-    if len(passphrase) < MIN_PASSPHRASE:
-        raise ConfigError(f"the passphrase must have at least {MIN_PASSPHRASE} characters")
+    check_passphrase(passphrase)
     salt, nonce = SystemRandom().randbytes(16), SystemRandom().randbytes(12)
-    plaintext = backup.master_key + backup.authority.certificate + b"\0" + backup.authority.key
-    sealed = _cipher(passphrase, salt).encrypt(nonce, plaintext, _KIND.encode() + backup.cluster)
+    kind, plaintext = _pack(backup)
+    sealed = _cipher(passphrase, salt).encrypt(nonce, plaintext, kind.encode() + backup.cluster)
     fields = {"cluster": backup.cluster, "salt": salt, "nonce": nonce, "sealed": sealed}
     shown = {name: value.hex() for name, value in fields.items()}
-    return json.dumps({"what": _KIND, **shown}, indent=2).encode() + b"\n"
+    return json.dumps({"what": kind, **shown}, indent=2).encode() + b"\n"
 
 
 def decrypt_backup(data: bytes, passphrase: str) -> Backup:
     """Decrypts a backup file. Raises ConfigError if the passphrase is wrong, or the file is corrupt or unknown."""
     try:
         fields = json.loads(data)
-        if fields["what"] != _KIND:
-            raise ConfigError(f"this version cannot read backups of the format {fields['what']!r}")
+        if (kind := fields["what"]) not in {_KIND, _KIND_OF_A_ROTATION}:
+            raise ConfigError(f"this version cannot read backups of the format {kind!r}")
         cluster, salt, nonce, sealed = (
             bytes.fromhex(fields[name]) for name in ("cluster", "salt", "nonce", "sealed")
         )
-        plaintext = _cipher(passphrase, salt).decrypt(nonce, sealed, _KIND.encode() + cluster)
+        plaintext = _cipher(passphrase, salt).decrypt(nonce, sealed, kind.encode() + cluster)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise ConfigError(f"the file is not a backup of a cluster: {error}") from error
     except InvalidTag:
         raise ConfigError("the passphrase is wrong, or the backup is damaged") from None
-    certificate, _, key = plaintext[KEY_BYTES:].partition(b"\0")
+    return _unpack(kind, ClusterId(cluster), plaintext)
+
+
+def _pack(backup: Backup) -> tuple[str, bytes]:
+    """Returns the oldest format that can hold the backup, and its plaintext."""
+    authority, following = backup.authority, backup.next_authority
+    if backup.next_key is None and following is None:
+        return _KIND, backup.master_key + authority.certificate + b"\0" + authority.key
+    secrets = _RotatingSecrets(
+        backup.master_key,
+        (authority.certificate, authority.key),
+        backup.next_key,
+        None if following is None else (following.certificate, following.key),
+    )
+    return _KIND_OF_A_ROTATION, msgspec.msgpack.encode(secrets)
+
+
+def _unpack(kind: str, cluster: ClusterId, plaintext: bytes) -> Backup:
+    if kind == _KIND:
+        certificate, _, key = plaintext[KEY_BYTES:].partition(b"\0")
+        authority = Authority(certificate, key)
+        return Backup(cluster=cluster, master_key=plaintext[:KEY_BYTES], authority=authority)
+    secrets = _ROTATING_SECRETS.decode(plaintext)
     return Backup(
-        cluster=ClusterId(cluster),
-        master_key=plaintext[:KEY_BYTES],
-        authority=Authority(certificate, key),
+        cluster=cluster,
+        master_key=secrets.master_key,
+        authority=Authority(*secrets.authority),
+        next_key=secrets.next_key,
+        next_authority=None
+        if secrets.next_authority is None
+        else Authority(*secrets.next_authority),
     )
 
 

@@ -9,20 +9,23 @@ import hmac
 import json
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.state.durable_files import write_private
+from cluster.state.durable_files import sync_directory, write_private
 from cluster.state.locations import DriveLocation, parse_location
-from cluster.state.secrets import KeyPair, read_private
+from cluster.state.secrets import KeyPair, identify_key, read_private
 
 DEFAULT_STATE = "storectl-state"  # the name of a state directory that the operator has not named
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
+NEXT_KEY_FILE = "cluster.key.next"  # the master key of a rotation that has not activated it yet
+KEY_SERVER_FILE = "key-server"  # exists while a key server wraps the master key, or the next one
 CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
 CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
@@ -35,13 +38,26 @@ ENDPOINT_FILE = "endpoint.json"  # the address for clients; exists while the nod
 AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with its key
 CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
+# The files that exist only during a rotation of the authority; see cluster.state.authority_files.
+NEXT_AUTHORITY_FILE = "authority.pem.next"
+PREVIOUS_AUTHORITY_FILE = "authority.pem.previous"
+NEXT_CERTIFICATE_KEY_FILE = "node-key.pem.next"
+ROTATING_AUTHORITY_FILES = (NEXT_CERTIFICATE_KEY_FILE, NEXT_AUTHORITY_FILE, PREVIOUS_AUTHORITY_FILE)
 ADMISSION_FILE = "admission"
 LAST_TOKEN_FILE = "last-token"  # noqa: S105 - holds the SHA-256 of the last join token
-SECRET_FILES = (KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_KEY_FILE)
+SECRET_FILES = (
+    KEY_FILE,
+    NEXT_KEY_FILE,
+    NEXT_AUTHORITY_FILE,
+    CREDENTIALS_FILE,
+    AUTHORITY_FILE,
+    CERTIFICATE_KEY_FILE,
+)
 _LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 _FILES_OF_A_STORE = (
     NODE_FILE, KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,
+    NEXT_KEY_FILE, KEY_SERVER_FILE, *ROTATING_AUTHORITY_FILES,
 )  # fmt: skip
 
 
@@ -153,29 +169,64 @@ class StateDirectory(msgspec.Struct, frozen=True):
         return self.key_path.exists()
 
     @property
+    def has_key_server(self) -> bool:
+        """Whether a key server wraps the master key or the next one, so that only a running node has it."""
+        return (self.path / KEY_SERVER_FILE).exists()
+
+    @property
     def is_joining(self) -> bool:
         """Whether the node has begun to join a cluster, and has not finished a start in it yet."""
         return (self.path / CERTIFICATE_KEY_FILE).exists() and not (self.path / NODE_FILE).exists()
 
     def read_key(self) -> bytes:
         """Reads the master key. Raises SealedError if it is missing, unreadable or malformed."""
-        path = self.key_path
-        try:
-            key = bytes.fromhex(path.read_text().strip())
-        except FileNotFoundError:
-            raise SealedError(f"{path} is missing") from None
-        except (OSError, ValueError) as error:
-            raise SealedError(f"{path} cannot be read: {error}") from error
-        if len(key) != KEY_BYTES:
-            raise SealedError(f"{path} does not hold a valid master key")
-        return key
+        return _read_key(self.key_path)
+
+    def list_keys(self) -> list[bytes]:
+        """Returns those of the master key and the next one that can be read, in this order."""
+        # The next key is read first, so that it is not missed while a rotation makes it the master key.
+        following, current = _find_key(self.path / NEXT_KEY_FILE), _find_key(self.key_path)
+        return [key for key in dict.fromkeys((current, following)) if key is not None]
 
     def write_key(self, key: bytes) -> None:
         """Writes the master key. An existing key file is renamed and kept, because some data may still need it."""
-        path = self.key_path
+        self._put_key(self.key_path, key)
+
+    def write_next_key(self, key: bytes) -> None:
+        """Writes the next master key. An existing file is kept as by `write_key`."""
+        self._put_key(self.path / NEXT_KEY_FILE, key)
+
+    def keep_keys(
+        self, current: bytes | None, following: bytes | None, retired: Collection[bytes]
+    ) -> None:
+        """Stores those keys that are not None, and removes the keys whose ids are `retired`. Any other key is kept."""
+        if current is not None and (held := _find_key(self.key_path)) != current:
+            if held is not None and identify_key(held) in retired:
+                write_private(self.key_path, _encode_key(current))
+            else:
+                self.write_key(current)
+        if following is not None and _find_key(self.path / NEXT_KEY_FILE) != following:
+            self.write_next_key(following)
+        if current is not None and _find_key(self.path / NEXT_KEY_FILE) == current:
+            self.remove(NEXT_KEY_FILE)
+        self.erase_keys(retired)
+
+    def erase_keys(self, ids: Collection[bytes]) -> None:
+        """Removes all files that hold a master key with one of these ids."""
+        for path in self.path.glob(f"{KEY_FILE}*") if ids else ():
+            if (key := _find_key(path)) is not None and identify_key(key) in ids:
+                self.remove(path.name)
+
+    def remove(self, name: str) -> None:
+        """Removes a file durably, if it exists."""
+        if (self.path / name).exists():
+            (self.path / name).unlink()
+            sync_directory(self.path)
+
+    def _put_key(self, path: Path, key: bytes) -> None:
         if path.exists():
-            path.rename(_unused(path.with_name(f"{KEY_FILE}.old")))
-        write_private(path, key.hex().encode() + b"\n")
+            path.rename(_unused(self.path / f"{KEY_FILE}.old"))
+        write_private(path, _encode_key(key))
 
     def read_keys(self) -> tuple[bytes, KeyPair] | None:
         """Returns the master key and the root key pair, or None if either is missing or unreadable."""
@@ -191,14 +242,14 @@ class StateDirectory(msgspec.Struct, frozen=True):
         data = json.dumps(fields, indent=2).encode() + b"\n"
         write_private(self.path / CREDENTIALS_FILE, data)
 
-    def read_authority(self) -> tuple[bytes, bytes] | None:
+    def read_authority(self, name: str = AUTHORITY_FILE) -> tuple[bytes, bytes] | None:
         """Returns the certificate and key of the certificate authority, or None if it has no file.
 
         Raises ConfigError if the file is unreadable.
         """
-        if not (self.path / AUTHORITY_FILE).exists():
+        if not (self.path / name).exists():
             return None
-        certificate, _, key = read_private(self.path / AUTHORITY_FILE).partition(_CERTIFICATE_END)
+        certificate, _, key = read_private(self.path / name).partition(_CERTIFICATE_END)
         return certificate + _CERTIFICATE_END, key
 
     def members_secret(self) -> bytes | None:
@@ -220,6 +271,28 @@ class StateDirectory(msgspec.Struct, frozen=True):
 def derive_members_secret(authority_key: bytes) -> bytes:
     """Derives the key that all members share from the private key (PEM) of the cluster's certificate authority."""
     return hmac.digest(authority_key, b"master key", "sha256")
+
+
+def _read_key(path: Path) -> bytes:
+    try:
+        key = bytes.fromhex(path.read_text().strip())
+    except FileNotFoundError:
+        raise SealedError(f"{path} is missing") from None
+    except (OSError, ValueError) as error:
+        raise SealedError(f"{path} cannot be read: {error}") from error
+    if len(key) != KEY_BYTES:
+        raise SealedError(f"{path} does not hold a valid master key")
+    return key
+
+
+def _find_key(path: Path) -> bytes | None:
+    with suppress(SealedError):
+        return _read_key(path)
+    return None
+
+
+def _encode_key(key: bytes) -> bytes:
+    return key.hex().encode() + b"\n"
 
 
 def _unused(path: Path) -> Path:

@@ -11,8 +11,9 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from cluster.base.ids import role_principal
 from s3.policies.decision import UnknownFactError
-from s3.policies.language import CLAIM, EXISTING_TAG, REQUEST_TAG
+from s3.policies.language import CLAIM, EXISTING_TAG, LDAP_KEYS, REQUEST_TAG
 from s3.policies.principals import ACCOUNT_ID
 from s3.protocol.dates import parse_date
 from s3.protocol.messages import RequestHead
@@ -93,6 +94,8 @@ class PermissionFacts(msgspec.Struct, frozen=True):
             value = version_text(need.version_id) if has_key else None
         elif key.startswith(CLAIM):
             return _claim(self.request.identity, key.removeprefix(CLAIM))
+        elif key in LDAP_KEYS:
+            return dict(self.request.identity.ldap).get(key) or None
         elif key.startswith(EXISTING_TAG):
             return (
                 _tag(self.existing_tags, key.removeprefix(EXISTING_TAG)) if need.existing else None
@@ -154,6 +157,12 @@ def _principal_type(facts: RequestFacts) -> str:
     return "User" if facts.identity.user else "Account"
 
 
+def _username(facts: RequestFacts) -> str | None:
+    """Returns the name of the caller. That of a role's session is left out, because the caller chooses it."""
+    identity = facts.identity
+    return role_principal(identity.role) if identity.role else identity.user or None
+
+
 def _auth_type(facts: RequestFacts) -> str:
     if facts.verified.is_form:
         return "POST"
@@ -193,7 +202,7 @@ _OF_SIGNED_REQUEST: Mapping[str, _Fact] = {
     "aws:principalarn": lambda facts: facts.identity.arn,
     "aws:userid": lambda facts: facts.identity.user_id or facts.identity.owner_id,
     ACCOUNT_ID: lambda facts: facts.identity.owner_id,
-    "aws:username": lambda facts: facts.identity.user or None,
+    "aws:username": _username,
     "s3:authtype": _auth_type,
     "s3:signatureage": _signature_age,
     "s3:signatureversion": lambda facts: "AWS4-HMAC-SHA256" if facts.verified.scope else "AWS",

@@ -6,11 +6,14 @@ import { caller, may } from "../../lib/session.js";
 import { card, pageHeader, tabs } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { accountsTab } from "./accounts.js";
+import { encryptionTab } from "./encryption.js";
 import { groupsTab } from "./groups.js";
 import { keysTab } from "./keys.js";
+import { ldapTab } from "./ldap.js";
 import { ownTab } from "./own.js";
 import { policiesTab } from "./policies.js";
 import { providersTab } from "./providers.js";
+import { rolesTab } from "./roles.js";
 import { tokensTab } from "./tokens.js";
 import { usersTab } from "./users.js";
 
@@ -18,11 +21,14 @@ import { usersTab } from "./users.js";
 const TABS = [
   { name: "users", label: "Users", action: "admin:ListUsers", load: usersTab },
   { name: "groups", label: "Groups", action: "admin:ListGroups", load: groupsTab },
+  { name: "roles", label: "Roles", action: "admin:ListRoles", load: rolesTab },
   { name: "keys", label: "Access keys", action: "admin:ListAccessKeys", load: keysTab },
   { name: "policies", label: "Policies", action: "admin:ListPolicies", load: policiesTab },
   { name: "accounts", label: "Accounts", action: "admin:ListAccounts", load: accountsTab },
   { name: "tokens", label: "Admin tokens", action: "admin:ListTokens", load: tokensTab },
   { name: "providers", label: "OpenID Connect", action: "admin:ListProviders", load: providersTab },
+  { name: "ldap", label: "LDAP", action: "admin:GetLdap", load: ldapTab },
+  { name: "encryption", label: "Encryption", action: "admin:GetSecretsStatus", load: encryptionTab },
   { name: "own", label: "Your credentials", action: "admin:ListOwnAccessKeys", load: ownTab },
 ];
 

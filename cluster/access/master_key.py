@@ -1,0 +1,345 @@
+"""Finds the cluster's master key, and keeps this node's copies of it in step with a rotation (ADR 68).
+
+The copies are the state directory, the shares on the node's drives, and the escrow register. A key is erased from the
+state directory only if the rotation register names it as retired. Any other one may still be needed by somebody.
+
+A key that a key server has wrapped has none of these copies, and is not handed to peers (ADR 73).
+"""
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
+from functools import partial
+
+import attrs
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.access.key_server import KeyServer, KeyServerError
+from cluster.access.rotation import Rotation, RotationRecord, rotation_document
+from cluster.base.errors import ConfigError, SealedError
+from cluster.base.meters import GaugeMeter
+from cluster.base.runtime import Runtime
+from cluster.metadata.table import Table
+from cluster.register.mutations import DeleteVersion, HeadIs
+from cluster.state.backup import note_key_server
+from cluster.state.directory import KEY_BYTES, KEY_SERVER_FILE, StateDirectory
+from cluster.state.key_shares import KeyShares
+from cluster.state.secrets import MasterKeys, Vault, identify_key, seal_key, unseal_key
+
+# The system register that holds the master key for nodes that lack it, encrypted with the members' shared secret. The
+# first rotation removes it for good, because a former member knows that secret.
+ESCROW_DOCUMENT = b"master-key"
+
+_NO_SERVER = (
+    "this node has no key server: add [ext.key_server] to its configuration, and restart it"
+)
+_SERVER_UP = GaugeMeter(
+    "key_server_up",
+    "1 if the key server unwrapped the master key at the last attempt.",
+    is_summed=False,
+)
+
+AskPeers = Callable[[], Awaitable[Sequence[bytes]]]  # returns the master keys of other members
+
+
+class KeyServerFails(msgspec.Struct, frozen=True):
+    """The event that the key server does not unwrap the master key, so that this node could not start now."""
+
+    reason: str
+
+
+class KeyServerWorks(msgspec.Struct, frozen=True):
+    """The event that the key server unwraps the master key again."""
+
+
+class MasterKeyMade(msgspec.Struct, frozen=True):
+    """The event that a new master key was written to the state directory."""
+
+    path: str
+    advice: str
+
+
+class MasterKeyRecovered(msgspec.Struct, frozen=True):
+    """The event that a missing or wrong master key in the state directory was restored from the drives or a peer."""
+
+    path: str
+
+
+def master_key_made(directory: StateDirectory) -> MasterKeyMade:
+    """Returns the event for a new master key, with advice for the operator."""
+    advice = (
+        "back this up: storectl cluster backup FILE. If the master key is lost, so are the secrets of all access "
+        "keys and all objects encrypted with SSE-S3 or SSE-KMS"
+    )
+    return MasterKeyMade(path=str(directory.key_path), advice=advice)
+
+
+async def ask_no_peers() -> Sequence[bytes]:
+    """Returns no keys. It is the AskPeers of a node without peers."""
+    await trio.lowlevel.checkpoint()
+    return ()
+
+
+@attrs.define(eq=False)
+class MasterKeyKeeper:
+    """The master key of one node. The coroutines raise UnavailableError without a quorum, and OSError."""
+
+    _directory: StateDirectory
+    _table: Table
+    _vault: Vault
+    _runtime: Runtime
+    _shares: KeyShares | None
+    _members_secret: Callable[[], bytes | None]  # it may block
+    _ask_peers: AskPeers
+    _server: KeyServer | None
+    # The ids of all keys that this process has known to be wrapped.
+    _wrapped: set[bytes] = attrs.field(factory=set, init=False)
+    server_problem: str = attrs.field(default="", init=False)  # of the last request to the server
+    _sharing: trio.Lock = attrs.field(factory=trio.Lock, init=False)
+
+    def is_wrapped(self, key: bytes) -> bool:
+        """Returns whether only the key server may give this key to a node."""
+        return identify_key(key) in self._wrapped
+
+    async def list_for_peers(self) -> list[bytes]:
+        """Returns the keys that a peer may have."""
+        held = (self._vault.key, self._vault.keys.pending) if self._vault.is_open else ()
+        # The node that has started a rotation has stored the new key before it holds it.
+        stored = await self._runtime.offload(self._directory.list_keys)
+        return [key for key in dict.fromkeys((*held, *stored)) if key and not self.is_wrapped(key)]
+
+    # -- starting
+
+    async def make(self) -> bytes:
+        """Returns the key for a new cluster, which is that of an interrupted start if there was one."""
+        if self._directory.has_key:
+            return await self._runtime.offload(self._directory.read_key)
+        key = self._runtime.rng.randbytes(KEY_BYTES)
+        await self.keep_new(key)
+        return key
+
+    async def keep_new(self, key: bytes) -> None:
+        """Writes a key to the state directory that no backup holds yet."""
+        await self._runtime.offload(partial(self._directory.write_key, key))
+        self._runtime.emit(master_key_made(self._directory))
+
+    async def load(self, record: RotationRecord, root: bytes) -> MasterKeys:
+        """Finds the keys that decrypt the stored root key pair, and stores them. Raises SealedError."""
+        async with aclosing(self._search(record)) as candidates:
+            async for key, is_own in candidates:
+                with suppress(SealedError):
+                    keys = await self._complete(record, key)
+                    keys.unseal(root)
+                    await self._store(record, keys)
+                    if not is_own:
+                        self._runtime.emit(MasterKeyRecovered(str(self._directory.key_path)))
+                    return keys
+        if record.wrapped_keys and self.server_problem:
+            raise KeyServerError(
+                f"a key server has the master key, but {self.server_problem}. If it is lost for good, restore the "
+                f"backup: storectl cluster restore FILE --state {self._directory.path}"
+            )
+        state, problem = (
+            self._directory.path,
+            "this secret was encrypted with a different master key",
+        )
+        try:
+            await self._runtime.offload(self._directory.read_key)
+        except SealedError as error:
+            problem = str(error)
+        raise SealedError(
+            f"{problem}. Without the cluster's master key, access keys cannot be verified and encrypted objects "
+            "cannot be read. Is there another state directory? Specify it with --state. Is there a backup? "
+            f"storectl cluster restore FILE --state {state}. Otherwise, give up the secrets of all access keys "
+            f"and all objects encrypted with SSE-S3 or SSE-KMS: storectl cluster replace-key --state {state}"
+        )
+
+    async def renew_shares(self) -> None:
+        """Writes new shares of the master key if an open drive lacks one. Does nothing before the key is known."""
+        async with self._sharing:
+            if self._shares is None or not self._vault.is_open:
+                return
+            if self.is_wrapped(self._vault.key):
+                await self._shares.remove()
+            else:
+                await self._shares.keep(self._vault.key)
+
+    async def announce_replacement(self, record: RotationRecord, key: bytes) -> None:
+        """Prepares the cluster for a key that replaces a lost one. A rotation of the lost key ends.
+
+        Raises ConfigError if the key server may only be down.
+        """
+        if record.wrapped_keys and self.server_problem and self._server is not None:
+            raise ConfigError(
+                f"a key server has the master key, but {self.server_problem}. Only if its key is lost for good, and "
+                "there is no backup, start the node without [ext.key_server], and run this command again"
+            )
+        if record.rotation is not None:
+            await rotation_document(self._table).update(lambda now: replace(now, rotation=None))
+        if not record.key_rotated_ms:
+            await self._escrow(key)
+
+    # -- rotating
+
+    async def begin(self, rotation: Rotation, *, on_server: bool) -> tuple[Rotation, bytes, bytes]:
+        """Makes a new key, and stores it beside the current one unless the key server is to wrap it.
+
+        Returns the rotation to it, the key, and the wrapped key or b"". Raises ConfigError or KeyServerError.
+        """
+        old, new, wrapped = self._vault.key, self._runtime.rng.randbytes(KEY_BYTES), b""
+        if on_server:
+            wrapped = await self._wrap(new)
+        else:
+            await self._runtime.offload(partial(self._directory.write_next_key, new))
+        sealed = seal_key(old, new, self._runtime.rng)
+        named = replace(
+            rotation, new_key=identify_key(new), old_key=identify_key(old), sealed_old_key=sealed
+        )
+        return named, new, wrapped
+
+    async def follow(self, record: RotationRecord) -> None:
+        """Does what the step of the rotation asks of a running node. Raises SealedError if it lacks the new key."""
+        key = self._vault.key
+        if record.active_key:
+            key = await self._find(record, record.active_key) or key
+        keys = await self._complete(record, key)
+        await self._store(record, keys)
+        self._vault.hold(keys)
+        await self.renew_shares()
+        wanted = b"" if record.rotation is None else record.rotation.new_key
+        if wanted and wanted not in map(identify_key, keys.all):
+            raise self._describe_lack(record, wanted)
+
+    def _describe_lack(self, record: RotationRecord, wanted: bytes) -> SealedError:
+        if wanted in dict(record.wrapped_keys):
+            return KeyServerError(self.server_problem)
+        return SealedError("no node that answers has the new master key")
+
+    async def _complete(self, record: RotationRecord, key: bytes) -> MasterKeys:
+        """Returns the keys to hold if `key` is the current one. Raises SealedError if it cannot be."""
+        rotation = record.rotation
+        if rotation is None or not rotation.new_key:
+            return MasterKeys(key)
+        if rotation.step == "prepare":
+            pending = await self._find(record, rotation.new_key)
+            return MasterKeys(key, pending=None if pending == key else pending)
+        if identify_key(key) != rotation.new_key:
+            raise self._describe_lack(record, rotation.new_key)
+        sealed = rotation.sealed_old_key
+        return MasterKeys(key, previous=unseal_key(sealed, key) if sealed else None)
+
+    async def _store(self, record: RotationRecord, keys: MasterKeys) -> None:
+        self._wrapped.update(dict(record.wrapped_keys))
+        directory = self._directory
+        current, pending = (
+            None if key is None or self.is_wrapped(key) else key
+            for key in (keys.current, keys.pending)
+        )
+        has_server = (current, pending) != (keys.current, keys.pending)
+
+        def store() -> None:
+            if has_server:
+                note_key_server(directory, keys.current)
+            directory.keep_keys(current, pending, record.retired_keys)
+            if not has_server:
+                directory.remove(KEY_SERVER_FILE)
+
+        await self._runtime.offload(store)
+        if not has_server and record.rotation is None:
+            self.server_problem = ""
+            _SERVER_UP.series.clear()
+
+    # -- searching
+
+    async def _find(self, record: RotationRecord, wanted: bytes) -> bytes | None:
+        for key in self._vault.keys.all if self._vault.is_open else ():
+            if identify_key(key) == wanted:
+                return key
+        async with aclosing(self._search(record)) as candidates:
+            async for key, _ in candidates:
+                if identify_key(key) == wanted:
+                    return key
+        return None
+
+    async def _search(self, record: RotationRecord) -> AsyncGenerator[tuple[bytes, bool], None]:
+        """Yields all keys within reach, the nearest first, and whether each is from its usual place."""
+        for key in await self._runtime.offload(self._directory.list_keys):
+            yield key, True
+        for key in await self._shares.candidates() if self._shares is not None else ():
+            yield key, False
+        for key_id, wrapped in reversed(record.wrapped_keys):
+            with suppress(KeyServerError):
+                unwrapped = await self._unwrap(key_id, wrapped)
+                yield unwrapped, True
+        if (escrowed := (await self._read_escrow())[0]) is not None:
+            yield escrowed, False
+        if record != RotationRecord():  # which shows that the peers know the request
+            for key in await self._ask_peers():
+                yield key, False
+
+    # -- the key server
+
+    async def check_server(self, record: RotationRecord) -> None:
+        """Finds out whether the node could start now, and then erases a restored copy of a wrapped key."""
+        key_id = identify_key(self._vault.key)
+        if (wrapped := dict(record.wrapped_keys).get(key_id)) is not None:
+            with suppress(KeyServerError):
+                await self._unwrap(key_id, wrapped)
+                await self._runtime.offload(partial(self._directory.erase_keys, [key_id]))
+
+    async def _wrap(self, key: bytes) -> bytes:
+        if self._server is None:
+            raise ConfigError(_NO_SERVER)
+        wrapped = await self._server.wrap(key)
+        await self._unwrap(identify_key(key), wrapped)
+        return wrapped
+
+    async def _unwrap(self, key_id: bytes, wrapped: bytes) -> bytes:
+        key, problem = b"", _NO_SERVER
+        if self._server is not None:
+            try:
+                key = await self._server.unwrap(wrapped)
+                problem = (
+                    "" if identify_key(key) == key_id else "the key server returns another key"
+                )
+            except KeyServerError as error:
+                problem = str(error)
+        if problem != self.server_problem:
+            self._runtime.emit(KeyServerFails(problem) if problem else KeyServerWorks())
+        self.server_problem = problem
+        _SERVER_UP.set(int(not problem))
+        if problem:
+            raise KeyServerError(problem)
+        return key
+
+    # -- the escrow register
+
+    async def escrow_unless_present(self, record: RotationRecord) -> None:
+        """Escrows the key unless a readable one exists, which another node may just have written as a replacement."""
+        if not record.key_rotated_ms:
+            left, unchanged = await self._read_escrow()
+            if left is None:
+                await self._escrow(self._vault.key, unchanged)
+
+    async def remove_escrow(self) -> None:
+        """Removes the escrowed key, if there is one."""
+        if await self._table.read_document(ESCROW_DOCUMENT) is not None:
+            await self._table.commit(self._table.system_ref(ESCROW_DOCUMENT), DeleteVersion())
+
+    async def _read_escrow(self) -> tuple[bytes | None, HeadIs]:
+        """Returns the escrowed master key if this node can decrypt it, and a precondition that it is unchanged."""
+        secret = await self._runtime.offload(self._members_secret)
+        left = await self._table.read_document(ESCROW_DOCUMENT) if secret is not None else None
+        unchanged = HeadIs(version_ballot=None if left is None else left[1].version_ballot)
+        if secret is not None and left is not None:
+            with suppress(SealedError):  # it was encrypted with an earlier shared secret
+                return unseal_key(left[0], secret), unchanged
+        return None, unchanged
+
+    async def _escrow(self, key: bytes, *expect: HeadIs) -> None:
+        """Stores the master key in the escrow register, for the other nodes."""
+        secret = await self._runtime.offload(self._members_secret)
+        if secret is not None:
+            sealed = seal_key(key, secret, self._runtime.rng)
+            await self._table.write_document(ESCROW_DOCUMENT, sealed, expect=expect)
