@@ -121,6 +121,7 @@ class Runbook:
 
         words = {
             "/var/lib/storectl": str(node.state),
+            "/mnt/copy-state": str(node.state),
             "/mnt/": f"{node.root}/",
             "/media/usb/": f"{self.shared}/",
             "0.0.0.0:9000": "127.0.0.1:0",
