@@ -9,7 +9,7 @@ from cluster.admin.api.status import QueueReport, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.known_drives import list_named_drives
-from cluster.admin.moves import OBSTACLES
+from cluster.admin.moves import list_move_warnings
 from cluster.drives.drive import FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import EXCLUDED, REMOVED
@@ -44,10 +44,7 @@ def list_warnings(
         for one in sets
         if one.is_full
     ]
-    if moves.refusal:
-        warnings.append(moves.refusal)
-    if moves.obstacle and layout.has_moves:
-        warnings.append(f"data cannot move, because {OBSTACLES[moves.obstacle]}")
+    warnings += list_move_warnings(layout, moves)
     if node.waits is None and (suspicion := core.outbound.describe_suspicion()):
         warnings.insert(0, suspicion)
     if layout.turned_off:

@@ -7,11 +7,12 @@ import trio
 from cluster.admin.api.status import MoveInfo
 from cluster.base.errors import ClusterError
 from cluster.healing.rebalance.progress import MoveProgress, progress_document
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
 
 _READ_SECONDS = 3.0
-OBSTACLES = {
+_OBSTACLES = {
     "": "",
     "drives": "a drive that it needs is out of service or full",
     "space": "the drives that are to receive it lack free space: delete objects, or add a drive",
@@ -38,5 +39,13 @@ def describe_moves(core: Core, progress: MoveProgress) -> MoveInfo | None:
         moved_bytes=progress.moved_bytes,
         left_bytes=progress.left_bytes,
         seconds_left=progress.left_bytes / rate if rate and not is_paused else None,
-        waits_because="background work is paused" if is_paused else OBSTACLES[progress.obstacle],
+        waits_because="background work is paused" if is_paused else _OBSTACLES[progress.obstacle],
     )
+
+
+def list_move_warnings(layout: Layout, progress: MoveProgress) -> list[str]:
+    """Says why drives are not rebuilt, and why planned moves do not begin."""
+    warnings = [progress.refusal] if progress.refusal else []
+    if progress.obstacle and layout.has_moves:
+        warnings.append(f"data cannot move, because {_OBSTACLES[progress.obstacle]}")
+    return warnings

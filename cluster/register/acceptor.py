@@ -283,12 +283,7 @@ class Acceptor:
             self._corrupt.pop(message.row, None)
         # After a gap the drive may also have missed the states that brought older parts.
         missed = is_repair or message.base != held.ballot
-        repair: tuple[Part, ...] = ()
-        if stored.names_data:
-            # Versions that return from a spill register may also be new to this drive.
-            is_new = missed or _adds_older_versions(held.state, message.state, ballot)
-            parts = all_parts(message.state) if is_new else introduced_parts(message.state, ballot)
-            repair = _own_parts(holding, (*parts, *_parts_in_new_lists(message, bodies_held)))
+        parts = _new_parts(message, held, bodies_held, missed=missed) if stored.names_data else ()
         held_data = bool(held.state.versions) and held.state.names_data
         return WriteRow(
             message=message,
@@ -298,7 +293,7 @@ class Acceptor:
             missed=missed,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed if bodies_held else _NOTHING,
-            repair=repair,
+            repair=_own_parts(holding, parts) if parts else (),
             superseded=_superseded(held, message.state) if held_data else (),
             names_data=held_data or stored.names_data,
         )
@@ -451,6 +446,17 @@ def _own_parts(holding: Holding, parts: Iterable[Part]) -> tuple[Part, ...]:
     a forced recovery may give the position back to it.
     """
     return tuple(part for part in parts if part.set_id == holding.set_id)
+
+
+def _new_parts(
+    message: Accept, held: Register, bodies_held: Collection[BodyId], *, missed: bool
+) -> tuple[Part, ...]:
+    """Returns the parts of an accepted state that the drive may see for the first time."""
+    state, ballot = message.state, message.ballot
+    # Versions that return from a spill register may also be new to this drive.
+    is_new = missed or _adds_older_versions(held.state, state, ballot)
+    parts = all_parts(state) if is_new else introduced_parts(state, ballot)
+    return (*parts, *_parts_in_new_lists(message, bodies_held))
 
 
 def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:

@@ -1,6 +1,6 @@
 """Serves pages of a drive's rows for listings, and their totals. The rows are durable, but chosen flags may not be."""
 
-from collections.abc import Sequence, Set
+from collections.abc import Sequence, Set as AbstractSet
 from functools import partial
 from typing import TypeAlias
 
@@ -137,7 +137,10 @@ def _scan_voted(
 
 
 def _read_counts(
-    holdings: Holdings, buckets: Sequence[BucketId], asked: Set[PartitionId], index: IndexReads
+    holdings: Holdings,
+    buckets: Sequence[BucketId],
+    asked: AbstractSet[PartitionId],
+    index: IndexReads,
 ) -> DriveCounts:
     set_id = set_of(min(asked))
     tagged, mask = holdings.tagged_mask(set_id), holdings.masks.get(set_id, 0)
