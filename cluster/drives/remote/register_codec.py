@@ -15,6 +15,7 @@ import msgspec
 from cluster.base.clock import BALLOT_BYTES, MAX_LOGICAL, MAX_PROPOSER, Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.base.wire import MAX_HLC, Bytes16, Wire, WireError
+from cluster.layout.document import MAX_PARTITIONS
 from cluster.register import anti_entropy, counts, messages
 from cluster.register.anti_entropy import (
     BucketFence,
@@ -63,7 +64,6 @@ from cluster.register.messages import (
 )
 from cluster.register.records import BodyId, KeyState, Register
 from cluster.register.remote_bodies import ReferenceCheck
-from cluster.topology.planner.model import MAX_PARTITIONS
 
 # The most frequent messages.
 _OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)
