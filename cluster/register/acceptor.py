@@ -26,7 +26,7 @@ from cluster.base.ids import BucketId, RowKey, data_id_hlc
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import DropFences, Install, RowAt, RowChanged
 from cluster.register.eras import EVERY_BUCKET, find_fence, pack_bucket_epoch
-from cluster.register.holdings import Holding, Holdings, Role
+from cluster.register.holdings import DriveRole, Holding, Holdings
 from cluster.register.keys import bucket_of
 from cluster.register.messages import (
     Accept,
@@ -166,7 +166,9 @@ class Acceptor:
     def check_scan(self, request: Scan | ScanUploads) -> Reply | None:
         """Like `check_request`, but it is enough that the drive votes in one partition of the set."""
         places = self.holdings.of_set(request.set_id, request.start)
-        if request.epoch == self.control.epoch and all(p.role is not Role.VOTER for p in places):
+        if request.epoch == self.control.epoch and all(
+            p.role is not DriveRole.VOTER for p in places
+        ):
             return REBUILDING
         return self.check_epoch(request.epoch) or self._check_bucket(
             request.start, request.bucket_epoch

@@ -25,7 +25,7 @@ TAG_SHIFT = 8  # the flags of a row are below its tag
 _SET_MASK = (1 << SET_BITS) - 1
 
 
-class Role(enum.Enum):
+class DriveRole(enum.Enum):
     """What a drive does for a partition. In every role, it stores the states that are proposed to it."""
 
     REBUILDING = "rebuilding"  # copies rows, and has no vote
@@ -39,7 +39,7 @@ class Holding(msgspec.Struct, frozen=True, gc=False):
 
     partition: PartitionId
     position: int
-    role: Role
+    role: DriveRole
     since: int = 0  # rows from before this epoch belong to an earlier stay
 
     @property
@@ -50,7 +50,7 @@ class Holding(msgspec.Struct, frozen=True, gc=False):
     @property
     def is_copying(self) -> bool:
         """Whether the drive has yet to copy the rows that the partition had before it came."""
-        return self.role is Role.REBUILDING or self.role is Role.LEARNER
+        return self.role is DriveRole.REBUILDING or self.role is DriveRole.LEARNER
 
 
 class HoldingsRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -95,7 +95,7 @@ class Holdings:
         self.is_plain = (
             not self.is_mixed
             and self.stale <= {SYSTEM}
-            and all(one.role is Role.VOTER for one in data)
+            and all(one.role is DriveRole.VOTER for one in data)
         )
         # Its positions and their numbers, including those for which it has only been designated.
         named = layout.positions_of(drive) if layout is not None else ()
@@ -103,10 +103,12 @@ class Holdings:
         self.positions = {one.position for one in data} | {number for _, number in named}
         # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
         is_idle = not roles and layout is not None and drive in layout.entries
-        self.votes = is_idle or any(one.role is not Role.REBUILDING for one in roles)
+        self.votes = is_idle or any(one.role is not DriveRole.REBUILDING for one in roles)
 
     @classmethod
-    def formatted_for(cls, set_id: int, position: int, role: Role = Role.VOTER) -> "Holdings":
+    def formatted_for(
+        cls, set_id: int, position: int, role: DriveRole = DriveRole.VOTER
+    ) -> "Holdings":
         """Returns the holdings of a drive that has no layout yet."""
         roles = [Holding(one, position, role) for one in (PartitionId(set_id), SYSTEM)]
         return cls(DriveId(b""), roles)
@@ -145,7 +147,7 @@ class Holdings:
     def votes_on(self, set_id: int, row: RowKey) -> bool:
         """Returns whether the drive promises and answers reads for a row."""
         holding = self.held.get(self.locate(set_id, row))
-        return holding is not None and holding.role is Role.VOTER
+        return holding is not None and holding.role is DriveRole.VOTER
 
     def of_set(self, set_id: int, start: RowKey = AFTER_SYSTEM) -> list[Holding]:
         """Returns the drive's places in the set of a request for the rows from `start` on."""
@@ -247,18 +249,21 @@ def _find_roles(layout: Layout, drive: DriveId) -> Iterator[Holding]:
     if of_system is not None:
         yield of_system
     elif any(ref.drive == drive for ref in (*layout.system, *layout.system_previous)):
-        yield Holding(SYSTEM, 0, Role.VOTER)
+        yield Holding(SYSTEM, 0, DriveRole.VOTER)
     elif any(ref.drive == drive for ref in layout.system_next):
-        yield Holding(SYSTEM, 0, Role.VOTER, layout.system_since)
+        yield Holding(SYSTEM, 0, DriveRole.VOTER, layout.system_since)
 
 
-def _find_role(layout: Layout, position: Position, drive: DriveId) -> tuple[Role, int] | None:
+def _find_role(layout: Layout, position: Position, drive: DriveId) -> tuple[DriveRole, int] | None:
     """Returns a drive's role at a position that names it, and since when it has been there."""
     if position.drive == drive:
         counts = position.voting or position.recovery == "refilling"
         # A forced recovery makes a drive copy again, but needs the rows that it has.
         was_kept = layout.recovery is not None and position.since == layout.recovery.epoch
-        return Role.VOTER if counts else Role.REBUILDING, 0 if was_kept else position.since
+        return (
+            DriveRole.VOTER if counts else DriveRole.REBUILDING,
+            0 if was_kept else position.since,
+        )
     if position.previous is not None and position.previous.drive == drive:
-        return Role.FORMER, 0
-    return (Role.LEARNER, position.handover_since) if position.handover == "copying" else None
+        return DriveRole.FORMER, 0
+    return (DriveRole.LEARNER, position.handover_since) if position.handover == "copying" else None

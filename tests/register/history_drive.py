@@ -17,7 +17,7 @@ from cluster.register.anti_entropy import (
     MissingRows,
     Purge,
 )
-from cluster.register.holdings import Holdings, Role
+from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import is_part
 from cluster.register.messages import (
     CHOSEN,
@@ -84,7 +84,7 @@ class Drive:
 
     def vote(self, voting):
         self.voting, (position,) = voting, self.acceptor.holdings.positions
-        role = Role.VOTER if voting else Role.REBUILDING
+        role = DriveRole.VOTER if voting else DriveRole.REBUILDING
         self.acceptor.holdings = Holdings.formatted_for(0, position, role)
 
     def held(self, row):

@@ -5,7 +5,7 @@ from cluster.base.ids import SYSTEM_BUCKET
 from cluster.drives.index.sets import sets_of_bodies
 from cluster.layout.document import SYSTEM
 from cluster.layout.votes import voters_of
-from cluster.register.holdings import Role
+from cluster.register.holdings import DriveRole
 from cluster.register.keys import bucket_of, is_part, owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.partitions import partition_of
@@ -48,7 +48,7 @@ class PartitionOracle(Oracle):
     def _voted_heads(self, drive):
         for head in drive.disk.index.rows.values():
             holding = holding_of(drive, head)
-            if holding is not None and holding.role is Role.VOTER:
+            if holding is not None and holding.role is DriveRole.VOTER:
                 yield head
 
     def _check_rows(self, drive):

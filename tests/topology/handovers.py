@@ -19,7 +19,7 @@ from cluster.register import proposer
 from cluster.register.acceptor import Acceptor, Control, GivePromise, WriteRow
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import Install
-from cluster.register.holdings import Holdings, Role
+from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Prepare, Query
 from cluster.register.records import BOTTOM, KeyState, Upload
@@ -72,7 +72,7 @@ class Drive:
         if isinstance(decision, WriteRow):
             self.held = decision.register
         place = self.acceptor.holdings.find(0, ROW)
-        return isinstance(decision, WriteRow | Accepted) and place.role is not Role.REBUILDING
+        return isinstance(decision, WriteRow | Accepted) and place.role is not DriveRole.REBUILDING
 
     def copy(self, source):
         """Copies the row and the ceiling of a drive with the same epoch, and returns whether that drive has them."""

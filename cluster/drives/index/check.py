@@ -14,7 +14,7 @@ from cluster.drives.index.queries import SqlIndex
 from cluster.drives.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
 from cluster.drives.index.schema import SqlConnection
 from cluster.drives.index.sqlite import Index
-from cluster.register.holdings import Holdings, Role
+from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state, named_parts
@@ -69,7 +69,7 @@ class SqlChecks(SqlIndex[_Db]):
                 page.size += _ROW_BYTES + len(head.state) + sum(map(len, bodies.values()))
                 place = holdings.find(holdings.set_of(head.flags), row)
                 is_old = head.flags & CHOSEN and head.ballot.hlc <= old_ms
-                if is_old and place is not None and place.role is Role.VOTER:
+                if is_old and place is not None and place.role is DriveRole.VOTER:
                     named = _named_data(head, bodies, place.set_id)
                     owners |= dict.fromkeys(named, (owner_row(row), place.position))
             page.lacking = {data_id: owners[data_id] for data_id in self.lacking(list(owners))}

@@ -46,7 +46,7 @@ from cluster.register.anti_entropy import (
     SyncPage,
     SyncRow,
 )
-from cluster.register.holdings import TAG_SHIFT, Holdings, Role
+from cluster.register.holdings import TAG_SHIFT, DriveRole, Holdings
 from cluster.register.keys import bucket_of, is_part
 from cluster.register.messages import Done, Failed, Learn, Reply, ReplyTo
 from cluster.register.records import BOTTOM, BodyId
@@ -212,7 +212,7 @@ class RowComparison:
         row, ballot, undecided = stored.row, stored.ballot, self._rows.undecided
         holdings = self._acceptor.holdings
         place = holdings.find(holdings.set_of(flags), row)
-        is_needed = place is not None and place.role is not Role.FORMER
+        is_needed = place is not None and place.role is not DriveRole.FORMER
         if place and is_needed and row not in undecided and self._is_current(row, ballot):
             undecided.add(row, place.set_id, ballot, trio.current_time())
 

@@ -15,7 +15,7 @@ from cluster.drives.rows.register_rows import RegisterRows
 from cluster.layout.document import SYSTEM, set_of
 from cluster.register.acceptor import REBUILDING, Acceptor
 from cluster.register.counts import DriveCounts, ReadCounts
-from cluster.register.holdings import Holdings, Role
+from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import AFTER_SYSTEM, end_of, object_row
 from cluster.register.messages import CHOSEN, Failed, Page, ReplyTo, Scan, ScanRow, ScanUploads
 from cluster.register.partitions import family_of
@@ -53,7 +53,7 @@ class ListingPages:
             self._rows.reply_when_durable(_DURABLE, reply, found or Failed(error))
 
         holdings = self._acceptor.holdings
-        voted = {p.partition for p in holdings.of_set(request.set_id) if p.role is Role.VOTER}
+        voted = {p.partition for p in holdings.of_set(request.set_id) if p.role is DriveRole.VOTER}
         asked = {PartitionId(one) for one in request.partitions} or voted
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None or not asked or not asked <= voted:

@@ -30,7 +30,7 @@ from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
 from cluster.register.anti_entropy import RowAt
 from cluster.register.changes import DropChanges
 from cluster.register.counts import count_register
-from cluster.register.holdings import Role
+from cluster.register.holdings import DriveRole
 from cluster.register.keys import is_object, owner_row
 from cluster.register.messages import (
     CHANGES,
@@ -357,7 +357,7 @@ class RegisterRows:
 
         def is_needed(set_id: int, key: RowKey) -> bool:
             place = holdings.find(set_id, key)
-            return place is not None and place.role is not Role.FORMER
+            return place is not None and place.role is not DriveRole.FORMER
 
         self.missing.keep_only(is_needed)
         self.undecided.keep_only(is_needed)

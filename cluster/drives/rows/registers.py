@@ -32,7 +32,7 @@ from cluster.register.acceptor import (
 )
 from cluster.register.changes import DropChanges
 from cluster.register.counts import ReadCounts
-from cluster.register.holdings import Holdings, Role
+from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -235,7 +235,7 @@ class Registers:
             if isinstance(decision, WriteRow)
             else holdings.find(request.set_id, request.row)
         )
-        counts = place is not None and place.role is not Role.REBUILDING
+        counts = place is not None and place.role is not DriveRole.REBUILDING
         self.rows.reply_when_durable(seq, reply, Accepted(seq) if counts else REBUILDING)
         self._commits.launch_early()
 

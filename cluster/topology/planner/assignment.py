@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 import attrs
 
 from cluster.topology.planner.domains import Domains, too_few_drives
-from cluster.topology.planner.model import MAX_PARTITIONS, Disk, KeySpace, ShortageError
-from cluster.topology.planner.placement import Group, Quota, place
+from cluster.topology.planner.model import MAX_SET_PARTITIONS, Disk, KeySpace, ShortageError
+from cluster.topology.planner.placement import DiskGroup, DiskQuota, place
 from cluster.topology.planner.quotas import (
     MIN_GAIN,
     Demand,
-    Quotas,
+    PositionQuotas,
     balanced_quotas,
     ideal_peak,
 )
@@ -55,12 +55,12 @@ def assign(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> tuple[KeySpace,
     return tuple(_seat_all(domains, *pair) for pair in zip(spaces, groups, strict=True))
 
 
-def _group(domains: Domains, row: Sequence[bytes]) -> Group:
-    return Group(domains.index[drive] for drive in row if drive in domains.index)
+def _group(domains: Domains, row: Sequence[bytes]) -> DiskGroup:
+    return DiskGroup(domains.index[drive] for drive in row if drive in domains.index)
 
 
 def _demands(
-    domains: Domains, spaces: Sequence[KeySpace], groups: Sequence[Sequence[Group]]
+    domains: Domains, spaces: Sequence[KeySpace], groups: Sequence[Sequence[DiskGroup]]
 ) -> list[Demand]:
     return [
         Demand(
@@ -78,15 +78,18 @@ def _splits(domains: Domains, demands: Sequence[Demand]) -> Iterator[Sequence[De
     """Yields ever finer splits. The key spaces with the largest partitions are split first."""
     total = sum(demand.n * demand.partitions * demand.size for demand in demands)
     fine = total // (POSITIONS_PER_DISK * len(domains.disks))
-    while sizes := [d.size for d in demands if d.size > fine and d.partitions < MAX_PARTITIONS]:
+    while sizes := [d.size for d in demands if d.size > fine and d.partitions < MAX_SET_PARTITIONS]:
         coarse = max(fine, max(sizes) // 2)
         demands = [
-            d.split() if d.size > coarse and d.partitions < MAX_PARTITIONS else d for d in demands
+            d.split() if d.size > coarse and d.partitions < MAX_SET_PARTITIONS else d
+            for d in demands
         ]
         yield demands
 
 
-def _balance(domains: Domains, demands: Sequence[Demand], shares: Sequence[float]) -> Quotas:
+def _balance(
+    domains: Domains, demands: Sequence[Demand], shares: Sequence[float]
+) -> PositionQuotas:
     """Returns the quotas of the coarsest split that is nearly as good as any, and leaves no more disks empty."""
     ideal = ideal_peak(domains, shares)
     options = [balanced_quotas(domains, demands, shares)]
@@ -105,13 +108,15 @@ def _balance(domains: Domains, demands: Sequence[Demand], shares: Sequence[float
     return min(good, key=lambda option: option.load.count(0))
 
 
-def _place_all(quotas: Quotas, groups: Sequence[Sequence[Group]]) -> list[list[Group]]:
+def _place_all(
+    quotas: PositionQuotas, groups: Sequence[Sequence[DiskGroup]]
+) -> list[list[DiskGroup]]:
     """Splits and places one key space after the other. Each may use the room that the others leave below the peak."""
     level, placed = quotas.peak(), []
     for space, (demand, rows) in enumerate(zip(quotas.demands, groups, strict=True)):
         targets = [counts[space] for counts in quotas.counts]
         bounds = [
-            Quota(
+            DiskQuota(
                 least=target if disk in quotas.fed else 0,
                 target=target,
                 most=target + max(0, quotas.room(space, disk, level)),
@@ -127,13 +132,13 @@ def _place_all(quotas: Quotas, groups: Sequence[Sequence[Group]]) -> list[list[G
     return placed
 
 
-def _seat_all(domains: Domains, space: KeySpace, groups: Sequence[Group]) -> KeySpace:
+def _seat_all(domains: Domains, space: KeySpace, groups: Sequence[DiskGroup]) -> KeySpace:
     factor = len(groups) // len(space.partitions)
     rows = (_seat(domains, space.partitions[i // factor], group) for i, group in enumerate(groups))
     return attrs.evolve(space, partitions=tuple(rows))
 
 
-def _seat(domains: Domains, row: Sequence[bytes], group: Group) -> tuple[bytes, ...]:
+def _seat(domains: Domains, row: Sequence[bytes], group: DiskGroup) -> tuple[bytes, ...]:
     """Gives the disks that join a partition the positions of those that leave it.
 
     A disk succeeds one of its own machine if possible, or else one of its zone. Then no domain ever holds more shards

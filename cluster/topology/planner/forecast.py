@@ -13,7 +13,14 @@ import attrs
 
 from cluster.layout.quorum import Quorum, adaptive_data_shards
 from cluster.topology.planner.domains import Domains, too_few_drives
-from cluster.topology.planner.model import Disk, KeySpace, Losses, Purchase, Shortage, Tolerance
+from cluster.topology.planner.model import (
+    Disk,
+    KeySpace,
+    Losses,
+    PlannedTolerance,
+    Purchase,
+    Shortage,
+)
 from cluster.topology.planner.water_filling import shard_bytes, usable_bound
 
 LITTLE_STRANDED = 0.05  # the part of the raw capacity that is not worth a purchase
@@ -57,7 +64,7 @@ def _split(space: KeySpace, count: int) -> Iterator[tuple[bytes, ...]]:
     return (row for row in space.partitions for _ in range(count // len(space.partitions)))
 
 
-def tolerance(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> Tolerance:
+def tolerance(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> PlannedTolerance:
     """Returns the failures that every partition survives, beyond the drives that have left.
 
     A store without zones is a single zone, and so survives the loss of none.
@@ -70,7 +77,7 @@ def tolerance(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> Tolerance:
             left = [domains.index[drive] for drive in row if drive in domains.index]
             reads.append(_losses(domains, left, for_reads))
             writes.append(_losses(domains, left, for_writes))
-    return Tolerance(read=_weakest(reads), write=_weakest(writes))
+    return PlannedTolerance(read=_weakest(reads), write=_weakest(writes))
 
 
 def _drives_needed(space: KeySpace) -> tuple[int, int]:
@@ -111,7 +118,7 @@ def shortage(
     disks: Sequence[Disk],
     spaces: Sequence[KeySpace],
     user_bytes: int,
-    tolerance_to_keep: Tolerance | None,
+    tolerance_to_keep: PlannedTolerance | None,
 ) -> Shortage | None:
     """Returns the first thing that the store lacks: drives for its code, machines, zones, or space. None if nothing.
 
@@ -129,7 +136,7 @@ def shortage(
     return Shortage(unit="bytes", missing=missing, purpose="hold its data") if missing > 0 else None
 
 
-def _too_few_domains(domains: Domains, space: KeySpace, keep: Tolerance) -> Shortage | None:
+def _too_few_domains(domains: Domains, space: KeySpace, keep: PlannedTolerance) -> Shortage | None:
     n = space.n
     needs = list(zip((keep.read, keep.write), _drives_needed(space), strict=True))
     per_machine = min((n - needed for losses, needed in needs if losses.machines > 0), default=n)

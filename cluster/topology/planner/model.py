@@ -7,7 +7,7 @@ import attrs
 
 from cluster.base.errors import ConfigError
 
-MAX_PARTITIONS = 2**13
+MAX_SET_PARTITIONS = 2**13
 
 
 @attrs.frozen
@@ -53,7 +53,7 @@ class Losses:
 
 
 @attrs.frozen(kw_only=True)
-class Tolerance:
+class PlannedTolerance:
     """The failures that reads survive, and those that writes survive."""
 
     read: Losses

@@ -13,11 +13,11 @@ import attrs
 
 from cluster.topology.planner.domains import Domains, Rule
 
-Group = frozenset[int]  # the disks of a partition
+DiskGroup = frozenset[int]  # the disks of a partition
 
 
 @attrs.frozen(kw_only=True)
-class Quota:
+class DiskQuota:
     """The number of positions that a disk should hold. Within the bounds, it is not worth an extra move."""
 
     least: int
@@ -29,9 +29,9 @@ def place(
     domains: Domains,
     rule: Rule,
     n: int,
-    groups: Sequence[Group],
-    quotas: Sequence[Quota],
-) -> list[Group]:
+    groups: Sequence[DiskGroup],
+    quotas: Sequence[DiskQuota],
+) -> list[DiskGroup]:
     """Returns n disks for each partition."""
     board = _Board(domains, rule, groups)
     _Greedy(board, n, quotas).run()
@@ -52,7 +52,7 @@ def place(
 class _Board:
     """The disks of each partition, and the partitions of each disk."""
 
-    def __init__(self, domains: Domains, rule: Rule, groups: Sequence[Group]) -> None:
+    def __init__(self, domains: Domains, rule: Rule, groups: Sequence[DiskGroup]) -> None:
         self.domains, self.rule = domains, rule
         self.origin, self.groups = groups, list(groups)
         self.held: list[dict[int, None]] = [{} for _ in domains.disks]  # ordered sets
@@ -60,14 +60,14 @@ class _Board:
             for disk in group:
                 self.held[disk][partition] = None
 
-    def put(self, partition: int, group: Group) -> None:
+    def put(self, partition: int, group: DiskGroup) -> None:
         for disk in self.groups[partition] - group:
             del self.held[disk][partition]
         for disk in group - self.groups[partition]:
             self.held[disk][partition] = None
         self.groups[partition] = group
 
-    def admits(self, group: Group, disk: int) -> bool:
+    def admits(self, group: DiskGroup, disk: int) -> bool:
         machines, zones = self.domains.full(group, self.rule)
         return not (
             disk in group
@@ -83,7 +83,7 @@ class _Greedy:
     distinct groups, and so of fatal combinations of failures, small (Cidon et al., Copysets, 2013).
     """
 
-    def __init__(self, board: _Board, n: int, quotas: Sequence[Quota]) -> None:
+    def __init__(self, board: _Board, n: int, quotas: Sequence[DiskQuota]) -> None:
         self._board, self._n, self._quotas = board, n, quotas
         # A disk that exceeds its target only by filling a gap must not start another move.
         self._donors = {disk for disk in range(len(quotas)) if self._surplus(disk) > 0}
@@ -91,7 +91,7 @@ class _Greedy:
 
     def run(self) -> None:
         board = self._board
-        alike: dict[Group, list[int]] = {}
+        alike: dict[DiskGroup, list[int]] = {}
         for partition, group in enumerate(board.groups):
             alike.setdefault(group, []).append(partition)
         # The groups that must change go first, because what leaves them may settle a surplus.
@@ -112,12 +112,12 @@ class _Greedy:
     def _rank(self, disk: int) -> tuple[int, bool, int]:
         return self._surplus(disk), len(self._board.held[disk]) >= self._quotas[disk].most, disk
 
-    def _can_repeat(self, group: Group, chosen: Group) -> bool:
+    def _can_repeat(self, group: DiskGroup, chosen: DiskGroup) -> bool:
         return all(self._surplus(disk) > 0 for disk in group - chosen) and all(
             self._surplus(disk) < 0 for disk in chosen - group
         )
 
-    def _choose(self, origin: Group) -> Group:
+    def _choose(self, origin: DiskGroup) -> DiskGroup:
         group = self._lawful_part(origin)
         donors = sorted(group & self._donors, key=self._rank, reverse=True)
         while len(group) < self._n:
@@ -131,15 +131,15 @@ class _Greedy:
                     group = group - {donor} | {receiver}
         return group
 
-    def _lawful_part(self, group: Group) -> Group:
+    def _lawful_part(self, group: DiskGroup) -> DiskGroup:
         """Returns the group without the disks that break the rule. Those with the largest surplus go."""
-        kept = Group()
+        kept = DiskGroup()
         for disk in sorted(group, key=self._rank):
             if self._board.admits(kept, disk):
                 kept |= {disk}
         return kept
 
-    def _receiver(self, group: Group, *, needy: bool) -> int | None:
+    def _receiver(self, group: DiskGroup, *, needy: bool) -> int | None:
         """Returns the disk that may join the group and is furthest below its target. If `needy`, it must be below."""
         domains = self._board.domains
         machines, zones = domains.full(group, self._board.rule)
@@ -165,8 +165,8 @@ class _Path:
 
     disk: int
     cost: int  # the change in the number of positions that are not where they were
-    groups: dict[int, Group]  # the partitions that it changes
-    passed: Group
+    groups: dict[int, DiskGroup]  # the partitions that it changes
+    passed: DiskGroup
 
 
 class _Search:
@@ -181,7 +181,7 @@ class _Search:
         self._queue: list[tuple[int, int, bool, _Path]] = []
         self._order = itertools.count()
         for disk in sources:
-            self._reach(_Path(disk, 0, {}, Group([disk])))
+            self._reach(_Path(disk, 0, {}, DiskGroup([disk])))
         domains = board.domains
         self._unseen: list[dict[int, list[int]]] = [{} for _ in domains.zones]  # by machine
         for machine, disks in enumerate(domains.machines):
@@ -228,7 +228,7 @@ class _Search:
                 groups = path.groups | {partition: rest | {disk}}
                 yield _Path(disk, total, groups, path.passed | {disk})
 
-    def _discover(self, group: Group) -> list[int]:
+    def _discover(self, group: DiskGroup) -> list[int]:
         """Returns the disks that may join the group and that no path has reached yet."""
         machines, zones = self._board.domains.full(group, self._board.rule)
         found = []

@@ -40,7 +40,7 @@ class Demand:
         return attrs.evolve(self, partitions=2 * self.partitions, size=self.size // 2, held=held)
 
 
-class Quotas:
+class PositionQuotas:
     """The number of positions of each key space on each disk, beginning with the present ones.
 
     The fill of a disk is its load divided by its capacity. The usable space is inversely proportional to the peak fill.
@@ -188,7 +188,9 @@ class Quotas:
         )
 
 
-def balanced_quotas(domains: Domains, demands: Sequence[Demand], shares: Sequence[float]) -> Quotas:
+def balanced_quotas(
+    domains: Domains, demands: Sequence[Demand], shares: Sequence[float]
+) -> PositionQuotas:
     """Returns the lawful counts with the lowest peak that are nearest to the present ones.
 
     `shares` are the ideal loads. The peak is the lowest possible for one key space, and an approximation for several.
@@ -208,25 +210,27 @@ def ideal_peak(domains: Domains, shares: Sequence[float]) -> float:
     return max(share / capacity for share, capacity in zip(shares, domains.capacity, strict=True))
 
 
-def _lowest(domains: Domains, demands: Sequence[Demand], ideal: float) -> Quotas:
+def _lowest(domains: Domains, demands: Sequence[Demand], ideal: float) -> PositionQuotas:
     """Tries several levels, and returns the counts with the fewest moves among those with about the lowest peak."""
     tries = [_level_out(domains, demands, ideal)]
     margin = NEGLIGIBLE
-    while len(demands) > 1 and ideal * (1 + margin) < min(map(Quotas.peak, tries)):
+    while len(demands) > 1 and ideal * (1 + margin) < min(map(PositionQuotas.peak, tries)):
         tries.append(_level_out(domains, demands, ideal * (1 + margin)))
         margin *= 2
     several_codes = len({(demand.n, demand.rule) for demand in demands}) > 1
-    if several_codes and min(map(Quotas.peak, tries)) > ideal * FAR_OFF:
+    if several_codes and min(map(PositionQuotas.peak, tries)) > ideal * FAR_OFF:
         tries.append(_deal_again(domains, demands))
     # Aiming at a level that is out of reach moves positions in vain.
-    lowest = min(map(Quotas.peak, tries))
+    lowest = min(map(PositionQuotas.peak, tries))
     tries.append(_level_out(domains, demands, lowest))
-    return min((one for one in tries if one.peak() <= lowest * (1 + NEGLIGIBLE)), key=Quotas.moved)
+    return min(
+        (one for one in tries if one.peak() <= lowest * (1 + NEGLIGIBLE)), key=PositionQuotas.moved
+    )
 
 
-def _deal_again(domains: Domains, demands: Sequence[Demand]) -> Quotas:
+def _deal_again(domains: Domains, demands: Sequence[Demand]) -> PositionQuotas:
     """Deals out each key space anew around the others. That moves more, but gets by where displacing is stuck."""
-    quotas = Quotas(domains, demands)
+    quotas = PositionQuotas(domains, demands)
     quotas.enforce_rule()
     quotas.refill()
     for _, space in itertools.product(range(DEALS), range(len(demands))):
@@ -237,9 +241,9 @@ def _deal_again(domains: Domains, demands: Sequence[Demand]) -> Quotas:
     return quotas
 
 
-def _level_out(domains: Domains, demands: Sequence[Demand], level: float) -> Quotas:
+def _level_out(domains: Domains, demands: Sequence[Demand], level: float) -> PositionQuotas:
     """Returns lawful counts in which the positions above a fill level have gone to the emptiest disks."""
-    quotas = Quotas(domains, demands)
+    quotas = PositionQuotas(domains, demands)
     quotas.enforce_rule()
     overflow = math.inf
     for _ in range(ROUNDS if len(demands) > 1 else 1):

@@ -10,7 +10,9 @@ from math import fsum
 from cluster.topology.planner.domains import Domains
 from cluster.topology.planner.model import KeySpace
 
-ROUNDS = 12  # with several codes, each is poured again on top of the others; that converges quickly
+FILL_ROUNDS = (
+    12  # with several codes, each is poured again on top of the others; that converges quickly
+)
 
 
 def shard_bytes(spaces: Sequence[KeySpace]) -> list[float]:
@@ -26,7 +28,7 @@ def ideal_shares(domains: Domains, spaces: Sequence[KeySpace]) -> list[float]:
         sizes[space.k, space.m] = sizes.get((space.k, space.m), 0.0) + size
     disks = range(len(domains.disks))
     poured: dict[tuple[int, int], list[float]] = {}
-    for _ in range(ROUNDS if len(sizes) > 1 else 1):
+    for _ in range(FILL_ROUNDS if len(sizes) > 1 else 1):
         for code, size in sizes.items():
             poured.pop(code, None)
             below = [fsum(layer[disk] for layer in poured.values()) for disk in disks]

@@ -27,7 +27,7 @@ from cluster.drives.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
 from cluster.drives.index.sets import sets_of_rows
 from cluster.drives.rows.drive_clock import DriveClock
 from cluster.register.acceptor import Acceptor, WriteRow
-from cluster.register.holdings import Holdings, Role
+from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import bucket_of, is_object, spills_from
 from cluster.register.messages import CHOSEN
 from cluster.register.mutations import record_data
@@ -162,7 +162,7 @@ class ReferenceChecks:
         found = await self._reads.run(partial(_find_unreferenced, after, min(last, old), holdings))
         for data_id, (owner, set_id) in found.items():
             place = self._acceptor.holdings.find(set_id, owner)
-            if place is not None and place.role is Role.VOTER:
+            if place is not None and place.role is DriveRole.VOTER:
                 check = first_check(
                     data_id, owner, set_id, set_id=set_id, positions=1 << place.position
                 )
