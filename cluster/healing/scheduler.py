@@ -164,9 +164,9 @@ class Healing:
             set_id, drive = target
             copier = Copier(self._table, set_id, self._settings)
             cursors = self._hint_cursors.setdefault((drive.drive_id, set_id), {})
-            hints = await deliver_hints(
-                copier, drive, self._choose_peers(copier, drive, cursors), cursors
-            )
+            # Its own hints can name it, if they are from before it got its position or its place in the system set.
+            holders = [*self._choose_peers(copier, drive, cursors), drive]
+            hints = await deliver_hints(copier, drive, holders, cursors)
             rows = await fill_missing_rows(copier, drive)
             has_more |= rows.brought > 0 or 2 * hints.dropped > self._settings.rows
             return True

@@ -527,3 +527,21 @@ def test_the_mutant_is_caught(name):
 )
 def test_a_forced_recovery_ends_a_handover_without_loss(step, lost):
     simulate(partial(forced_recovery_in_a_handover, step=step, lost=lost), seed=1)
+
+
+async def hints_that_nobody_else_asks_for(rng, trace):
+    """One names the position that its drive has got since, and one a drive that has left the system set."""
+    async with moves(rng, trace, 2, 1) as (world, bucket):
+        await world.store.put(bucket, b"key", put_request((1, 1), rng))
+        await trio.sleep(3)
+        drive = world.hosted[1]
+        position = [one.drive for one in world.positions].index(drive.drive_id)
+        index = drive.disk.index
+        drive._registers.rows.hints.put(object_row(bucket.bucket_id, b"key"), 1 << position)
+        drive._registers.rows.hints.put(min(index.rows), 1 << 6)
+        await world.until(lambda: len(index.hints) == 2)
+        await world.until(lambda: not index.hints)
+
+
+def test_no_hint_outlives_a_move():
+    simulate(hints_that_nobody_else_asks_for, seed=1)

@@ -9,8 +9,11 @@ from cluster.base.ids import DriveId, RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import IndexReads
+from cluster.layout.document import SYSTEM
+from cluster.layout.votes import voters_of
 from cluster.register.anti_entropy import DropHints, ListHints, RowAt, RowPage
 from cluster.register.holdings import Holdings
+from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo
 
 
@@ -101,11 +104,16 @@ class HintedHandoff:
 
 def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _FoundHints:
     hints = dict(index.hints_after(request.after, request.stop, request.limit))
-    flags = index.flags_of(list(hints))
+    flags, layout = index.flags_of(list(hints)), holdings.layout
+    system_drives = -1 if layout is None else (1 << len(voters_of(layout, SYSTEM).refs)) - 1
 
     def was_missed(row: RowKey) -> bool:
         set_id, position = holdings.set_of(flags[row]), request.position
-        if request.drive and holdings.layout is not None:
+        if row < AFTER_SYSTEM and not hints[row] & system_drives:
+            return (
+                True  # it names only drives that have left the system set, so any drive may drop it
+            )
+        if request.drive and layout is not None:
             found = holdings.position_of(DriveId(request.drive), set_id, row)
             return set_id == request.set_id and found is not None and bool(hints[row] >> found & 1)
         return bool(hints[row] >> position & 1)
