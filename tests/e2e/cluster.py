@@ -90,7 +90,7 @@ class Place:
             host=self.host, wrapper=self.wrapper, source=self.source, settings=self.settings,
         )  # fmt: skip
         for number in range(1, drives + 1):
-            node.drive(number).mkdir(parents=True)
+            node.drive(number).mkdir(parents=True, exist_ok=True)
         return node
 
 

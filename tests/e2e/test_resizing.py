@@ -1,79 +1,88 @@
-"""A cluster grows by single machines and then moves to others, while a client works and nodes are killed."""
+"""A cluster grows by single machines of mixed sizes and then moves to others, while a client works."""
 
 import contextlib
-import itertools
-import re
-import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.e2e.cluster import running_cluster
-from tests.e2e.test_chaos import body_of
-from tests.e2e.test_cluster import ask
-from tests.e2e.test_growing import holds_shards, id_of, said, wait_for
+from tests.e2e.ledger import filled_ledger
+from tests.e2e.moves import (
+    begin_retirement,
+    crash,
+    finish_retirement,
+    mounted,
+    remove,
+    shares_of,
+    wait_moving,
+    wait_settled,
+    wait_until,
+)
+from tests.e2e.test_growing import holds_shards, said
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long]
-VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
-
-
-def content(number):
-    return body_of(str(number), 100_000 if number % 2 else 100)
-
-
-def write_until(cluster, is_over):
-    """Writes and reads through the node that is never killed. Returns the number of objects."""
-    with contextlib.closing(cluster.client(1)) as client:
-        for number in itertools.count():
-            if is_over.wait(0.2):
-                return number
-            assert ask(client, "PUT", f"/kept/{number}", content(number))[0] == 200
-            assert ask(client, "GET", f"/kept/{number // 2}") == (200, content(number // 2))
-    raise AssertionError
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long, pytest.mark.mounts]
+# The sizes of the drives of each machine, in MiB.
+MACHINES = (*[(400, 400)] * 4, (200, 600), *[(600, 600)] * 3)
 
 
-def check(cluster, node, count):
-    with contextlib.closing(cluster.client(node)) as client:
-        for number in range(count):
-            assert ask(client, "GET", f"/kept/{number}") == (200, content(number))
-        listed, marker = [], ""
-        while keys := re.findall(
-            r"<Key>(\d+)<", client.ask("GET", "/kept", query=f"marker={marker}")[2].decode()
-        ):
-            listed, marker = listed + keys, keys[-1]
-        assert listed == sorted(map(str, range(count)))
+def check_proportions(node):
+    drives, shares = said(node, "drive", "list"), shares_of(node)
+    total = sum(row["total_bytes"] for row in drives)
+    for row in drives:
+        assert shares[row["drive"]] == pytest.approx(6 * row["total_bytes"] / total, rel=0.15)
 
 
-def crash(cluster, number):
-    cluster.nodes[number].kill()
-    cluster.nodes[number].start(wait=False)
-    cluster.wait_ready(number)
+@pytest.mark.parametrize("kills", [False, True], ids=["calm", "kills"])
+def test_three_machines_become_four_then_five_then_three_others(tmp_path, kills):
+    with contextlib.ExitStack() as stack:
+        for machine, sizes in enumerate(MACHINES):
+            for number, size in enumerate(sizes, 1):
+                stack.enter_context(mounted(tmp_path / f"node{machine}/drive{number}", size))
+        cluster = stack.enter_context(running_cluster(tmp_path))
+        nodes, ledger = cluster.nodes, stack.enter_context(filled_ledger(cluster.nodes))
 
+        def join(*numbers):
+            token = cluster.token(2, "--uses", str(len(numbers)))
+            for number in numbers:
+                cluster.join(tmp_path / f"node{number}", 2, token, 2)
+            cluster.wait_ready(*numbers)
+            ledger.use([node for node in nodes if node.process is not None])
 
-def test_a_fourth_machine_takes_its_share_and_the_first_one_leaves(tmp_path):
-    with (
-        running_cluster(tmp_path, drives=1, erasure="2+1") as cluster,
-        ThreadPoolExecutor() as pool,
-    ):
-        first, second, third = cluster.nodes
-        with contextlib.closing(cluster.client(1)) as client:
-            assert ask(client, "PUT", "/kept")[0] == 200
-            assert client.ask("PUT", "/kept", VERSIONING, "versioning")[0] == 200
-        is_over = threading.Event()
-        load = pool.submit(write_until, cluster, is_over)
-        try:
-            fourth = cluster.join(tmp_path / "node3", 1, cluster.token(0))
-            wait_for(lambda: holds_shards(fourth))
-            crash(cluster, 0)
-            leaving = id_of(first)
-            said(second, "node", "retire", str(leaving), "--yes", "--no-wait")
-            crash(cluster, 3)
-            retired = second.storectl("node", "retire", str(leaving), "--yes", timeout=600)
-            assert retired.returncode == 0, retired.stderr
-            said(second, "node", "remove", str(leaving), "--yes")
-        finally:
-            is_over.set()
-        count = load.result()
-        first.kill()
-        third.kill()  # from now on every read needs what the fourth machine has received
-        check(cluster, 3, count)
+        def disturb(victim):
+            wait_moving(nodes[2])
+            if kills:
+                crash(cluster, victim)
+
+        def retire(leaving, staying, victim):
+            names = begin_retirement(staying[0], *leaving)
+            disturb(victim)
+            for name in names:
+                finish_retirement(staying[0], name)
+            wait_until(staying[0], lambda: not any(map(holds_shards, leaving)))
+            ledger.use(staying)
+            for name, node in zip(names, leaving, strict=True):
+                remove(staying[0], name)
+                node.kill()
+            wait_settled(staying[0], 2 * len(staying))
+
+        with ledger.working():
+            # The first victim plans the moves, and the second receives the data.
+            for number, victim in (3, 0), (4, 4):
+                join(number)
+                disturb(victim)
+                wait_settled(nodes[1], 2 * len(nodes))
+                check_proportions(nodes[1])
+                ledger.check()
+
+            retire(nodes[:2], nodes[2:], victim=1)
+            join(5, 6, 7)
+            new = nodes[5:]
+            retire(nodes[2:5], new, victim=6)
+            ledger.go_on()
+        assert kills or not ledger.failures
+
+        ledger.check_quota()
+        ledger.check_events()
+        new[0].wait_caught_up()
+        new[0].kill()  # from now on, every read needs all shards of the other two machines
+        ledger.use(new[1:])
+        ledger.check()

@@ -1,0 +1,149 @@
+"""A cluster that version 1.0 itself has written and serves is upgraded under load, and then grows and shrinks."""
+
+import contextlib
+import subprocess
+
+import pytest
+
+from cli import exits
+from tests.e2e.cluster import Place, running_cluster
+from tests.e2e.forking import ROOT
+from tests.e2e.ledger import filled_ledger
+from tests.e2e.moves import (
+    begin_retirement,
+    finish_retirement,
+    remove,
+    wait_settled,
+    wait_until,
+)
+from tests.e2e.test_growing import holds_shards, said, wait_for
+from tests.tier.processes import ask, run
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+RELEASE = "18a588ed"  # the commit of version 1.0.0
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    """A checkout of version 1.0."""
+    archive = subprocess.run(
+        ["git", "archive", RELEASE], cwd=ROOT, capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip("this checkout lacks the history of the repository")
+    directory = tmp_path_factory.mktemp("release")
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    return directory
+
+
+def install(cluster, ledger, node):
+    """Follows docs/how-to/upgrade.md."""
+    said(node, "node", "maintenance", "on", "--wait")
+    ledger.use([one for one in cluster.nodes if one is not node])
+    assert node.stop() == exits.OK
+    node.source = None
+    node.start()
+    cluster.wait_ready()
+    ledger.use(cluster.nodes)
+    ledger.go_on()
+
+
+def add_a_set(cluster):
+    for node in cluster.nodes:
+        node.drive(2).mkdir()
+        run(node, "drive", "add", str(node.drive(2)), "--yes", "--force")
+    wait_for(lambda: len(said(cluster.nodes[0], "layout", "show")["sets"]) == 2)
+
+
+def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, release):
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(
+            running_cluster(
+                tmp_path,
+                drives=1,
+                erasure="2+1",
+                place_of=lambda number: Place(source=release if number < 3 else None),
+            )
+        )
+        nodes, ledger = cluster.nodes, stack.enter_context(filled_ledger(cluster.nodes))
+        first, second, third = nodes
+        add_a_set(cluster)
+        # The records of these buckets are all in the first set, so the second holds only bodies of other sets.
+        with ledger.working():
+            wait_for(lambda: len(list(first.drive(2).glob("shards/*/*"))) >= 10)
+        ask(first, "PUT", "/later")
+        for key in range(20):
+            ask(first, "PUT", f"/later/{key}", bytes([key]) * 100_000)
+
+        with ledger.working():
+            for node in nodes:
+                install(cluster, ledger, node)
+            assert "cluster upgrade" in run(first, "drive", "retire", str(first.drive(2)), "--yes", status=exits.CONFIG)  # fmt: skip
+            run(first, "cluster", "upgrade", "--yes")
+            ledger.check()
+
+            fourth = cluster.join(tmp_path / "node3", 1, cluster.token())
+            cluster.wait_connected()
+            ledger.use(nodes)
+            wait_settled(second, 7)
+            ledger.check()
+
+            # Three drives are left for both sets.
+            (name,) = begin_retirement(second, first)
+            for node in second, third:
+                said(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
+            finish_retirement(second, name)
+            wait_settled(second, 3)
+            wait_until(second, lambda: not holds_shards(first))
+            ledger.use(nodes[1:])
+            remove(second, name)
+            first.kill()
+            ledger.go_on()
+        assert not ledger.failures
+
+        ledger.check_quota()
+        ledger.check_events()
+        second.wait_caught_up()
+        second.kill()
+        ledger.use([third, fourth])
+        ledger.check()
+        for key in range(20):
+            assert ask(fourth, "GET", f"/later/{key}")[1] == bytes([key]) * 100_000
+
+
+def test_a_node_that_is_lost_during_the_upgrade_can_be_replaced(tmp_path, release):
+    with (
+        running_cluster(
+            tmp_path,
+            drives=1,
+            erasure="2+1",
+            place_of=lambda number: Place(source=release if number < 3 else None),
+        ) as cluster,
+        filled_ledger(cluster.nodes) as ledger,
+    ):
+        first, second, lost = cluster.nodes
+        (name,) = (row["name"] for row in said(lost, "node", "list") if row["is_asked"])
+        with ledger.working():
+            for node in first, second:
+                install(cluster, ledger, node)
+            upgrade = "cluster", "upgrade", "--yes", "--without", name
+            assert "answers" in run(first, *upgrade, status=exits.CONFIG)
+            ledger.use([first, second])
+            lost.kill()
+            assert "--without" in run(first, *upgrade[:3], status=exits.UNAVAILABLE)
+            assert "at feature level 2" in run(first, *upgrade)
+            assert first.status()["supported_level"] == 2
+
+            lost.start(wait=False)  # it was not lost after all, but is too old now
+            assert lost.wait_stopped() == exits.CONFIG
+            assert "supports only level 1" in lost.log.read_text()
+
+            fourth = cluster.join(tmp_path / "node3", 1, cluster.token())
+            cluster.wait_ready(3)
+            finish_retirement(first, name)
+            remove(first, name)
+        ledger.check_events()
+        first.wait_caught_up()
+        first.kill()
+        ledger.use([second, fourth])
+        ledger.check()
