@@ -52,6 +52,13 @@ def inventory(layout, *, used=0.5, new_available=TB, without=None, stale=()):
     return Inventory(layout, [entry.ref for entry in layout.drives], statuses, reports)
 
 
+def test_the_other_files_of_a_drive_that_has_not_reported_do_not_count_as_objects():
+    found = inventory(listed(3))
+    reports = {drive: HoldingsReport(0, (), False, [0], [1000]) for drive in found.reports}
+    del reports[FIRST.drive]
+    assert Inventory(found.layout, found.refs, found.statuses, reports).user_bytes == 1000
+
+
 def next_wave(found):
     states = {ref.drive: found.state_of(ref.drive) for ref in found.refs}
     return plan_wave(found, find_movable(found.layout, states))

@@ -21,6 +21,7 @@ from cluster.register.anti_entropy import HoldingsReport, ReadHoldings
 from cluster.topology.changes.positions import find_positions
 
 _STATUS_SECONDS = 5.0
+_TRIES = 3  # drives refuse to report if the epoch has changed meanwhile
 _DEFAULT_CAPACITY = 1 << 40  # if no drive reports a size, as those in a database do not
 _VERSION_BYTES = 6 << 10  # for a row, and for inline data or the rounding of a shard file to blocks
 _RESIZED = 0.05  # a smaller change of a drive's size is ignored
@@ -60,7 +61,9 @@ class Inventory:
 
     def position_bytes(self, partition: Partition) -> int:
         """Returns about how much one position of a partition stores."""
-        density = max(self._densities[position.drive] for position in partition.positions)
+        drives = [position.drive for position in partition.positions]
+        reporting = [drive for drive in drives if drive in self.reports]  # these know best
+        density = max(self._densities[drive] for drive in reporting or drives)
         return round(density * self._weight(partition))
 
     @cached_property
@@ -126,8 +129,7 @@ class Inventory:
 async def take_inventory(
     table: Table, drives: LayoutDrives, refs: Collection[DriveRef]
 ) -> Inventory:
-    """Asks these drives concurrently. It takes up to ten seconds."""
-    layout = table.layout()
+    """Asks these drives concurrently. It takes up to ten seconds, or longer if the layout changes."""
     answering = [drive for drive in map(drives.drive, refs) if drive.state in ANSWERING]
     statuses: list[DriveStatus] = []
 
@@ -136,7 +138,11 @@ async def take_inventory(
             statuses.append(await drive.status())
 
     await run_together(*(partial(measure, drive) for drive in answering))
-    reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
+    for _ in range(_TRIES):
+        layout = table.layout()
+        reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
+        if len(reports) == len(answering) or table.layout() is layout:
+            break
     divided = {one.drive: one for one in divide_shared_space(statuses)}
     return Inventory(layout, list(refs), divided, reports)
 
