@@ -95,6 +95,7 @@ class SecretRotation:
         """Starts to rotate these secrets. Raises ConfigError, UnavailableError, or ExistsError during a rotation.
 
         `on_server` says whether the key server wraps the new master key. By default it does if it wraps the old one.
+        A move to the server also rotates the certificate authority.
         """
         core = self._core
         require_level(
@@ -112,13 +113,16 @@ class SecretRotation:
             try:
                 await self._do_step(before)
                 self._done = None  # so that new secrets are removed again if the start fails
+                was_on_server = self._master_key.is_wrapped(core.vault.key)
+                # An index and its log keep deleted records for a while. One of them is the escrowed master key, which
+                # the key of the authority decrypts, and which in turn decrypts the former copies of all secrets.
+                if on_server and not was_on_server and await self.authority.read() is not None:
+                    authority = True
                 if authority:
                     rotation = await self.authority.begin(rotation)
                 if master_key:
-                    if on_server is None:
-                        on_server = self._master_key.is_wrapped(core.vault.key)
                     rotation, key, wrapped = await self._master_key.begin(
-                        rotation, on_server=on_server
+                        rotation, on_server=was_on_server if on_server is None else on_server
                     )
                     wrapped_keys += ((rotation.new_key, wrapped),) if wrapped else ()
                     await core.key_encryption_keys.prepare_for(key)

@@ -1,7 +1,9 @@
 """A store moves its master key to a key server and back, and outlives the server's outages and its loss."""
 
 import os
+import re
 import shutil
+from contextlib import suppress
 
 import attrs
 import pytest
@@ -9,13 +11,15 @@ import trio
 from cryptography.hazmat.primitives.keywrap import aes_key_unwrap, aes_key_wrap
 
 from cluster.access.key_server import KeyServerError
-from cluster.base.errors import ConfigError
+from cluster.base.errors import ConfigError, SealedError
 from cluster.base.meters import METERS
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.rotation import fetch_master_keys
 from cluster.node.running import open_node
 from cluster.state.backup import collect_backup, judge_last_backup, note_backup, restore_backup
 from cluster.state.config import Config
+from cluster.state.directory import derive_members_secret
+from cluster.state.secrets import unseal_key
 from ext.loading import load_extensions
 from tests.cluster.test_clock_ahead import ShiftedRuntime
 from tests.rotation.test_authority import short_polls  # noqa: F401 - a fixture
@@ -103,6 +107,27 @@ async def test_no_copy_of_the_key_is_left_and_a_starting_node_waits(tmp_path):
         await until(lambda: one.waits is None)
         assert METERS["key_server_up"].series[()] == [1]
         assert await one.core.key_encryption_keys.find(used[0]) == used[1]
+
+
+def open_escrowed_keys(node, root):
+    """Returns the master keys that a node's certificate authority decrypts in the files of the indexes below `root`."""
+    secret, found = derive_members_secret(node.keyring.directory.read_authority()[1]), set()
+    for path in root.glob("drive*/meta.db*"):
+        for document in re.findall(rb'{"access_key": "master-key"[ -z]*}', path.read_bytes()):
+            with suppress(SealedError):
+                found.add(unseal_key(document, secret))
+    return found
+
+
+async def test_the_remains_of_deleted_records_do_not_reveal_the_key_from_before(tmp_path):
+    server = LocalKeyServer()
+    async with start(tmp_path, "one", server) as one, start(tmp_path, "two", server, one) as two:
+        # Closing a file of SQLite here would release the locks of this process, so copies are read.
+        await trio.run_process(["cp", "-r", tmp_path / "one", tmp_path / "before"])
+        assert open_escrowed_keys(two, tmp_path / "before") == {one.core.vault.key}
+        await rotate(one, on_server=True)
+        await trio.run_process(["cp", "-r", tmp_path / "one", tmp_path / "after"])
+        assert open_escrowed_keys(two, tmp_path / "after") == set()
 
 
 async def test_the_key_is_not_used_until_every_member_can_unwrap_it(tmp_path):

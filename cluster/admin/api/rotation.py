@@ -54,6 +54,7 @@ class StartRotation(AdminRequest[SecretsStatus], frozen=True):
     """Makes new secrets and hands them to all members, which use them once a backup holds them.
 
     `key_server` says whether the key server is to wrap the new master key. By default it does if it wraps the old one.
+    A move to the server also rotates the certificate authority.
     """
 
     route = "POST /cluster/rotation/start"
