@@ -56,13 +56,13 @@ def STATE(command: _F) -> _F:  # noqa: N802 - it is used like the other options
     return remote_options(hidden=True)(_state_option(callback=choose_state)(command))
 
 
-def confirm(*, yes: bool) -> None:
-    """Asks for confirmation unless `yes` is set. Ends the command if the operator declines or cannot be asked."""
+def confirm(*, yes: bool, outcome: str = "nothing was changed") -> None:
+    """Asks for confirmation unless `yes` is set. Fails with `outcome` if the operator declines or cannot be asked."""
     try:
         if not yes and not click.confirm("Continue?", err=True):
-            fail("nothing was changed", exits.FAILED)
+            fail(outcome, exits.FAILED)
     except click.Abort:
-        fail("nothing was changed; use --yes to skip the confirmation", exits.USAGE)
+        fail(f"{outcome}; use --yes to skip the confirmation", exits.USAGE)
 
 
 def read_text(file: IO[str] | None) -> str:

@@ -18,6 +18,7 @@ from cluster.admin.api import rotation as api
 from cluster.admin.api.base import AdminError
 
 _POLL_SECONDS = 0.5
+_UNCONFIRMED = "the new master key is in use, but the old one stays valid until `storectl cluster rotate` drops it"
 
 
 @click.command("secrets")
@@ -83,7 +84,8 @@ def rotate(
         paragraph(f"The new secrets have a backup already, so {file} is not written.")
     if rotation is None and key_server:
         paragraph(
-            "The nodes will remove root-credentials.json, so keep the root key pair elsewhere."
+            "The certificate authority is rotated, too. The nodes will remove root-credentials.json, so keep the "
+            "root key pair elsewhere."
         )
         confirm(yes=yes)
     if rotation is None or key_server is not None or not set(names) <= set(rotation.secrets):
@@ -121,7 +123,7 @@ def _follow(
                 paragraph("To end them, and the rotation, run `storectl cluster rotate`.")
                 return
             paragraph("Dropping it ends them, as well as share links and temporary credentials.")
-            confirm(yes=yes)
+            confirm(yes=yes, outcome=_UNCONFIRMED)
             call_node(state, api.ConfirmRotation())
         time.sleep(_POLL_SECONDS)  # noqa: TID251 - no event loop runs in this command
     paragraph("The rotation has ended.")

@@ -96,7 +96,9 @@ def test_the_command_asks_for_a_backup_and_before_sessions_end(tmp_path):
         asked = done(node, "cluster", "rotate", "master-key", status=exits.FAILED)
         assert "storectl cluster backup FILE" in asked
         assert "has not ended" in " ".join(node.status()["warnings"])
-        assert "--yes" in done(node, "cluster", "rotate", "--backup", backup, status=exits.USAGE)
+        asked = done(node, "cluster", "rotate", "--backup", backup, status=exits.USAGE)
+        assert "--yes" in asked
+        assert "the new master key is in use" in asked
         assert "has ended" in done(node, "cluster", "rotate", "--yes")
         assert ask(node, keys, "GET", f"/{BUCKET}/old")[2] == b"old"
 
