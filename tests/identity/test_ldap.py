@@ -218,6 +218,18 @@ def test_a_disabled_account_of_active_directory_has_no_access(world, name, disab
     assert refusal(world, ldap.SetLdap(slapd.settings(), READER_PASSWORD))[0] == 400
 
 
+def test_a_reset_that_asks_for_a_new_password_ends_the_sessions(world):
+    node, slapd = world.node, world.slapd
+    dn = world.add_writer("zed", pwdLastSet="134000000000000000")
+    for later in "134000000000000001", "134000000000000002":
+        session = assume(node, "zed")
+        slapd.change(dn, pwdLastSet=["0"])
+        world.sync()
+        assert not may_write(node, session)
+        assert world.send(ldap.SyncLdap()).changed == 0
+        slapd.change(dn, pwdLastSet=[later])
+
+
 @pytest.mark.long
 def test_a_directory_that_does_not_answer_in_full_removes_nobody(world):
     node, slapd = world.node, world.slapd

@@ -17,6 +17,7 @@ _STATE_ATTRIBUTES = (
     "useraccountcontrol", "accountexpires", "msds-useraccountdisabled", "nsaccountlock", "pwdaccountlockedtime",
 )  # fmt: skip
 _ACCOUNT_DISABLE = 0x2  # in userAccountControl; MS-ADTS, 2.2.16
+_MUST_CHANGE = "0"  # in pwdLastSet
 _MS_FROM_1601_TO_1970 = 11_644_473_600_000
 _LOCKED_FOR_GOOD = "000001010000Z"  # slapo-ppolicy(5)
 
@@ -98,6 +99,17 @@ def is_disabled(entry: LdapEntry, now_ms: int) -> bool:
 def password_set(entry: LdapEntry) -> str:
     """Returns when the password was set, as a text that sorts by time, or "" if the directory does not say."""
     return next(filter(None, map(entry.text, _PASSWORD_TIMES)), "")[:32]
+
+
+def latest_password_set(known: str, found: str) -> str:
+    """Returns the value of `password_set` to store. It never goes back, because a replica may lag.
+
+    Active Directory shows no time after a reset that makes the person choose a new password. The result then sorts
+    after the known time, and before any later one.
+    """
+    if found == _MUST_CHANGE and known != _MUST_CHANGE:
+        known = f"{known.removesuffix('+')}+"
+    return max(known, found)
 
 
 def _number(text: str) -> int:

@@ -34,6 +34,7 @@ from cluster.base.meters import CounterMeter
 from cluster.node.running import Node
 from cluster.objects.model import Quota
 from ext.identity.ldap.client import NO_DIRECTORY
+from ext.identity.ldap.entries import latest_password_set
 
 DIRECTORY_CALLER = AdminCaller(
     "directory", "ldap"
@@ -84,7 +85,7 @@ class LdapUsers:
         person = replace(
             person,
             since_ms=known.since_ms if person.state == known.state else runtime.wall_ms(),
-            password_set=max(person.password_set, known.password_set),  # a replica may lag
+            password_set=latest_password_set(known.password_set, person.password_set),
         )
         if person == known:
             return user
