@@ -22,7 +22,7 @@ from s3.policies.language import (
     policy_texts,
     read_statements,
 )
-from s3.policies.patterns import compile_pattern
+from s3.policies.patterns import Pattern, compile_pattern
 from s3.policies.principals import (
     IAM_ARN,
     PrincipalName,
@@ -132,6 +132,8 @@ def _requires_claim(condition: Condition, issuer: TrustedIssuer) -> bool:
     """Returns whether a condition holds only for some values of a claim that not all tokens of an issuer share."""
     holds_without = condition.is_negated or condition.if_exists or condition.each == "ForAllValues"
     if holds_without or condition.operator == "Null":
+        return False
+    if any(isinstance(one, Pattern) and not one.text.strip("*?") for one in condition.values):
         return False
     return any(
         condition.key.startswith(prefix)

@@ -246,6 +246,7 @@ def test_the_role_of_another_account_stays_within_it(node, store):
 def test_a_deny_of_an_older_admin_action_also_covers_the_new_ways_to_the_same_end(node, store):
     denied = ["admin:AttachPolicy", "admin:DetachPolicy", "admin:CreateAccessKey"]
     denied += ["admin:SetProvider", "admin:AttachGroupPolicy"]
+    denied += ["admin:AddUser", "admin:RemoveUser", "admin:DisableEncryptionKey"]
     user = store.user(
         policy_of({"Effect": "Allow", "Action": "admin:*"}, {"Effect": "Deny", "Action": denied})
     )
@@ -260,6 +261,9 @@ def test_a_deny_of_an_older_admin_action_also_covers_the_new_ways_to_the_same_en
         "RemoveInlinePolicy",
         "SetLdap",
         "SetLdapGroup",
+        "AddLdapUser",
+        "RemoveLdap",
+        "ScheduleEncryptionKeyDeletion",
     ]:
         assert f"admin:{action}" not in actions
 
@@ -289,6 +293,11 @@ def test_what_a_role_refers_to_cannot_be_removed(store):
         ),
         (trusting("root:oidc-provider/a"), "must test a claim"),
         (trusting("root:oidc-provider/a", Condition={"StringEquals": {"a:aud": "x"}}), "a claim"),
+        (trusting("root:oidc-provider/a", Condition={"StringLike": {"a:sub": "*"}}), "a claim"),
+        (
+            trusting("root:oidc-provider/a", Condition={"StringLike": {"a:sub": ["x", "?*"]}}),
+            "a claim",
+        ),
         (trusting("root:oidc-provider/a", Condition={"StringNotLike": {"a:sub": "x"}}), "a claim"),
         (trusting("root:oidc-provider/a", Condition={"StringEquals": {"b:sub": "x"}}), "not supp"),
     ],
@@ -309,7 +318,7 @@ def test_a_web_identity_assumes_the_roles_of_its_account_that_trust_its_claims(n
     }
     role = store.role(
         trusting(f"000000000001:oidc-provider/{ISSUER}", Condition=wanted),
-        trusting(f"tenant:oidc-provider/{ISSUER}", Condition={"StringLike": {"jwt:sub": "*"}}),
+        trusting(f"tenant:oidc-provider/{ISSUER}", Condition={"StringLike": {"jwt:sub": "repo:*"}}),
         policy="writeonly",
     )
     store.send(

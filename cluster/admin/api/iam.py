@@ -302,6 +302,7 @@ class ScheduleEncryptionKeyDeletion(AdminRequest[int], frozen=True):
     """Disables an encryption key, and deletes it after 7 to 30 days. Returns that time, in ms since 1970."""
 
     route = "POST /encryption-key/schedule-deletion"
+    denied_with = frozenset({"admin:DisableEncryptionKey"})
     name: Name
     days: int = 30
 

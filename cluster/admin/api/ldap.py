@@ -139,6 +139,7 @@ class RemoveLdap(AdminRequest[None], frozen=True):
     """Disconnects the directory. With `force`, its users and their access keys are removed, if there are any."""
 
     route = "POST /ldap/remove"
+    denied_with = frozenset({"admin:RemoveProvider", "admin:RemoveUser"})
     force: bool = False
 
 
@@ -175,6 +176,7 @@ class AddLdapUser(AdminRequest[LdapUserInfo], frozen=True):
     """Creates the user for a person unless it exists, so that it can get policies and access keys of its own."""
 
     route = "POST /ldap/user/add"
+    denied_with = frozenset({"admin:AddUser"})
     person: Name
 
 
