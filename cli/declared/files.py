@@ -1,5 +1,6 @@
 """Reads and writes declaration files, which are YAML or JSON, and reads the secrets that they refer to."""
 
+import json
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -86,5 +87,6 @@ def resolve_secret(source: SecretSource, directory: Path, environment: Mapping[s
 
 def format_yaml(content: object) -> str:
     """Formats a declaration, or a part of one, with its fields in their order."""
-    plain = msgspec.json.decode(msgspec.json.encode(content))  # without tuples and shared objects
+    # This leaves no tuples and no shared objects. msgspec's JSON would refuse a policy with half a surrogate pair.
+    plain = json.loads(json.dumps(msgspec.to_builtins(content)))
     return yaml.safe_dump(plain, sort_keys=False, allow_unicode=True, width=120)
