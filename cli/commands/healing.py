@@ -44,7 +44,7 @@ def heal_status(*, wait: bool, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def heal_pause(*, state: Path | None, as_json: bool) -> None:
-    """Pause repair and scrubbing on all nodes. The pause lasts across restarts."""
+    """Pause repair, scrubbing and moves of data on all nodes. The pause lasts across restarts."""
     show(call_node(state, api.PauseBackgroundWork()), print_background_state, as_json=as_json)
 
 
@@ -52,7 +52,7 @@ def heal_pause(*, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def heal_resume(*, state: Path | None, as_json: bool) -> None:
-    """Resume repair and scrubbing on all nodes."""
+    """Resume repair, scrubbing and moves of data on all nodes."""
     show(call_node(state, api.ResumeBackgroundWork()), print_background_state, as_json=as_json)
 
 

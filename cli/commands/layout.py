@@ -16,7 +16,7 @@ from cluster.admin.api.layout_plan import ImaginedDrive, PlanLayout
 
 @click.group()
 def layout() -> None:
-    """Show the erasure sets and their history, and use new drives."""
+    """Show where data is placed, and plan to add or remove drives."""
 
 
 @layout.command("show")

@@ -24,6 +24,8 @@ def print_layout_plan(plan: LayoutPlan) -> None:
     ]
     table(("drive", "node", "size", "will hold", "when the store is full"), cells)
     paragraph(f"About {format_size(plan.moved_bytes)} will move.")
+    if any(one.stored_bytes > one.capacity for one in plan.drives):
+        paragraph("the present data would not fit", label="warning: ", colour="yellow")
     if (advice := plan.buy_next) is not None:
         place = f"node {advice.node_name}" if advice.node_name else "a new machine"
         if advice.zone != "":

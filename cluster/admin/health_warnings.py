@@ -59,7 +59,9 @@ def list_warnings(
     warnings += [warning for tier in tiers for warning in tier.warnings]
     settings = core.background.switch.settings
     if settings is not None and settings.is_paused:
-        warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")
+        warnings.append(
+            "repair, scrubbing and moves of data are paused: `storectl heal resume` resumes them"
+        )
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
     warnings += _warn_of_secrets(node)
     if node.waits is not None:
@@ -128,7 +130,7 @@ def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
         line = drive.reason if drive.path in drive.reason else f"{drive.path}: {drive.reason}"
         listed = core.layout.entries.get(drive.drive)
         if listed is not None and listed.state == "failed" and drive.drive not in placed:
-            line += ". The other drives have taken over its data: `storectl drive replace` or `storectl drive retire` it"
+            line += ". The other drives have taken its place: `storectl drive replace` or `storectl drive retire` it"
         yield line if host == core.me or names[host] in line else f"{names[host]}: {line}"
         if drive.drive in placed and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
             may_have_failed = True

@@ -62,8 +62,8 @@ def describe_unequal(drives: Sequence[DriveStatus]) -> str:
     (least, small), (most, large) = sizes[0], sizes[-1]
     return (
         f"drives of one set are of unequal size: {small} has {least / most:.0%} of the size of {large}. When it is "
-        "full, new objects take more space on the other drives. To move to a larger drive: "
-        "`storectl drive add`, then `storectl drive retire`"
+        "full, new objects take more space on the other drives. `storectl layout plan` shows which further drive "
+        "would make the space usable"
     )
 
 

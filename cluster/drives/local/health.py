@@ -83,7 +83,7 @@ class DriveHealth:
         """Sets ACTIVE, READONLY or OUT_OF_SPACE with advice for the operator, and emits an event on a change."""
         reason = ""
         if state is DriveState.OUT_OF_SPACE:
-            reason = f"{self._root} is nearly out of space even for metadata: delete objects, or enlarge it"
+            reason = f"{self._root} is nearly out of space even for metadata: delete objects or add drives"
         elif state in FULL:
             what = "has run out of inodes" if lacks_inodes else "is full"
             reason = f"{self._root} {what}: delete objects or add drives"
