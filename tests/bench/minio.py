@@ -25,17 +25,18 @@ _SETTINGS = {
     "MINIO_BROWSER": "off",
     "MINIO_UPDATE": "off",
 }
+MTU = 1500  # that of an ordinary network; on loopback, QUIC would send datagrams of 16,000 bytes
 
 
 def enter_network_namespace():
-    """Restarts this program in a network namespace that has ADDRESS, unless the address is there already.
+    """Restarts this program in a network namespace that has ADDRESS and MTU, unless the address is there already.
 
     The nodes of a MinIO cluster refuse loopback addresses. The namespace ends with the program, and needs no root.
     """
     with socket.socket() as probe, contextlib.suppress(OSError):
         probe.bind((ADDRESS, 0))
         return
-    script = f'PATH=$PATH:/usr/sbin; ip link set lo up && ip address add {ADDRESS}/32 dev lo && exec "$@"'
+    script = f'PATH=$PATH:/usr/sbin; ip link set lo mtu {MTU} up && ip address add {ADDRESS}/32 dev lo && exec "$@"'
     as_root = ["--map-root-user"] if os.geteuid() else []
     command = ["sh", "-c", script, "sh", sys.executable, *sys.orig_argv[1:]]
     os.execvp("unshare", ["unshare", "--net", *as_root, *command])

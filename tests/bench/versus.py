@@ -16,7 +16,9 @@ SERVERS = ("storectl", "MinIO")
 # The name and size of the objects, their number, and the number of clients.
 SIZES = (
     ("4 KiB", 4 * KIB, 2000, 18),
+    ("16 KiB", 16 * KIB, 1000, 18),
     ("64 KiB", 64 * KIB, 600, 18),
+    ("256 KiB", 256 * KIB, 360, 18),
     ("1 MiB", MIB, 180, 18),
     ("16 MiB", 16 * MIB, 18, 6),
 )
