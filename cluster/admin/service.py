@@ -29,7 +29,7 @@ from cluster.base.errors import (
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Emit, TaskFailed
 from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.node import CALL_ERRORS
+from cluster.drives.remote.errors import CALL_ERRORS
 from cluster.layout.names import find_node, name_of, node_names
 from cluster.node.gateways.messages import ExecuteAdmin, StorageReply
 from cluster.node.running import Node

@@ -19,7 +19,8 @@ from cluster.base.errors import ClusterError, ConfigError, ExistsError, Unavaila
 from cluster.base.ids import NodeId
 from cluster.base.meters import GaugeMeter
 from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.drives.remote.errors import CALL_ERRORS
+from cluster.drives.remote.node import RemoteNode
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.core import Core

@@ -12,8 +12,9 @@ from cluster.drives.drive import ANSWERING, FULL, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.remote import messages as rpc
+from cluster.drives.remote.errors import CALL_ERRORS
 from cluster.drives.remote.messages import StopIntent
-from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.drives.remote.node import RemoteNode
 from cluster.drives.remote.peers import Peers
 from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier

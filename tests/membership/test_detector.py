@@ -6,7 +6,8 @@ import pytest
 import trio
 
 from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.node import CALL_ERRORS, PeerSettings
+from cluster.drives.remote.errors import CALL_ERRORS
+from cluster.drives.remote.node import PeerSettings
 from cluster.drives.remote.server import ServingSettings
 from cluster.membership.detector import DetectorSettings, FailureDetector
 from cluster.membership.monitor import PeerChanged, PeerMonitor

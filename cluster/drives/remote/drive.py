@@ -20,7 +20,8 @@ from cluster.drives.drive import (
     Stage,
 )
 from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.drives.remote.errors import CALL_ERRORS
+from cluster.drives.remote.node import RemoteNode
 from cluster.drives.remote.transfers import WRITE_SECONDS, transfer_shard
 from cluster.erasure.shard_format import ShardHeader, block_crcs
 from cluster.register.messages import ReplyTo, Request

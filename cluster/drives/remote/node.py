@@ -14,17 +14,18 @@ from cluster.base.clock import HybridClock
 from cluster.base.clock_trust import ClockReading
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
-from cluster.base.supervision import run_together
 from cluster.base.wire import CallRefused, Header, WireError, make_header, merge_clock
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import DriveState
 from cluster.drives.remote import messages as rpc
+from cluster.drives.remote.errors import CALL_ERRORS, TooLargeError
 from cluster.drives.remote.operations import OpenOperations
+from cluster.drives.remote.register_stream import RegisterStream, traffic_for
 from cluster.layout.document import EXCLUDED
 from cluster.membership.detector import DetectorSettings
 from cluster.membership.gossip import Rumors
 from cluster.membership.monitor import PeerMonitor
-from cluster.register.messages import Failed, ReplyTo, Request, ignore_reply
+from cluster.register.messages import Failed, ReplyTo, Request
 from cluster.transport.base import (
     PeerDownError,
     PeerRefusedError,
@@ -32,9 +33,8 @@ from cluster.transport.base import (
     Transport,
     TransportError,
 )
-from cluster.transport.mux.stream import Waiter
 from cluster.transport.rpc.calls import Call
-from cluster.transport.rpc.framing import MAX_MESSAGE, FramingError
+from cluster.transport.rpc.framing import MAX_MESSAGE
 
 
 class RefusedError(TransportError):
@@ -43,15 +43,6 @@ class RefusedError(TransportError):
     def __init__(self, refused: CallRefused) -> None:
         super().__init__(f"{refused.kind.value}: {refused.detail}")
         self.kind = refused.kind
-
-
-class TooLargeError(WireError):
-    """The request exceeds the maximum message size."""
-
-
-# How long an operation that needs no answer may be delayed, so that it can share a message with others.
-_LINGER_SECONDS = 0.005
-CALL_ERRORS = (TransportError, FramingError, WireError)
 
 
 class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,7 +64,7 @@ class PeerSettings(DetectorSettings):
     """The timeouts and limits for RPCs to one peer."""
 
     call_seconds: float = 30.0
-    max_waiting: int = 4096  # register operations that are queued or unanswered
+    max_waiting: int = 4096  # register operations on one stream that are queued or unanswered
 
 
 class RemoteNode:
@@ -94,9 +85,15 @@ class RemoteNode:
         self._transport, self.peer, self._me = transport, peer, me
         self._clock, self._runtime, self._numbers = clock, runtime, numbers
         self.settings = settings if settings is not None else PeerSettings()
-        self._operations = OpenOperations(self.set_state)
-        self._submitted = Waiter()
-        self._exchanging = trio.CancelScope()
+        self._streams = {
+            traffic: RegisterStream(
+                OpenOperations(self.set_state),
+                partial(self.open, traffic),
+                lambda submit: self.encode(submit, self.settings.call_seconds),
+                self._decode,
+            )
+            for traffic in Traffic
+        }
         self._nursery: trio.Nursery | None = None
         self._states: dict[DriveId, DriveState] = {}
         self.dropped: set[DriveId] = set()  # requested drives that the peer no longer has
@@ -273,77 +270,23 @@ class RemoteNode:
 
     def submit(self, drive: DriveId, request: Request, reply: ReplyTo) -> None:
         """See Drive. All operations of one Trio tick are sent in one message."""
+        stream = self._streams[traffic_for(request)]
         if not self.is_up:
             reply(Failed(self.reason))
-        elif len(self._operations) >= self.settings.max_waiting:
-            reply(Failed(f"{len(self._operations)} operations wait for node {self.name}"))
+        elif len(stream) >= self.settings.max_waiting:
+            reply(Failed(f"{len(stream)} operations wait for node {self.name}"))
         else:
-            if reply is ignore_reply:
-                self._operations.tell(drive, request)
-            else:
-                self._operations.add(drive, request, reply, trio.current_time())
-            self._submitted.wake()
+            stream.submit(drive, request, reply)
 
     async def run(self) -> None:
         """Sends submitted operations and pings the peer, until cancelled."""
         try:
             async with trio.open_nursery() as self._nursery:
                 self._nursery.start_soon(self.monitor.run, self._ping, self._after_ping)
-                while True:
-                    if not self._operations.has_unsent:
-                        await self._submitted.sleep()
-                    try:  # an idle RPC is cancelled; later operations start a new one
-                        with trio.CancelScope() as self._exchanging:
-                            await self._exchange()
-                    except CALL_ERRORS as error:
-                        self._operations.fail(str(error))  # proposers treat this as no answer
+                for stream in self._streams.values():
+                    self._nursery.start_soon(stream.run)
         finally:
             self._nursery = None
-
-    async def _exchange(self) -> None:
-        """Sends operations and receives their answers on one stream, until it breaks. Raises CALL_ERRORS."""
-        call = await self.open(Traffic.CALLS)
-        try:
-            await run_together(partial(self._send, call), partial(call.deliver, self._take_answers))
-        finally:
-            await call.abandon()  # noqa: ASYNC102 - shielded in itself
-
-    async def _send(self, call: Call) -> None:
-        while True:
-            if not self._operations.is_urgent:
-                with trio.move_on_after(_LINGER_SECONDS):
-                    while not self._operations.is_urgent:
-                        await self._submitted.sleep()
-            if call.is_superseded and not self._operations.awaits_answers:
-                self._exchanging.cancel()  # `run` continues on the better connection
-            # a cancelled RPC must not dequeue operations
-            await trio.lowlevel.checkpoint_if_cancelled()
-            operations = self._operations.take()
-            for start in range(0, len(operations), rpc.MAX_OPERATIONS):
-                await self._send_some(call, operations[start : start + rpc.MAX_OPERATIONS])
-            if not self._operations.has_unsent:
-                await self._submitted.sleep()
-
-    async def _send_some(self, call: Call, operations: Sequence[rpc.RegisterCall]) -> None:
-        """Sends operations in one message, or in several if they do not fit."""
-        try:
-            message = self.encode(rpc.Submit(tuple(operations)), self.settings.call_seconds)
-        except TooLargeError as error:
-            half = len(operations) // 2
-            if half:
-                await self._send_some(call, operations[:half])
-                await self._send_some(call, operations[half:])
-            else:
-                self._operations.fail(str(error), operations)
-        else:
-            await call.send(message)
-
-    def _take_answers(self, message: bytes) -> None:
-        reply = self._decode(message)
-        if not isinstance(reply, rpc.Answers):
-            raise WireError(f"{type(reply).__name__} is not a valid reply to register operations")
-        for answer in reply.answers:
-            self._operations.answer(answer)
 
     # -- pings
 
@@ -374,6 +317,5 @@ class RemoteNode:
             self._transport.disconnect_silent(self.peer, sent_at)
         if self._clock_read_at < sent_at:
             self.wall_clock = None
-        self._operations.forget(trio.current_time() - self.settings.call_seconds)
-        if self._operations.is_idle():  # lets an unused connection close
-            self._exchanging.cancel()
+        for stream in self._streams.values():
+            stream.expire(trio.current_time() - self.settings.call_seconds)

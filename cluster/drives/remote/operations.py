@@ -1,4 +1,4 @@
-"""The pure bookkeeping of unanswered register operations for one peer. RemoteNode does the I/O."""
+"""The pure bookkeeping of unanswered register operations for one peer. RegisterStream does the I/O."""
 
 from collections.abc import Callable, Iterator, Sequence
 

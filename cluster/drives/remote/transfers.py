@@ -14,7 +14,8 @@ import trio
 from cluster.base.wire import MAX_TIMEOUT_MS, WireError
 from cluster.drives.drive import Blob, DriveError
 from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.drives.remote.errors import CALL_ERRORS
+from cluster.drives.remote.node import RemoteNode
 from cluster.transport.base import StreamBrokenError
 from cluster.transport.mux.stream import Waiter
 from cluster.transport.rpc.calls import Call

@@ -1,6 +1,7 @@
 """Calls between nodes are refused before they act, served once, sent in batches, bounded, and end with the peer."""
 
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -13,7 +14,8 @@ from cluster.drives.drive import DriveError, DriveState
 from cluster.drives.index.rows import Batch, HeadRow, pack_bodies
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.drive import RemoteDrive
-from cluster.drives.remote.node import CALL_ERRORS, PeerSettings, RefusedError
+from cluster.drives.remote.errors import CALL_ERRORS
+from cluster.drives.remote.node import PeerSettings, RefusedError
 from cluster.drives.remote.server import CallMalformed, ServingSettings
 from cluster.register.messages import (
     CHOSEN,
@@ -21,14 +23,16 @@ from cluster.register.messages import (
     Accept,
     Accepted,
     Failed,
+    Page,
     Prepare,
     Promise,
     Query,
+    Scan,
     StaleEpoch,
     Value,
 )
 from cluster.register.records import BodyId, BodyRef, KeyState, encode_state
-from cluster.transport.base import StreamBrokenError
+from cluster.transport.base import StreamBrokenError, Traffic
 from cluster.transport.rpc.calls import Call
 from tests.contracts.benches import header, inline, stage, version
 from tests.sim.network import LinkSettings
@@ -238,6 +242,21 @@ async def test_what_is_submitted_in_one_tick_is_one_call(pair):
 
 
 @between_two_nodes()
+async def test_a_long_page_uses_the_connection_for_shards_and_a_short_one_does_not(pair):
+    used, transport = [], pair.node._transport
+
+    async def open_stream(peer, traffic, size):
+        used.append(traffic)
+        return await transport.open_stream(peer, traffic, size)
+
+    pair.node._transport = SimpleNamespace(open_stream=open_stream)
+    for limit, is_bulk in (1, False), (1000, True):
+        scan = Scan(start=ROW, stop=None, limit=limit, epoch=1, bucket_epoch=0)
+        assert isinstance(await ask(pair.drives[0], scan), Page)
+        assert (Traffic.SHARDS in used) == is_bulk
+
+
+@between_two_nodes()
 async def test_the_call_for_register_operations_ends_when_nobody_needs_it(pair):
     for _ in range(2):
         assert isinstance(await ask(pair.drives[0]), Value)
@@ -255,7 +274,7 @@ async def test_a_hung_drive_holds_up_no_answer_of_another(pair):
     assert isinstance(await fine.first(0.1), Value)
     await trio.sleep(100)
     assert hung == []
-    assert len(pair.node._operations) == 0
+    assert not any(pair.node._streams.values())
 
 
 @between_two_nodes(settings=PeerSettings(max_waiting=5))
@@ -283,7 +302,7 @@ async def test_operations_that_do_not_fit_one_message_go_in_several(pair):
     assert len(pair.bare[0].disk.index.rows) == 5
     too_large = replace(accepting, bodies={body: bytes(20 << 20)})
     assert isinstance(await ask(pair.drives[0], too_large), Failed)
-    assert len(pair.node._operations) == 0
+    assert not any(pair.node._streams.values())
 
 
 def large_version(ballot, body):
