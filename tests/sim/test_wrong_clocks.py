@@ -14,6 +14,7 @@ from tests.sim.seeds import sweep
 from tests.sim.wrong_clocks import DAY_MS, HOUR_MS, WrongClocksWorld, scenario
 
 pytestmark = pytest.mark.sim
+BATCHES = 4
 FIRST, SECOND, THIRD = NODES
 
 
@@ -35,8 +36,10 @@ def test_seeds():
 
 
 @pytest.mark.long
-def test_many_seeds(request):
-    sweep(scenario, range(3, 3 + request.config.getoption("--seeds")), "wrong-clocks")
+@pytest.mark.parametrize("batch", range(BATCHES))
+def test_many_seeds(request, batch):
+    seeds = request.config.getoption("--seeds")
+    sweep(scenario, range(3 + batch, 3 + seeds, BATCHES), "wrong-clocks")
 
 
 async def overwrite(world, bucket):
