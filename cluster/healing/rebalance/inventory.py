@@ -138,11 +138,13 @@ async def take_inventory(
             statuses.append(await drive.status())
 
     await run_together(*(partial(measure, drive) for drive in answering))
-    for _ in range(_TRIES):
-        layout = table.layout()
-        reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
+    layout = table.layout()
+    reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
+    for _ in range(_TRIES - 1):
         if len(reports) == len(answering) or table.layout() is layout:
             break
+        layout = table.layout()
+        reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
     divided = {one.drive: one for one in divide_shared_space(statuses)}
     return Inventory(layout, list(refs), divided, reports)
 
