@@ -9,6 +9,7 @@ from cli.chaos import faults
 from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive
 from cli.chaos.copied_node import start_copy
 from cli.chaos.full_drive import fill_drive
+from cli.chaos.resizing import grow_and_shrink
 from cli.chaos.rolling_restart import restart_all_nodes
 from cli.client import send_request
 from cli.demo.local_cluster import DRIVES
@@ -137,5 +138,6 @@ SCENARIOS: Mapping[str, Scenario] = {
     "kill gateway": Scenario("node", _kill_gateways),
     "cut off node": Scenario("node", _cut_off_node),
     "copy node": Scenario("node", start_copy),
+    "grow and shrink": Scenario("cluster", grow_and_shrink),
     "rolling restart": Scenario("cluster", restart_all_nodes, is_planned=True),
 }

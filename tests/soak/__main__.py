@@ -28,6 +28,7 @@ from tests.soak.probes import Probes
 from tests.soak.resources import Sampler
 from tests.soak.stores import Stores
 
+_ON_ANY_NODE = ("grow and shrink", "rolling restart")  # faults that may restart any node
 _SPARED_FROM = 0.25  # the part of the run after which one node is no longer restarted
 _FULL_MINUTES = 45  # a shorter run need not be flat, or inject every kind of fault
 _QUIET_SECONDS = 10  # after each fault
@@ -72,7 +73,7 @@ class Soak:
     def _inject_faults(self):
         """Injects all kinds of faults in rounds. It goes on after a violation, but not if the store stays unhealthy."""
         begun, scenarios = time.monotonic(), self._stores.scenarios
-        order = ["rolling restart"]  # it is ruled out once a node is spared
+        order = list(_ON_ANY_NODE)  # they are ruled out once a node is spared
         while (part := (time.monotonic() - begun) / (60 * self._minutes)) < 1:
             if part > _SPARED_FROM and self._spared_since is None:
                 say(f"node {self._spared.number} is no longer restarted")
@@ -119,7 +120,7 @@ class Soak:
             return drive.node is self._spared
         if kind in {"kill node", "kill gateway", "copy node"}:
             return drive.node is not self._spared
-        return kind != "rolling restart"
+        return kind not in _ON_ANY_NODE
 
     def _report_progress(self):
         stats = self._verdict.stats
