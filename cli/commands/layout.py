@@ -65,7 +65,7 @@ def layout_apply(*, yes: bool, state: Path | None, as_json: bool) -> None:
     """Begin to move data to all new drives now.
 
     A store with parity does this by itself. One without parity waits for this command, because each further drive makes
-    a loss of data more likely.
+    a loss of data more likely. So does a store whose usable space a small new machine would greatly reduce.
     """
     if not as_json:
         paragraph("All new drives get their share of the data, while clients continue to work.")

@@ -31,7 +31,7 @@ MAX_LAYOUT_BYTES = 4 << 20  # enough for 60,000 positions
 MAX_NODES = 1024
 MAX_PARTITIONS = 16_384  # of all sets together
 SET_BITS = 16  # the low bits of a partition's id, which are the id of its set
-MAX_SYSTEM_DRIVES = 7
+MAX_SYSTEM_DRIVES = 11  # from level 2 on; with the drives of a partition, they fit into 32 bits
 _MAX_TEXT = 255  # maximum length of an address, a name or a codec
 MAX_NODE_ID = (1 << 32) - 1
 MAX_EPOCH = (1 << 48) - 1
@@ -627,7 +627,7 @@ def _check_pools(layout: Layout) -> None:
 
 
 def system_sizes(layout: Layout) -> Sequence[int]:
-    """Returns how many drives a system set may list. From level 2 on, it can be as large as the set that it leaves."""
+    """Returns how many drives a system set may list. From level 2 on, it can survive five failures."""
     return range(1, MAX_SYSTEM_DRIVES + 1) if layout.feature_level >= SECOND_LEVEL else SYSTEM_SIZES
 
 

@@ -1,5 +1,6 @@
 """When an absent drive is given up, and which of the planned moves begin."""
 
+import attrs
 import pytest
 from msgspec.structs import replace
 
@@ -9,15 +10,16 @@ from cluster.healing.rebalance.absences import Absences, find_overdue
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.next_steps import find_movable, plan_wave
 from cluster.healing.rebalance.progress import MoveProgress, measure_moves
-from cluster.healing.rebalance.removal import find_shortage
+from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveEntry
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.changes.positions import change_positions, list_moving
-from cluster.topology.changes.system_set import list_system_drives
+from cluster.topology.changes.system_set import leave_system_set, list_system_drives
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planning import disks_of, key_spaces, with_plan
+from cluster.topology.tolerance import tolerates
 from tests.topology.layouts import drive_ref, make_layout
 
 TB, MINUTE = 10**12, 60
@@ -130,3 +132,31 @@ def test_the_progress_says_why_nothing_moves(trouble, obstacle):
     progress = measure_moves(MoveProgress(), inventory(growing(), **trouble))
     assert (progress.obstacle, progress.moved_bytes) == (obstacle, 0)
     assert progress.left_bytes == pytest.approx(0.5 * TB * 3 / 4)
+
+
+def test_a_drive_that_holds_objects_with_fewer_data_shards_is_not_underestimated():
+    found = inventory(listed(3))
+    for logical, expected in (0.7, 0.5), (0.1, 0.05):  # the second shares its file system
+        report = HoldingsReport(0, (), False, [0], [round(logical * TB)])
+        assert (
+            attrs.evolve(found, reports={FIRST.drive: report}).stored_bytes(FIRST.drive)
+            == expected * TB
+        )
+
+
+@pytest.mark.parametrize(
+    ("size", "used", "is_held"),
+    [(1.0, 0.9, False), (0.7, 0.5, False), (0.7, 0.9, True), (0.1, 0.01, True)],
+)
+def test_a_small_third_machine_waits_for_the_operator(size, used, is_held):
+    layout = listed(3)
+    nodes = tuple(replace(one, machine="a") if one.node <= 2 else one for one in layout.nodes)
+    third = DriveEntry(NEW.drive, NEW.node, round(size * TB))
+    assert would_shrink(inventory(replace(layout, nodes=nodes), used=used), [third]) == is_held
+
+
+def test_a_wide_code_keeps_its_tolerance_when_the_system_registers_leave_a_drive():
+    layout = make_layout(1, 13, 8, 4)
+    entries = tuple(DriveEntry(drive_ref(1, n).drive, NodeId(1), TB) for n in range(13))
+    layout = replace(layout, feature_level=SECOND_LEVEL, drives=entries)
+    assert tolerates(leave_system_set(layout, {FIRST.drive})).drives == 4

@@ -8,6 +8,8 @@ import trio
 from msgspec.structs import replace
 
 from cluster.admin.moves import describe_moves, read_move_progress
+from cluster.drives.drive import DriveUsage
+from cluster.erasure.profile import Profile
 from cluster.register.anti_entropy import Sync, SyncPage
 from cluster.register.messages import Scan
 from tests.sim.content import put_request
@@ -117,4 +119,28 @@ def test_every_node_tells_the_progress_and_the_end_of_a_move():
         assert halfway.seconds_left == pytest.approx(trio.current_time() - time, rel=0.5)
 
     plan = Plan(sets=2, first_drives=6, new_drives=3, grow_after_seconds=1)
+    simulate(in_a_spread(plan, work, 1), seed=1)
+
+
+def test_a_drive_that_would_shrink_the_store_is_used_only_on_request():
+    async def work(world):
+        core, small = world.lives[1].core, world.bare[0][-1]
+        status, usage = small.status, DriveUsage(total=1 << 30, free=1 << 29, available=1 << 29)
+
+        async def report_little():
+            return replace(await status(), usage=usage)
+
+        small.status = report_little
+        await trio.sleep(15)
+        assert "layout apply" in (await read_move_progress(world.lives[2].core)).refusal
+        assert small.drive_id not in core.layout.entries
+        await core.rebalancer.list_drives()
+        await trio.sleep(7)
+        assert small.drive_id in core.layout.entries
+        assert not (await read_move_progress(core)).refusal
+
+    plan = Plan(
+        profile=Profile(1, 1), later_profile=Profile(2, 1), machines=("a", "a", "b"), sets=2, first_drives=4,
+        new_drives=1, grow_after_seconds=1,
+    )  # fmt: skip
     simulate(in_a_spread(plan, work, 1), seed=1)

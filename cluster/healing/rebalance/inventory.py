@@ -48,16 +48,19 @@ class Inventory:
     def stored_bytes(self, drive: DriveId) -> int:
         """Returns about how much a drive stores.
 
-        Its file system may hold other data too, so that is limited by what the totals of its rows can explain.
+        That is the used space of its file system, unless that exceeds what its objects could take even with one data
+        shard. The file system then holds other data too, and the objects are assumed to have the full code.
         """
         usage, report = self.usage.get(drive), self.reports.get(drive)
-        bounds = [usage.total - usage.free] if usage is not None and usage.total else []
-        if report is not None:
-            sizes = zip(report.sets, report.set_bytes, strict=True)
-            known = ((key, size) for key, size in sizes if key in self.layout.by_set)
-            shards = sum(size // self.layout.code_of(key).k for key, size in known)
-            bounds.append(shards + report.versions * _VERSION_BYTES)
-        return min(bounds, default=0)
+        used = usage.total - usage.free if usage is not None and usage.total else None
+        if report is None:
+            return used or 0
+        overhead = report.versions * _VERSION_BYTES
+        if used is not None and used <= sum(report.set_bytes) + overhead:
+            return used
+        sizes = zip(report.sets, report.set_bytes, strict=True)
+        known = ((key, size) for key, size in sizes if key in self.layout.by_set)
+        return overhead + sum(size // self.layout.code_of(key).k for key, size in known)
 
     def position_bytes(self, partition: Partition) -> int:
         """Returns about how much one position of a partition stores."""

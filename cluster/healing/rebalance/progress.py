@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
+from cluster.drives.drive import FULL
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.next_steps import find_movable, plan_wave
 from cluster.healing.rebalance.rebalancer import Rebalancer
@@ -41,7 +42,7 @@ class MoveProgress(msgspec.Struct, frozen=True, array_like=True):
     bytes_per_second: int = 0  # 0 if it is not known
     obstacle: Obstacle = ""
     longest_queues: Mapping[DriveId, int] = {}  # of each drive that is receiving shards
-    refusal: str = ""  # why drives that have long been out of service are not rebuilt
+    refusal: str = ""  # why overdue drives are not rebuilt, or new ones not used
 
 
 _decoder = msgspec.msgpack.Decoder(MoveProgress)
@@ -94,6 +95,8 @@ def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obs
         for one in positions
         if not one.is_settled
     }
+    if receivers and all(inventory.state_of(drive) in FULL for drive in receivers):
+        return "space"
     if receivers:
         return "drives" if receivers.isdisjoint(inventory.reports) else ""
     states = {ref.drive: inventory.state_of(ref.drive) for ref in inventory.refs}

@@ -29,7 +29,7 @@ from cluster.healing.rebalance.next_steps import (
     plan_system_change,
     plan_wave,
 )
-from cluster.healing.rebalance.removal import find_shortage
+from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveEntry, DriveRef, Layout
 from cluster.layout.levels import SECOND_LEVEL
@@ -52,6 +52,10 @@ _CHECK_SECONDS = 2.0
 _MEASURE_SECONDS = 300.0  # between two measurements of the drives' sizes
 _TRIED_ALONE = 8  # of the overdue drives, if the others cannot replace them all
 _RETRY_SECONDS = 60.0  # between two attempts to rebuild drives for which the others had no place
+_HELD = (
+    "new drives are not used, because spreading the data over their machines would greatly reduce the usable space: "
+    "see `storectl layout plan`, and then add more drives or run `storectl layout apply`"
+)
 
 
 class RebuildRefused(msgspec.Struct, frozen=True):
@@ -81,6 +85,8 @@ class Rebalancer:
         self._runtime, self._settings, self._switch = runtime, settings, switch
         self._absences = Absences()
         self._new: tuple[set[DriveRef], float] = set(), 0.0  # unlisted drives, and since when
+        # The new drives that wait for an operator, with the drives that were listed then.
+        self._held: tuple[set[DriveRef], tuple[DriveEntry, ...]] = set(), ()
         self._measured_at = self._refused_at = -math.inf
         self._refusal: RebuildRefused | None = None
         self._refused_with: tuple[DriveEntry, ...] = ()
@@ -114,11 +120,15 @@ class Rebalancer:
 
     @property
     def refusal(self) -> str:
-        """Why overdue drives are not being rebuilt, or an empty string. Only the node that acts knows it."""
-        if self._refusal is None:
-            return ""
-        ids = ", ".join(drive.hex()[:8] for drive in self._refusal.drives)
-        return f"the data of these drives cannot be rebuilt on the others: {ids}. {self._refusal.reason}"
+        """Why overdue drives are not rebuilt or new ones not used, or "". Only the node that acts knows it."""
+        if self._refusal is not None:
+            ids = ", ".join(drive.hex()[:8] for drive in self._refusal.drives)
+            return f"the data of these drives cannot be rebuilt on the others: {ids}. {self._refusal.reason}"
+        return _HELD if self._is_held else ""
+
+    @property
+    def _is_held(self) -> bool:
+        return bool(self._new[0]) and self._held == (self._new[0], self._agreement.current.drives)
 
     def known_drives(self) -> list[DriveRef]:
         """Returns the drives of the layout, followed by those that nodes have reported and it does not list yet."""
@@ -133,7 +143,7 @@ class Rebalancer:
         return await take_inventory(self._table, self._drives, self.known_drives())
 
     async def list_drives(self) -> None:
-        """Lists all new drives now, even in a store without parity. Raises ClusterError."""
+        """Lists all new drives now, even those that wait for an operator. Raises ClusterError."""
         await self._list((await self.take_inventory()).entries())
 
     async def _step(self, layout: Layout) -> None:
@@ -169,14 +179,19 @@ class Rebalancer:
             new &= placed
         if new != self._new[0]:
             self._new = set(new), now
-        if now < self._new[1] + self._settings.grow_after_seconds:
+        if self._is_held or now < self._new[1] + self._settings.grow_after_seconds:
             new &= placed
         has_dropped = any(
             layout.entries[drive].state != "retiring" or not layout.positions_of(drive)
             for drive in self._drives.find_dropped() & layout.entries.keys()
         )
         if new or has_dropped or now >= self._measured_at + _MEASURE_SECONDS:
-            self._measured_at, entries = now, (await self.take_inventory()).entries()
+            self._measured_at, inventory = now, await self.take_inventory()
+            entries = inventory.entries()
+            added = [one for one in entries if one.ref in new - placed]
+            check = partial(would_shrink, inventory, added)
+            if added and not is_leaving and await self._runtime.offload(check):
+                self._held, new = (self._new[0], layout.drives), new & placed
             await self._list(
                 [one for one in entries if one.ref in new or one.drive in layout.entries]
             )

@@ -140,7 +140,7 @@ def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
         yield from (f"{at} {text}" for at, text in texts)
     else:
         yield from (
-            f"{count} × a position {text}"
+            f"each of {count} shares of the data {text}"
             for text, count in Counter(text for _, text in texts).items()
         )
 
@@ -151,7 +151,8 @@ def _describe_position(old: Position, new: Position, node: str) -> str:
     if new.recovery == "lost" and old.recovery != "lost":
         return "has lost its drive"
     if new.handover != old.handover:
-        return "began to move" if new.handover else "has one vote again"
+        endings = {"copying": "stays on its drive", "switched": "is served by its new drive"}
+        return "began to move" if new.handover else endings[old.handover]
     if new.learner != old.learner:
         return "is about to move" if new.learner is not None else "is no longer moving"
     if new.voting != old.voting:

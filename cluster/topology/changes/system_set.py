@@ -111,7 +111,7 @@ def leave_system_set(layout: Layout, avoid: Collection[DriveId]) -> Layout:
 def list_system_drives(layout: Layout) -> Layout:
     """Separates the system set from the partition whose drives it has, so that either can change alone (level 2).
 
-    The voters and the quorums stay the same, so this takes one epoch. The partition must have at most seven drives.
+    The voters and the quorums stay the same, so this takes one epoch. The partition must have at most 11 drives.
     """
     _refuse_another_change(layout)
     if layout.system_set == SYSTEM:

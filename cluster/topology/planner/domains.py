@@ -43,15 +43,13 @@ class Domains:
         """Returns the rule for a code. There must be at least k + m disks.
 
         A domain holds no more shards than both reads and writes can do without. That is m, or m - 1 if k = m, because
-        a write needs a majority. Where there are too few domains for that, it holds as few as possible, and machines
-        come before zones. A code without parity survives no loss, so that it has no limit.
+        a write needs a majority. If there are too few domains for that, it holds m, which reads can do without. If
+        there are too few even for that, a limit would cost space and gain no tolerance, so there is none.
         """
         n = k + m
-        if m == 0:
-            return Rule(per_machine=n, per_zone=n)
-        limits = range(max(1, min(m, n - Quorum(n).accept)), n + 1)
-        machine = next(limit for limit in limits if self.widest(limit, n) >= n)
-        zone = next(limit for limit in limits if self.widest(machine, limit) >= n)
+        limits = range(max(1, min(m, n - Quorum(n).accept)), m + 1)
+        machine = next((limit for limit in limits if self.widest(limit, n) >= n), n)
+        zone = next((limit for limit in limits if self.widest(machine, limit) >= n), n)
         return Rule(per_machine=machine, per_zone=zone)
 
     def widest(self, per_machine: int, per_zone: int) -> int:

@@ -82,8 +82,7 @@ def test_it_splits_only_as_far_as_balance_needs(disks, partitions):
     ("sizes", "code", "most"),
     [
         ([[4] * 8], (4, 2), 6),
-        ([[4] * 8, [4] * 4], (4, 2), 3),
-        ([[4] * 8, [4]], (4, 2), 5),
+        ([[4] * 4, [4] * 4], (3, 3), 3),
         ([[4] * 8, [4] * 2, [4] * 2], (4, 2), 2),
         ([[4] * 4, [4], [4]], (2, 1), 1),
         ([[4] * 4, [4]], (1, 1), 1),
@@ -91,9 +90,14 @@ def test_it_splits_only_as_far_as_balance_needs(disks, partitions):
         ([[4] * 4, [4], [4]], (2, 2), 2),
     ],
 )
-def test_a_machine_holds_what_may_be_lost_or_as_little_as_possible(sizes, code, most):
+def test_a_machine_holds_what_may_be_lost(sizes, code, most):
     disks = machines(*sizes)
     assert most_in_a_domain(disks, planned(disks, *code)[0], "machine") == most
+
+
+def test_machines_whose_loss_cannot_be_survived_cost_no_space():
+    disks = machines([4] * 13, [1])
+    assert usable_bytes(disks, planned(disks, 8, 4)) > 0.97 * 53 * TB * 8 / 12
 
 
 def test_a_code_without_parity_gives_up_no_space_for_the_rule():
