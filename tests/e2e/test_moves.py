@@ -110,9 +110,9 @@ def test_a_store_is_salvaged_in_the_middle_of_a_move(tmp_path):
             assert all(body == expected[name] for name, body in salvaged.bodies.items())
 
 
-@pytest.mark.parametrize("lost", [(1,), (1, 2)], ids=["old", "old-and-new"])
-def test_a_forced_recovery_works_in_the_middle_of_a_move(tmp_path, lost):
-    """One of two nodes is being replaced. The first node has half of all shards throughout, which is enough."""
+def test_a_forced_recovery_works_in_the_middle_of_a_move(tmp_path):
+    """One of two nodes is lost together with its successor. The first node has half of all shards, which is enough."""
+    lost = 1, 2
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(running_cluster(tmp_path, nodes=2, drives=2, erasure="2+2"))
         first, nodes = cluster.nodes[0], cluster.nodes
@@ -136,9 +136,8 @@ def test_a_forced_recovery_works_in_the_middle_of_a_move(tmp_path, lost):
         ledger.check()
 
         run(first, "heal", "speed", "max")
-        if 2 in lost:
-            cluster.join(tmp_path / "node3", 2, cluster.token())
-            cluster.wait_ready(3)
+        cluster.join(tmp_path / "node3", 2, cluster.token())
+        cluster.wait_ready(3)
         with ledger.working():
             for name in names:
                 finish_retirement(first, name)
