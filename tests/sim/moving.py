@@ -20,7 +20,7 @@ from cluster.objects.model import VersionPosition
 from cluster.objects.write import sharded_put
 from cluster.topology.changes.drive_list import set_drive_state, usable_drives
 from cluster.topology.changes.members import add_node, raise_feature_level, set_node_state
-from cluster.topology.changes.positions import PositionRef, list_positions
+from cluster.topology.changes.positions import PositionRef
 from cluster.topology.planner import assignment
 from tests.objects.local_store import read_all
 from tests.sim.changing import GUEST, ChangingWorld
@@ -32,6 +32,7 @@ from tests.sim.network import LinkSettings
 from tests.sim.partition_oracle import PartitionOracle
 from tests.sim.workload import STILL_BUCKET
 from tests.sim.world import persist
+from tests.topology.layouts import list_positions
 
 PROFILES = (
     Profile(4, 2),

@@ -30,7 +30,6 @@ from cluster.register.holdings import Holdings
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Learn
 from cluster.topology.changes.drive_list import list_drives, set_drive_state
-from cluster.topology.changes.positions import list_positions
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner import assignment
 from tests.drives.memory.drive import MemoryDrive
@@ -45,6 +44,7 @@ from tests.sim.partition_oracle import holdings_of
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.topology.layouts import list_positions
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 FIRST = NODES[0]

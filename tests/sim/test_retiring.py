@@ -7,7 +7,7 @@ from cluster.admin.retirement import cancel_node_retirement
 from cluster.layout.document import NodeEntry
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.topology.changes.members import add_node, remove_node, set_node_state, uses_of
-from cluster.topology.changes.positions import PositionRef, list_positions
+from cluster.topology.changes.positions import PositionRef
 from tests.objects.local_store import read_all
 from tests.sim.changing import GUEST
 from tests.sim.cluster import NODES
@@ -16,6 +16,7 @@ from tests.sim.moving import upgraded
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
 from tests.sim.test_takeovers import QuietChanges
+from tests.topology.layouts import list_positions
 
 pytestmark = pytest.mark.sim
 FIRST, SECOND, THIRD = NODES

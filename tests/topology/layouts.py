@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, Layout, NodeEntry, Partition, Position
-from cluster.topology.changes.positions import activated, change_positions, completed
+from cluster.topology.changes.positions import PositionRef, activated, change_positions, completed
 from cluster.topology.formation import interleave
 
 CLUSTER = ClusterId(b"c" * 16)
@@ -61,3 +61,10 @@ def complete_data(layout, target):
 def one_set(refs) -> tuple[Partition, ...]:
     """Returns the partitions of a store whose only set has these drives, each given as its id and its node."""
     return (Partition(0, tuple(Position(*ref) for ref in refs)),)
+
+
+def list_positions(layout: Layout):
+    """Yields every position of the layout."""
+    for partition in layout.partitions:
+        for number, position in enumerate(partition.positions):
+            yield PositionRef(partition.id, number), position

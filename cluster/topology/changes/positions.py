@@ -325,13 +325,6 @@ def find_positions(layout: Layout, drive: DriveId) -> list[PositionRef]:
     return [PositionRef(one.id, at) for one, at in places if one.positions[at].drive == drive]
 
 
-def list_positions(layout: Layout) -> Iterator[tuple[PositionRef, Position]]:
-    """Yields every position of the layout."""
-    for partition in layout.partitions:
-        for number, position in enumerate(partition.positions):
-            yield PositionRef(partition.id, number), position
-
-
 def list_moving(layout: Layout) -> Iterator[tuple[PositionRef, Position]]:
     """Yields the positions that are moving. It costs nothing if there are none."""
     for partition in layout.partitions if layout.has_moves else ():
