@@ -97,7 +97,10 @@ def test_an_absence_counts_only_while_it_is_unbroken_and_the_others_have_a_quoru
 def test_a_drive_may_leave_only_if_the_others_have_the_room_and_the_number():
     assert find_shortage(inventory(listed(4), used=0.9), [FIRST.drive]) is None
     assert find_shortage(inventory(listed(4), used=0.99), [FIRST.drive]).unit == "bytes"
-    assert find_shortage(inventory(listed(3)), [FIRST.drive]).unit == "drives"
+    assert find_shortage(inventory(listed(3)), [FIRST.drive]).unit == "machines"
+    assert (
+        find_shortage(inventory(listed(3)), [FIRST.drive], keeps_tolerance=False).unit == "drives"
+    )
 
 
 def test_a_wave_fills_a_new_drive_only_as_far_as_it_has_room():

@@ -92,6 +92,7 @@ def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
     simulate(in_a_spread(plan, work, 1), seed=1)
 
 
+@pytest.mark.long
 def test_every_node_tells_the_progress_and_the_end_of_a_move():
     async def work(world):
         core, seen = world.lives[3].core, []

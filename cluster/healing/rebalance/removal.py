@@ -1,6 +1,7 @@
 """Decides whether the store can do without some drives, and whether new ones would harm it. Pure."""
 
 from collections.abc import Collection
+from contextlib import suppress
 
 from cluster.base.ids import DriveId
 from cluster.healing.rebalance.inventory import Inventory
@@ -27,10 +28,11 @@ def find_shortage(
     disks, spaces = disks_of(layout), key_spaces(layout, inventory.set_bytes)
     rest = [disk for disk in disks if disk.id not in leaving]
     present = tolerance(disks_of(layout, layout.drives), spaces) if keeps_tolerance else None
-    try:
-        return shortage(rest, assign(rest, spaces), round(inventory.user_bytes / _FULL), present)
-    except ShortageError as error:
-        return error.shortage
+    with suppress(
+        ShortageError
+    ):  # `shortage` also tells whether the missing drives need new machines
+        spaces = list(assign(rest, spaces))
+    return shortage(rest, spaces, round(inventory.user_bytes / _FULL), present)
 
 
 def would_shrink(inventory: Inventory, new: Collection[DriveEntry]) -> bool:

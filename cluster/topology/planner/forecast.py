@@ -120,18 +120,18 @@ def shortage(
     user_bytes: int,
     tolerance_to_keep: PlannedTolerance | None,
 ) -> Shortage | None:
-    """Returns the first thing that the store lacks: drives for its code, machines, zones, or space. None if nothing.
+    """Returns the first thing that the store lacks: machines, zones, drives for its code, or space. None if nothing.
 
     The failure-domain rule promises to survive one machine and one zone. To survive more is luck that `assign` does not
     preserve, so that a higher `tolerance_to_keep` counts as one. `user_bytes` must include any reserve.
     """
-    if lack := too_few_drives(disks, spaces):
-        return lack
-    if tolerance_to_keep is not None:
+    if disks and tolerance_to_keep is not None:
         domains = Domains(disks)
         for space in spaces:
             if lack := _too_few_domains(domains, space, tolerance_to_keep):
                 return lack
+    if lack := too_few_drives(disks, spaces):
+        return lack
     missing = user_bytes - usable_bytes(disks, spaces)
     return Shortage(unit="bytes", missing=missing, purpose="hold its data") if missing > 0 else None
 
@@ -143,8 +143,10 @@ def _too_few_domains(domains: Domains, space: KeySpace, keep: PlannedTolerance) 
     per_zone = min((n - needed for losses, needed in needs if losses.zones > 0), default=n)
     assert min(per_machine, per_zone) > 0, "this code cannot have had the tolerance to keep"
     on_machines = sum(min(per_machine, len(disks)) for disks in domains.machines)
-    if on_machines < n:
+    if per_machine < n and on_machines < n:
         return _lack_of("machines", n - on_machines, per_machine)
+    if len(domains.disks) < n:
+        return None  # it lacks drives, wherever they are
     in_zones = domains.widest(domains.rule(space.k, space.m).per_machine, per_zone)
     return _lack_of("zones", n - in_zones, per_zone) if in_zones < n else None
 
