@@ -21,7 +21,6 @@ from cluster.access.rotation import RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
-from cluster.register.mutations import HeadIs
 from cluster.state.directory import CREDENTIALS_FILE, KEY_BYTES, StateDirectory
 from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import ALLOW_WELL_KNOWN, KeyPair, MasterKeys, Vault, draw_key_pair, seal
@@ -169,7 +168,8 @@ class ClusterKeys:
         key = await self.master_key.make()
         pair = self.given or draw_key_pair(self._runtime.rng)
         sealed = seal(pair, key, self._runtime.rng)
-        await self._table.write_document(ROOT, sealed, expect=(HeadIs(version_ballot=None),))
+        if not await self._table.create_document(ROOT, sealed):
+            raise UnavailableError("an earlier attempt to store the root key pair has taken effect")
         return MasterKeys(key), pair
 
     async def _save(self, pair: KeyPair | None) -> None:

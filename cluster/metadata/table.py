@@ -21,6 +21,7 @@ from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock
 from cluster.base.errors import (
     CorruptError,
     OutcomeUnknownError,
+    PreconditionError,
     QuorumError,
     StaleBucketError,
     UnavailableError,
@@ -42,7 +43,7 @@ from cluster.register.changes import Announcement, tell_observer
 from cluster.register.eras import any_revision
 from cluster.register.keys import owner_row, system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Reply, Request
-from cluster.register.mutations import Mutation, Precondition, PutVersion
+from cluster.register.mutations import HeadIs, Mutation, Precondition, PutVersion
 from cluster.register.proposer import MAX_TRIES, Committed, Operation, newest_register
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
 from cluster.register.tiering import (
@@ -493,6 +494,18 @@ class Table:
     ) -> Committed:
         """Writes a system document. Raises the errors of `commit`."""
         return await self.write_value(self.system_ref(name), data, size=len(data), expect=expect)
+
+    async def create_document(self, name: bytes, data: bytes) -> bool:
+        """Writes a system document unless it exists, and returns whether it did. Raises the errors of `commit`.
+
+        Even its only writer may find that it exists after a read has not seen it, because an earlier attempt with an
+        unknown outcome can take effect at any time.
+        """
+        try:
+            await self.write_document(name, data, expect=(HeadIs(version_ballot=None),))
+        except PreconditionError:
+            return False
+        return True
 
     async def write_value(
         self,

@@ -60,7 +60,6 @@ from cluster.node.rotation import SecretRotation, fetch_master_keys
 from cluster.node.space_warnings import log_unequal_drives
 from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.objects.write_counts import WriteCounts
-from cluster.register.mutations import HeadIs
 from cluster.state.config import BUFFERS_MIB, Config, expand_drives
 from cluster.state.directory import CLOCK_JUMP_FILE, DEFAULT_STATE, StateDirectory
 from cluster.state.key_shares import KeyShares
@@ -569,10 +568,8 @@ async def _agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
             raise UnavailableError(
                 f"the cluster is still being formed: node {first} has to finish its first start"
             )
-        await table.write_document(
-            agreement.LAYOUT_DOCUMENT, core.agreement.encoded, expect=(HeadIs(version_ballot=None),)
-        )
-        return
+        if await table.create_document(agreement.LAYOUT_DOCUMENT, core.agreement.encoded):
+            return
     agreed = await core.agreement.refresh(table)
     if agreed.codec != CODEC:
         raise ConfigError(
