@@ -128,8 +128,10 @@ class PartitionOracle(Oracle):
 
     def _can_check(self, drive, shard):
         """A drive with several sets keeps a shard if neither a row nor a check tells its set (ADR 55)."""
-        sets = sets_of_bodies(drive.disk.index, holdings_of(drive), {shard.data_id: shard.owner})
-        return bool(sets) or not holdings_of(drive).sets_for_shard(shard.owner, shard.position)
+        holdings = holdings_of(drive)
+        if not holdings.is_mixed or not holdings.sets_for_shard(shard.owner, shard.position):
+            return True
+        return bool(sets_of_bodies(drive.disk.index, holdings, {shard.data_id: shard.owner}))
 
     def differences(self):
         """Rows and shards that are missing from a drive of their partition, or are on another drive, in words."""

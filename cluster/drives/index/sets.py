@@ -26,6 +26,12 @@ def sets_of_rows(
     """Returns the set of each row. On a drive with several sets, a row that is not stored is left out."""
     if not holdings.is_mixed:
         return dict.fromkeys(rows, holdings.first_set)
+    return _sets_of_stored_rows(index, holdings, rows)
+
+
+def _sets_of_stored_rows(
+    index: IndexReads, holdings: Holdings, rows: Sequence[RowKey]
+) -> dict[RowKey, int]:
     return {row: holdings.set_of(flags) for row, flags in index.flags_of(rows).items()}
 
 
@@ -45,9 +51,13 @@ def sets_of_bodies(
 ) -> dict[DataId, BodySets]:
     """Returns the sets of bodies, each given with its owner, according to its reference check or its owner's row.
 
-    On a drive with several sets, a body that has neither is left out.
+    From feature level 2, a body that has neither is left out if the store has several sets. Even a drive with one set
+    cannot know that the owner lives there, and a register must never be read in the wrong set (see `is_in_set`).
     """
-    homes = sets_of_rows(index, holdings, list(set(owners.values())))
+    layout = holdings.layout
+    is_ambiguous = holdings.record is not None and layout is not None and len(layout.by_set) > 1
+    find = _sets_of_stored_rows if is_ambiguous else sets_of_rows
+    homes = find(index, holdings, list(set(owners.values())))
     found = {
         data_id: BodySets(homes[row], homes[row]) for data_id, row in owners.items() if row in homes
     }
