@@ -284,6 +284,9 @@ class Layout(_Document, frozen=True, dict=True):
     ancestors: tuple[ClusterId, ...] = ()  # the clusters from which it descends, oldest first
     turned_off: tuple[Outbound, ...] = ()
     drives: tuple[DriveEntry, ...] = ()  # level 2; a drive is listed soon after its node reports it
+    # Level 2; hybrid time. Drives refuse all ballots up to it, because drives that have lost their votes in a change
+    # of the voters may have promised them. See cluster.topology.changes.floors.
+    floor_ms: int = 0
 
     @property
     def origin(self) -> ClusterId:

@@ -200,10 +200,12 @@ class Holdings:
 
     @property
     def inherited_floor(self) -> Ballot:
-        """The bound on the promises of the drives that have handed their positions to this one."""
-        places = () if self.layout is None else self.layout.positions_of(self.drive)
-        positions = (one.positions[number] for one, number in places)
-        floor_ms = max((one.floor_ms for one in positions if one.drive == self.drive), default=0)
+        """The bound on the promises of the drives whose votes this one may have taken over."""
+        if self.layout is None:
+            return BALLOT_ZERO
+        positions = (one.positions[number] for one, number in self.layout.positions_of(self.drive))
+        floors = [one.floor_ms for one in positions if one.drive == self.drive]
+        floor_ms = max([self.layout.floor_ms, *floors])
         return floor_at(floor_ms) if floor_ms else BALLOT_ZERO
 
     def _first_record(self, roles: Collection[Holding]) -> HoldingsRecord:

@@ -3,8 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
+from cluster.base.clock import floor_at
 from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, NodeEntry, Partition
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.register.holdings import Holdings
 from cluster.topology.changes.members import add_node, remove_node, set_node_state
 from cluster.topology.changes.positions import Evidence, PositionRef, replace_drive, switch_move
 from cluster.topology.changes.refusals import (
@@ -334,6 +337,26 @@ def test_a_drive_that_died_in_its_new_office_is_waited_for_by_nobody():
     assert finish_system_change(leading, Evidence(gone=[dead], **known)).system == leading.system
     with pytest.raises(NotSyncedError):  # one drive of three decides nothing
         finish_system_change(leading, Evidence(gone=[dead, others[0]], **known))
+
+
+def test_from_level_2_the_layout_passes_on_the_promises_so_that_no_new_drive_is_waited_for():
+    learning = begin_system_change(replace(LAYOUT, feature_level=SECOND_LEVEL), 3)
+    olds = [p.drive for p in LAYOUT.partitions[0].positions]
+    taken = {ref.drive: olds for ref in learning.system_next}
+    leading = switch_system_set(learning, Evidence(epochs=dict.fromkeys(olds, 2), synced=taken))
+    rest = [drive for drive in olds if drive != leading.system[0].drive]
+    floors = {drive: 1000 + number for number, drive in enumerate(rest)}
+
+    def finish(answering, gone=()):
+        known = {drive: floors[drive] for drive in answering}
+        evidence = Evidence(epochs=dict.fromkeys(answering, 3), floors=known, gone=gone)
+        return finish_system_change(leading, evidence)
+
+    assert finish(rest[:4]).floor_ms == 1003
+    assert Holdings.stored(olds[0], finish(rest), None).inherited_floor == floor_at(1004)
+    with pytest.raises(NotAdoptedError):
+        finish(rest[:3], gone=rest[3:])  # the absent new drive may have accepted anything
+    assert finish(rest[:3], gone=set(olds) - set(rest[:3])).floor_ms == 1002
 
 
 def test_a_drive_with_system_registers_keeps_its_place():

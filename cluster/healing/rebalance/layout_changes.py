@@ -20,6 +20,7 @@ from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.rows.sync_checkpoints import SyncCheckpoint, SyncCheckpoints
 from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
+from cluster.healing.rebalance.inventory import ask_holdings
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM, DriveRef, Layout, Partition, Position
@@ -263,21 +264,38 @@ class LayoutChanger:
     # -- the system set
 
     async def _change_system_set(self, layout: Layout) -> None:
-        old, new, step = layout.system_drives, layout.system_next, switch_system_set
+        if layout.system_previous and layout.feature_level >= SECOND_LEVEL:
+            evidence = await self._ask_floors(layout, (*layout.system_previous, *layout.system))
+        else:
+            evidence = await self._sync_system_set(layout)
+        step = finish_system_change if layout.system_previous else switch_system_set
+        await self._agreement.propose(self._table, lambda now: step(now, evidence))
+
+    async def _sync_system_set(self, layout: Layout) -> Evidence:
+        old, new = layout.system_drives, layout.system_next
         if layout.system_previous:
-            old, new, step = layout.system_previous, layout.system, finish_system_change
+            old, new = layout.system_previous, layout.system
         synced: dict[DriveId, set[DriveId]] = {}
         for ref in new:
             drive = self._layout_drives.drive(ref)
             synced[ref.drive] = await self._sync(SYSTEM, drive, old, layout.system_since)
-        evidence = Evidence(
+        return Evidence(
             epochs=await self._ask_epochs(layout, layout.all_drives()),
             synced=synced,
             gone=self._layout_drives.find_dropped(),
         )
-        await self._agreement.propose(self._table, lambda now: step(now, evidence))
 
     # -- evidence
+
+    async def _ask_floors(self, layout: Layout, refs: Sequence[DriveRef]) -> Evidence:
+        drives = [self._layout_drives.drive(ref) for ref in dict.fromkeys(refs)]
+        answering = [drive for drive in drives if drive.state in ANSWERING]
+        reports = await ask_holdings(self._table, answering, layout.epoch)
+        return Evidence(
+            epochs=dict.fromkeys(reports, layout.epoch),
+            floors={drive: report.floor_ms for drive, report in reports.items()},
+            gone=self._layout_drives.find_dropped(),
+        )
 
     async def _ask_epochs(
         self, layout: Layout, drives: Collection[DriveRef]

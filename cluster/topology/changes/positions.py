@@ -90,6 +90,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     synced: Mapping[DriveId, Collection[DriveId]] = msgspec.field(default_factory=dict)
     # Drives that will never respond again, because their nodes have removed them.
     gone: Collection[DriveId] = ()
+    # Level 2: the bound on its promises that each drive has reported in the epoch that `epochs` has for it.
+    floors: Mapping[DriveId, int] = msgspec.field(default_factory=dict)
 
     def holds(self, drive: DriveId, epoch: int) -> bool:
         """Returns whether the drive can no longer vote in any epoch before `epoch`."""

@@ -26,6 +26,7 @@ def find_stalled_partitions(
         epochs=dict.fromkeys(answering, layout.epoch),
         synced=dict.fromkeys(answering, answering),
         gone=gone,
+        floors=dict.fromkeys(answering, 0),
     )
     steps: list[tuple[PartitionId, Callable[[], object]]] = [
         (one.id, partial(activated, layout, PositionRef(one.id, number), best))

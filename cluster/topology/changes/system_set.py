@@ -16,7 +16,7 @@ small that a single drive matters.
 
 A proposal that was prepared by O alone and accepted by a minority must not outrank a value that N alone later chooses
 at a lower ballot. Before O leaves, every drive of N therefore raises its floor to the ceilings of Qw of O, as the
-replacement of a drive does.
+replacement of a drive does. From feature level 2, the layout carries that floor (cluster.topology.changes.floors).
 """
 
 from collections import Counter
@@ -27,8 +27,10 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
 from cluster.layout.document import SYSTEM, DriveRef, Layout, system_sizes
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.drive_list import usable_drives
+from cluster.topology.changes.floors import find_floor
 from cluster.topology.changes.positions import Evidence, next_epoch
 from cluster.topology.changes.refusals import (
     STALL_REMEDY,
@@ -192,8 +194,21 @@ def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
             "reads do not use the new system drives yet: begin the change, and switch first"
         )
     _require_epoch(layout.system_previous, layout.system_since, evidence)
-    _require_ceilings(layout, evidence)
-    return replace(layout, epoch=layout.epoch + 1, system_previous=(), system_since=0)
+    floor_ms = layout.floor_ms
+    if layout.feature_level < SECOND_LEVEL:
+        _require_ceilings(layout, evidence)
+    else:
+        floors = {
+            drive: floor
+            for drive, floor in evidence.floors.items()
+            if evidence.holds(drive, layout.system_since)
+        }
+        floor_ms = max(
+            floor_ms, find_floor(layout.system_previous, layout.system, floors, evidence.gone)
+        )
+    return replace(
+        layout, epoch=layout.epoch + 1, system_previous=(), system_since=0, floor_ms=floor_ms
+    )
 
 
 def _require_ceilings(layout: Layout, evidence: Evidence) -> None:
