@@ -13,8 +13,11 @@ from cluster.base.ids import SYSTEM_BUCKET
 from cluster.drives.drive import ANSWERING, VOTING
 from cluster.drives.index.rows import unpack_bodies
 from cluster.erasure.shard_format import block_crc
+from cluster.layout.document import SYSTEM
 from cluster.layout.quorum import Quorum, durable_shards
+from cluster.layout.votes import voters_of
 from cluster.register.acceptor import introduced_parts
+from cluster.register.anti_entropy import Purge
 from cluster.register.keys import bucket_of, is_part, owner_row, part_upload
 from cluster.register.messages import (
     CHOSEN,
@@ -31,6 +34,20 @@ from cluster.register.messages import (
 )
 from cluster.register.records import decode_parts, decode_state, encode_state
 from tests.sim.checkers import ViolationError
+
+
+def holdings_of(drive):
+    """What the drive believes that it holds."""
+    return drive._registers.holdings
+
+
+def _counts_for_reads(drive, partition):
+    """Whether reads count the drive in the one epoch that it serves."""
+    layout = holdings_of(drive).layout
+    if layout is None or (partition != SYSTEM and layout.find_partition(partition) is None):
+        return False
+    voters = voters_of(layout, partition)
+    return bool(voters.bitmap([drive.drive_id]) & voters.electorate.read.members)
 
 
 class Oracle:
@@ -50,7 +67,8 @@ class Oracle:
             set()
         )  # buckets of whose deletion a drive was told; it may forget that between two looks
         self._ballots = {}  # drive: {row: ballot} at the last look
-        self._placed = None  # the ids of the drives that had a position at the last look
+        # (drive, row): the partition, and the ids of its drives in the epoch in which the drive was told to purge the row
+        self._purges = {}
 
     def members(self):
         """The drives of all sets."""
@@ -89,6 +107,15 @@ class Oracle:
     def on_fence_sent(self, message):
         if message.dead:
             self._deleted.add(message.bucket)
+
+    def on_purge_sent(self, drive, message):
+        """Notes whom a purge concerns, because the layout may have changed by the next look."""
+        holdings = holdings_of(drive)
+        if holdings.layout is not None and holdings.layout.epoch == message.epoch:
+            for named in message.rows:
+                partition = holdings.locate(message.set_id, named.row)
+                refs = voters_of(holdings.layout, partition).refs
+                self._purges[drive.drive_id, named.row] = partition, {ref.drive for ref in refs}
 
     def _check_staged(self, message, part):
         held = {p for p in range(part.k + part.m) if (part.data_id, p) in self._durable}
@@ -175,7 +202,6 @@ class Oracle:
             self._check_prints(drive)
             self._check_rows(drive)
         self.check_repair_queue()
-        self._placed = {drive.drive_id for drive in self.members()}
 
     def _check_prints(self, drive):
         """I6: a shard's bytes never change under its name, unless the disk changes them."""
@@ -206,16 +232,22 @@ class Oracle:
                     raise ViolationError(f"I9: {row!r} at {ballot} was purged, and is no tombstone")
                 for other in self.holders(drive, row):
                     is_below = self._durable_ballot(other, row, ballot) < ballot
-                    if is_below and not self._is_new_and_empty(other, row):
+                    if is_below and not self._joins_after_purge(other, drive, row):
                         raise ViolationError(
                             f"I9: {row!r} was purged at {ballot}, {other.drive_id[0]} is below"
                         )
         self._ballots[drive.drive_id] = now
 
-    def _is_new_and_empty(self, drive, row):
-        """Whether the drive got its position since the last look, and so perhaps after a purge, and has no such row."""
-        is_new = self._placed is not None and drive.drive_id not in self._placed
-        return is_new and drive.state not in VOTING and row not in drive.disk.index.rows
+    def _joins_after_purge(self, other, drive, row):
+        """Whether `other` had no place when `drive` purged the row, has no such row, and is not asked for it yet.
+
+        It can only copy the tombstone or nothing, and it copies the floor before reads count it.
+        """
+        purge = self._purges.get((drive.drive_id, row))
+        if purge is None or row in other.disk.index.rows:
+            return False
+        partition, concerned = purge
+        return other.drive_id not in concerned and not _counts_for_reads(other, partition)
 
     def dead(self):
         """Buckets that some drive knows to be gone."""
@@ -355,6 +387,8 @@ class WatchedDrive:
             self._oracle.on_accept_sent(request)
         elif isinstance(request, Fence):
             self._oracle.on_fence_sent(request)
+        elif isinstance(request, Purge):
+            self._oracle.on_purge_sent(self._bare, request)
 
         asked = self._bare.state
 

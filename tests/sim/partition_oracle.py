@@ -10,12 +10,7 @@ from cluster.register.keys import bucket_of, is_part, owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.partitions import partition_of
 from tests.sim.checkers import ViolationError
-from tests.sim.oracle import Oracle, is_sound
-
-
-def holdings_of(drive):
-    """What the drive believes that it holds."""
-    return drive._registers.holdings
+from tests.sim.oracle import Oracle, holdings_of, is_sound
 
 
 def holding_of(drive, head):

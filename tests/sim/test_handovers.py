@@ -40,7 +40,7 @@ from tests.sim.content import Bytes, content, put_request
 from tests.sim.feed import WithFeed, list_all
 from tests.sim.moving import STILL, MovingWorld, upgraded
 from tests.sim.mutants import edited, replaced
-from tests.sim.partition_oracle import holdings_of
+from tests.sim.oracle import holdings_of
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation

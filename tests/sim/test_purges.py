@@ -1,0 +1,81 @@
+"""Tombstones that are purged shortly before a drive joins the system set, and what the oracle makes of that (I9)."""
+
+from functools import partial
+
+import pytest
+import trio
+
+from cluster.drives.drive import DriveState
+from cluster.healing.anti_entropy import scan
+from cluster.objects.buckets.records import record_ref
+from cluster.topology.changes.system_set import begin_system_change
+from tests.sim.mutants import replaced
+from tests.sim.run import simulate
+from tests.sim.seeds import find_violation
+from tests.sim.test_takeovers import FIRST, THIRD, quiet_changes
+
+pytestmark = pytest.mark.sim
+
+
+async def until(condition):
+    with trio.fail_after(120):
+        while not condition():  # noqa: ASYNC110 - a simulator may poll
+            await trio.sleep(0.1)
+
+
+async def begin_change(world, new):
+    others = [drive.drive_id for drive in world.drives if drive not in new]
+    await world.propose(partial(begin_system_change, size=len(new), avoid=others))
+
+
+async def change_system_set(world, new):
+    await begin_change(world, new)
+    await until(lambda: world.system_drives() == new)
+
+
+async def delete_and_purge(world, name):
+    """Deletes a bucket, and returns when the first drive has purged its record. The oracle has not seen that yet."""
+    core, rows = world.processes[FIRST].core, world.drives[0].disk.index.rows
+    await core.store.delete_bucket(await core.store.get_bucket(name))
+    await trio.sleep(1)
+    world.oracle.look()
+    world.calendar.leap(1)
+    await until(lambda: record_ref(core.table, name).row not in rows)
+
+
+async def purge_before_a_drive_joins(rng, trace):
+    """The new drive votes on objects, but has neither the tombstone nor the floor, because it has copied nothing."""
+    async with quiet_changes(rng, trace) as (world, _):
+        old, new = world.drives[:2]
+        await change_system_set(world, [old])
+        await world.processes[FIRST].core.store.create_bucket("late", "root", b"")
+        await delete_and_purge(world, "late")
+        await begin_change(world, [new])
+        world.oracle.look()
+        await until(lambda: world.system_drives() == [new])
+        world.oracle.look()
+
+
+def test_a_purge_needs_no_drive_that_joins_after_it():
+    simulate(purge_before_a_drive_joins, seed=1)
+
+
+async def purge_while_a_drive_joins(rng, trace):
+    """The change has begun, and its new drive is out of reach."""
+    async with quiet_changes(rng, trace) as (world, _):
+        old, other = world.drives[:2]
+        away = next(drive for drive in world.drives if world.node_of(drive) == THIRD)
+        await change_system_set(world, [old])
+        await world.processes[FIRST].core.store.create_bucket("late", "root", b"")
+        await world.cut_off_third()
+        await begin_change(world, [old, other, away])
+        await delete_and_purge(world, "late")
+        world.oracle.look()
+
+
+def test_a_purge_without_a_drive_that_is_joining_is_caught():
+    with (
+        replaced(scan, "is_settled", lambda _: lambda *_: True),
+        replaced(scan, "ANSWERING", lambda _: frozenset(DriveState)),
+    ):
+        find_violation(purge_while_a_drive_joins, [1], "is below")
