@@ -1,4 +1,4 @@
-"""Tombstones that are purged shortly before a drive joins the system set, and what the oracle makes of that (I9)."""
+"""Tombstones that are purged shortly before a drive joins the system set, or before it returns there (I9, I31)."""
 
 from functools import partial
 
@@ -6,13 +6,15 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveState
+from cluster.drives.rows.registers import Registers
 from cluster.healing.anti_entropy import scan
 from cluster.objects.buckets.records import record_ref
 from cluster.topology.changes.system_set import begin_system_change
+from tests.sim.checkers import ViolationError
 from tests.sim.mutants import replaced
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
-from tests.sim.test_takeovers import FIRST, THIRD, quiet_changes
+from tests.sim.test_takeovers import FIRST, SECOND, THIRD, quiet_changes
 
 pytestmark = pytest.mark.sim
 
@@ -79,3 +81,36 @@ def test_a_purge_without_a_drive_that_is_joining_is_caught():
         replaced(scan, "ANSWERING", lambda _: frozenset(DriveState)),
     ):
         find_violation(purge_while_a_drive_joins, [1], "is below")
+
+
+async def drive_that_returns(rng, trace, *, hears_that_it_left):
+    """At feature level 1, a drive has the record of a bucket from its first time in the system set."""
+    async with quiet_changes(rng, trace) as (world, _):
+        core, old = world.processes[FIRST].core, world.drives[0]
+        returning = next(drive for drive in world.drives if world.node_of(drive) == THIRD)
+        await core.store.create_bucket("kept", "root", b"")
+        if not hears_that_it_left:
+            await world.cut_off_third()
+        await change_system_set(world, [old])
+        await delete_and_purge(world, "sim")
+        other = next(drive for drive in world.drives if world.node_of(drive) == SECOND)
+        await begin_change(world, [old, other, returning])
+        world.network.heal()
+        await until(lambda: len(world.newest_layout.system) == 3)
+        await until(lambda: not world.newest_layout.system_previous)
+        rows = returning.disk.index.rows
+        if record_ref(core.table, "sim").row in rows:
+            raise ViolationError("I31: the record of a bucket has outlived its tombstone")
+        assert record_ref(core.table, "kept").row in rows
+
+
+async def delete_nothing(_):
+    await trio.lowlevel.checkpoint()
+
+
+@pytest.mark.parametrize("hears_that_it_left", [True, False])
+def test_a_drive_that_returns_to_the_system_set_brings_nothing_back(hears_that_it_left):
+    scenario = partial(drive_that_returns, hears_that_it_left=hears_that_it_left)
+    simulate(scenario, seed=1)
+    with replaced(Registers, "_delete_system_rows", lambda _: delete_nothing):
+        find_violation(scenario, [1], "I31")

@@ -1,14 +1,16 @@
 """A drive's durable copy of the layout, and the partitions and votes that the drive derives from it."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 
 import msgspec
+import trio
 
 from cluster.base.clock import floor_at
 from cluster.base.ids import DriveId, PartitionId
 from cluster.drives.drive import VOTING, DriveError, DriveState
 from cluster.drives.index.group_commit import GroupCommit
-from cluster.layout.document import Layout, LayoutError, decode_layout
+from cluster.layout.document import SYSTEM, Layout, LayoutError, decode_layout
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.acceptor import Acceptor
 from cluster.register.holdings import Holdings, HoldingsRecord
 
@@ -19,11 +21,17 @@ class LayoutCopy:
     """The layout stored on one drive. It is committed together with the epoch that the acceptor enforces."""
 
     def __init__(
-        self, drive: DriveId, acceptor: Acceptor, commits: GroupCommit, on_kept: Callable[[], None]
+        self,
+        drive: DriveId,
+        acceptor: Acceptor,
+        commits: GroupCommit,
+        on_kept: Callable[[], None],
+        delete_system_rows: Callable[[], Awaitable[None]],
     ) -> None:
         """Gives the acceptor the holdings of the stored layout. `on_kept` is called when a later one takes effect."""
         self._drive, self._acceptor, self._control = drive, acceptor, acceptor.control
         self._commits, self._on_kept = commits, on_kept
+        self._delete_system_rows, self._leaving = delete_system_rows, trio.Lock()
         self._newest = self._control.epoch, self._control.layout  # the last passed to `keep`
         self._written = acceptor.holdings  # the newest in a batch
         self._writes = self._applied = 0
@@ -44,14 +52,18 @@ class LayoutCopy:
 
     async def keep(self, epoch: int, data: bytes) -> None:
         """Stores a layout durably and then puts it into effect. Older layouts are ignored. Raises DriveError."""
-        control, batch = self._control, self._commits.batch
+        control = self._control
         if epoch < control.epoch or (epoch == control.epoch and data == control.layout):
             return
+        layout = _read_layout(data)
+        if self._leaving.locked() or self._joins_system_set(layout):
+            async with self._leaving:
+                if self._joins_system_set(layout):
+                    await self._leave_system_set()
         if epoch < self._newest[0]:
             return  # a newer layout is being written and must not be overwritten
-        self._newest = epoch, data
+        self._newest, batch = (epoch, data), self._commits.batch
         batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
-        layout = _read_layout(data)
         if layout is None:  # the drive holds nothing until its node sends the layout again
             await self._store(Holdings.stored(self._drive, None, self._written.record))
             return
@@ -63,6 +75,27 @@ class LayoutCopy:
         if self._acceptor.raise_floor(holdings.inherited_floor):
             batch.ctl["gc_floor"] = control.gc_floor.pack()
         await self._store(holdings)
+
+    def _joins_system_set(self, layout: Layout | None) -> bool:
+        """Returns whether a layout of feature level 1 begins a new stay of the drive in the system set."""
+        if layout is None or layout.feature_level >= SECOND_LEVEL:
+            return False
+        place = Holdings.stored(self._drive, layout, None).roles.get(SYSTEM)
+        is_named = any(ref.drive == self._drive for ref in layout.system_next)
+        return (
+            is_named and place is not None and place.since == layout.system_since > self._newest[0]
+        )
+
+    async def _leave_system_set(self) -> None:
+        """Stops serving the system registers of an earlier stay, and deletes them (I31). Raises DriveError.
+
+        Level 1 has no record of stale partitions, so the rows must be gone before the layout is stored. If the drive
+        has missed the layouts in which it left, its own epoch has no read quorum any more, so nobody relies on them.
+        """
+        old = self._written
+        roles = [one for one in old.roles.values() if one.partition != SYSTEM]
+        await self._store(Holdings(old.drive, roles, old.layout))
+        await self._delete_system_rows()
 
     async def finish_cleanup(self, begun: Holdings, deleted: Collection[PartitionId]) -> None:
         """Records the end of a pass over all rows, after its changes. See Holdings.after_cleanup. Raises DriveError."""

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from cluster.base.ids import DriveId, RowKey
+from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row
@@ -30,9 +31,11 @@ from cluster.register.acceptor import (
     MarkChosen,
     WriteRow,
 )
+from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.changes import DropChanges
 from cluster.register.counts import ReadCounts
 from cluster.register.holdings import DriveRole, Holdings
+from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -54,6 +57,7 @@ from cluster.register.messages import (
 from cluster.register.records import BodyId, Register
 
 _ALL_DRIVES = 0xFFFFFFFF
+_ROWS_AT_A_TIME = 256
 _OF_A_ROW = (Accept, Learn, Prepare, Query, ReadBody)  # the most frequent first
 
 
@@ -99,7 +103,9 @@ class Registers:
         }
         self.reference_checks = self.rows.reference_checks
         self._on_layout = on_layout
-        self.layout = LayoutCopy(drive, acceptor, commits, self._follow_layout)
+        self.layout = LayoutCopy(
+            drive, acceptor, commits, self._follow_layout, self._delete_system_rows
+        )
         self.sync_checkpoints = SyncCheckpoints(commits, reads)
         self.scan_cursors = ScanCursors(acceptor, commits, reads)
         self._listings = ListingPages(acceptor, reads, self.rows)
@@ -110,6 +116,16 @@ class Registers:
     def _follow_layout(self) -> None:
         self.rows.forget_departed()
         self._on_layout()
+
+    async def _delete_system_rows(self) -> None:
+        """Durably deletes all system registers, which no request may be able to change. Raises DriveError."""
+        while heads := await self._reads.run(
+            lambda index: index.scan_heads(FIRST_ROW, AFTER_SYSTEM, _ROWS_AT_A_TIME)
+        ):
+            for head in heads:
+                self.rows.delete_stored(head)
+            if not await self._commits.committed(self._commits.newest):
+                raise DriveError(self._commits.failed)
 
     @property
     def holdings(self) -> Holdings:
