@@ -1,8 +1,11 @@
 """The store without a safeguard, which the checkers must notice."""
 
+import builtins
+import dis
 import inspect
 import textwrap
 from contextlib import contextmanager
+from itertools import pairwise
 
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.objects.buckets import deletion as bucket_deletion
@@ -44,7 +47,26 @@ def edited(function, old, new):
     assert source.count(old) == 1, f"{function.__name__} has changed: adapt its mutant"
     namespace = dict(function.__globals__)
     exec(source.replace(old, new), namespace)
-    return replaced(function, "__code__", lambda _: namespace[function.__name__].__code__)
+    code = namespace[function.__name__].__code__
+    unknown = set(_unknown_names(code, vars(builtins) | function.__globals__))
+    assert not unknown, f"the module of {function.__name__} has no {unknown}: adapt its mutant"
+    return replaced(function, "__code__", lambda _: code)
+
+
+def _unknown_names(code, known):
+    """Yields the global names that the code would not find, and likewise the attributes of modules and classes."""
+    for step, following in pairwise(dis.get_instructions(code)):
+        if inspect.iscode(step.argval):
+            yield from _unknown_names(step.argval, known)
+        elif step.opname != "LOAD_GLOBAL":
+            continue
+        elif step.argval not in known:
+            yield step.argval
+        elif following.opname in {"LOAD_ATTR", "LOAD_METHOD"}:
+            owner = known[step.argval]
+            is_static = inspect.ismodule(owner) or inspect.isclass(owner)
+            if is_static and not hasattr(owner, following.argval):
+                yield f"{step.argval}.{following.argval}"
 
 
 def _without_fence(usual):

@@ -110,9 +110,13 @@ def test_each_safeguard_is_needed(name):
         find_violation(story, [1], "I30")
 
 
+def taking_all_drives_for_current():
+    return edited(copy_guard.are_current, "return all(", "return True or all(")
+
+
 @pytest.mark.long
 def test_the_random_worlds_notice_a_guard_that_takes_all_drives_for_current():
-    with edited(copy_guard.are_current, "return all(", "return True or all("):
+    with taking_all_drives_for_current():
         find_violation(scenario, range(20), "I30")
 
 
