@@ -1,13 +1,20 @@
 """Shards are collected when no state refers to them or ever will, and no others."""
 
+import pytest
 import trio
 
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import OutcomeUnknownError
 from cluster.drives.index.rows import CheckKind
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.healing.gc.homeless_bodies import find_garbage
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.metadata.table import Table
+from cluster.register.messages import Accept, Nack, Prepare
 from cluster.register.records import encode_parts
+from tests.drives.memory.drive import MemoryDrive
 from tests.healing.world import world
+from tests.sim.mutants import replaced
 
 DAY = 25 * 3600
 
@@ -103,3 +110,48 @@ async def test_a_register_is_read_once_for_all_of_its_bodies(autojump_clock, mon
         await run(w)
         assert reads == [w.ref().row]
         assert not await w.drives[0].reference_checks.due(CheckKind.OWN)
+
+
+async def is_homeless_garbage(w, part):
+    return bool(await find_garbage(w.table, w.ref().row, [part.data_id], w.copier.settings))
+
+
+async def test_a_homeless_body_is_garbage_once_all_drives_refuse_its_commit(autojump_clock):
+    async with world() as w:
+        part = await w.stage()
+        assert not await is_homeless_garbage(w, part)
+        late = Prepare(row=w.ref().row, ballot=w.clock.tick(), epoch=1, bucket_epoch=1)
+        await trio.sleep(DAY)
+        assert await is_homeless_garbage(w, part)
+        for position in range(4):
+            assert isinstance(await w.ask(position, late), Nack)
+            assert (await w.held(position)).register.ballot == BALLOT_ZERO
+
+
+async def test_a_homeless_body_stays_while_one_drive_is_silent_or_has_its_record(autojump_clock):
+    async with world() as w:
+        part, submit = await w.stage(), MemoryDrive.submit
+
+        def lose_accepts(drive, request, reply):
+            if drive is w.drives[3] or not isinstance(request, Accept):
+                submit(drive, request, reply)
+
+        with (
+            replaced(MemoryDrive, "submit", lambda _: lose_accepts),
+            pytest.raises(OutcomeUnknownError),
+        ):
+            await w.put(parts=(part,))
+        assert (await w.held(3)).register.state.versions
+        await trio.sleep(DAY)
+        with w.hung(3):
+            assert not await is_homeless_garbage(w, part)
+        assert not await is_homeless_garbage(w, part)
+
+
+async def test_a_homeless_body_whose_key_exists_is_decided_by_its_record(autojump_clock):
+    async with world() as w:
+        orphan, kept = await w.stage(), await w.stage()
+        await w.put(parts=(kept,))
+        await trio.sleep(DAY)
+        assert await is_homeless_garbage(w, orphan)
+        assert not await is_homeless_garbage(w, kept)

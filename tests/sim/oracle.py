@@ -322,17 +322,13 @@ class Oracle:
                 known = newest.get(shard.owner)
                 # Superseded parts stay with their upload.
                 is_open = known is not None and decode_state(known[0].state).uploads
-                if data_id not in referred and not is_open and self._can_check(drive, shard):
+                if data_id not in referred and not is_open:
                     found.append(f"{data_id.hex()} of {shard.owner!r} on drive {position}")
             used = {s.body for s in index.shards.values() if s.body is not None}
             for head in index.rows.values():
                 used.update(unpack_bodies(head.bodies).values())
             found += [f"body {b} on {drive.drive_id[0]}" for b in index._bodies.keys() - used]
         return found
-
-    def _can_check(self, _drive, _shard):
-        """Whether a drive can find out that a shard is garbage."""
-        return True
 
     def strays(self):
         """Rows of parts whose upload is closed, in words."""

@@ -2,7 +2,6 @@
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import SYSTEM_BUCKET
-from cluster.drives.index.sets import sets_of_bodies
 from cluster.layout.document import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.register.holdings import DriveRole
@@ -120,13 +119,6 @@ class PartitionOracle(Oracle):
     def _holds(self, ref, part, number):
         drives = (one for one in self.drives if ref is not None and one.drive_id == ref.drive)
         return any(is_sound(one.disk, part.data_id, number) for one in drives)
-
-    def _can_check(self, drive, shard):
-        """A drive with several sets keeps a shard if neither a row nor a check tells its set (ADR 55)."""
-        holdings = holdings_of(drive)
-        if not holdings.is_mixed or not holdings.sets_for_shard(shard.owner, shard.position):
-            return True
-        return bool(sets_of_bodies(drive.disk.index, holdings, {shard.data_id: shard.owner}))
 
     def differences(self):
         """Rows and shards that are missing from a drive of their partition, or are on another drive, in words."""

@@ -30,6 +30,7 @@ from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.index.rows import CheckKind
 from cluster.drives.rows.queues.reference_checks import CHECKS_AT_A_TIME, DueCheck, ReferenceChecks
 from cluster.drives.throttle import Priority, Throttle
+from cluster.healing.gc.homeless_bodies import find_garbage
 from cluster.healing.references import decide_bodies
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings
@@ -168,7 +169,7 @@ class ReferenceCheckWorker:
         """Runs the due checks, and passes the verdicts to the drives. Returns whether there may be more."""
         bodies, more = await self._due(CheckKind.OWN)
         await for_each(_by_owner(bodies), self._settings.at_once, self._check_bodies)
-        return more
+        return await self._check_homeless() or more
 
     async def _check_bodies(self, bodies: Sequence[_Body]) -> bool:
         """Checks bodies that belong to the same key."""
@@ -201,6 +202,27 @@ class ReferenceCheckWorker:
         if checks[0].home not in self._layout().by_set:
             return [BodyVerdict.LATER] * len(checks)  # a set of a newer layout than this node has
         return await decide_bodies(self._table, checks, self._settings.limits)
+
+    async def _check_homeless(self) -> bool:
+        """Collects the garbage among the bodies whose set a drive cannot tell. Returns whether there may be more."""
+        by_owner: dict[RowKey, dict[DataId, list[ReferenceChecks]]] = {}
+        more = False
+        for drive in self._own().values():
+            if (keeper := drive.reference_checks) is not None:
+                found = keeper.take_homeless()
+                for data_id, owner in found.items():
+                    by_owner.setdefault(owner, {}).setdefault(data_id, []).append(keeper)
+                more = more or len(found) == CHECKS_AT_A_TIME
+
+        async def collect(owner: RowKey) -> bool:
+            garbage = await find_garbage(self._table, owner, by_owner[owner], self._settings)
+            for data_id in () if self._layout().is_gc_paused else garbage:
+                for keeper in by_owner[owner][data_id]:
+                    keeper.collect_homeless(data_id)
+            return True
+
+        await for_each(list(by_owner), self._settings.at_once, collect)
+        return more
 
     # -- checks of shared bodies
 

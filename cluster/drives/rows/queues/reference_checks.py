@@ -15,6 +15,7 @@ nothing by itself, so duplicates are harmless. There are three kinds:
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 
 import msgspec
 
@@ -26,6 +27,7 @@ from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
 from cluster.drives.index.sets import sets_of_rows
 from cluster.drives.rows.drive_clock import DriveClock
+from cluster.layout.document import SYSTEM
 from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import bucket_of, is_object, spills_from
@@ -52,6 +54,7 @@ _SOON_MS = 60_000  # a version is usually committed within this time of its data
 _CHOICE_MS = 2_000  # an accepted state is usually chosen within this time
 _UNDECIDED_MS = 120_000  # a check that could not be decided is due again within this time
 _UNNAMED_KEPT = 10_000
+_HOMELESS_KEPT = 10_000
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 _encoder = msgspec.msgpack.Encoder()
 
@@ -79,6 +82,9 @@ class ReferenceChecks:
         self._clock, self._grace_ms = clock, grace_ms
         self._no_checks = {kind: KnownEmpty(commits) for kind in CheckKind}
         self._unnamed: set[DataId] = set()  # bodies whose last verdict was UNNAMED
+        self._homeless: dict[
+            DataId, RowKey
+        ] = {}  # old bodies whose set is unknown, with their owners
 
     # -- outgoing checks: written with the registers' changes
 
@@ -154,19 +160,41 @@ class ReferenceChecks:
     async def add_unreferenced(self, after: DataId, last: DataId) -> None:
         """Adds a check for each old body in (after, last] that no record on this drive references. Raises DriveError.
 
-        It adds none for a partition in which it does not vote, because it may not have all of its records.
+        It adds none for a partition in which it does not vote, because it may not have all of its records. A check must
+        name the set of its register, so a body whose set is unknown is kept for `take_homeless` instead.
         """
         holdings = self._acceptor.holdings
         old_ms = max(self._clock.hybrid_ms() - self._first_check_ms, 0)
         old = DataId(old_ms.to_bytes(6, "big") + bytes(10))
         found = await self._reads.run(partial(_find_unreferenced, after, min(last, old), holdings))
         for data_id, (owner, set_id) in found.items():
+            if set_id is None:
+                self._note_homeless(data_id, owner)
+                continue
             place = self._acceptor.holdings.find(set_id, owner)
             if place is not None and place.role is DriveRole.VOTER:
                 check = first_check(
                     data_id, owner, set_id, set_id=set_id, positions=1 << place.position
                 )
                 self._put(CheckKind.OWN, check, 0)
+
+    def _note_homeless(self, data_id: DataId, owner: RowKey) -> None:
+        holdings = self._acceptor.holdings
+        sets = {place.set_id for place in holdings.held.values()} - {SYSTEM}
+        places = [place for one in sets if (place := holdings.find(one, owner)) is not None]
+        has_all_records = bool(places) and all(place.role is DriveRole.VOTER for place in places)
+        if has_all_records and len(self._homeless) < _HOMELESS_KEPT:
+            self._homeless[data_id] = owner
+
+    def take_homeless(self) -> dict[DataId, RowKey]:
+        """Removes and returns some old bodies whose set is unknown. The next scrub finds those that are not collected."""
+        page = list(islice(self._homeless, CHECKS_AT_A_TIME))
+        return {data_id: self._homeless.pop(data_id) for data_id in page}
+
+    def collect_homeless(self, data_id: DataId) -> None:
+        """Marks such a body as garbage."""
+        self._commits.batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
+        self._commits.schedule()
 
     async def add_checks(self, checks: Sequence[ReferenceCheck]) -> None:
         """Durably stores those of the given checks that concern this drive. Raises DriveError."""
@@ -284,8 +312,8 @@ def _read_outgoing(after: DataId, index: IndexReads) -> Sequence[bytes]:
 
 def _find_unreferenced(
     after: DataId, last: DataId, holdings: Holdings, index: IndexReads
-) -> Mapping[DataId, tuple[RowKey, int]]:
-    """Returns the bodies, with their owners and sets, that have no check and that no chosen local row references."""
+) -> Mapping[DataId, tuple[RowKey, int | None]]:
+    """Returns the bodies that have no check and that no chosen local row references, with their owners and known sets."""
     found = index.unchecked_bodies(after, last)
     referred = set[DataId]()
     for row, head in index.heads(list(set(found.values()))).items():
@@ -297,7 +325,7 @@ def _find_unreferenced(
                     referred |= _spilled_data(index, row, max(found))
     left = {data_id: owner for data_id, owner in found.items() if data_id not in referred}
     sets = sets_of_rows(index, holdings, list(set(left.values())))
-    return {data_id: (owner, sets[owner]) for data_id, owner in left.items() if owner in sets}
+    return {data_id: (owner, sets.get(owner)) for data_id, owner in left.items()}
 
 
 def _spilled_data(index: IndexReads, owner: RowKey, newest: DataId) -> set[DataId]:

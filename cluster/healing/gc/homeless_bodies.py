@@ -1,0 +1,75 @@
+"""Decides whether old bodies are garbage if their drive cannot tell the set of their key (I7).
+
+A drive with several sets knows the set of a shard only from the key's row or from a reference check. The shard of an
+upload that was never committed may have neither. Its register cannot simply be read and fenced in each set, because that
+would store a row in the wrong ones (see `is_in_set`). There are two cases instead:
+
+- One set has the key. That is its home, and the body is decided like any other.
+- No drive has the key. Every drive of its partition, in every set, then promises a fresh ballot. No state exists that a
+  later proposal could complete, no lower ballot can be accepted any more, and the age rule refuses the body at all
+  higher ones. This proves as much as an empty state that is chosen at that ballot, and stores no row.
+"""
+
+from collections.abc import Collection
+
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import DataId, DriveId, RowKey
+from cluster.drives.drive import ANSWERING, Drive
+from cluster.healing.references import decide_bodies, is_in_set
+from cluster.healing.settings import HealingSettings, is_settled
+from cluster.metadata.queries import ask_each
+from cluster.metadata.table import Table
+from cluster.register.age_rule import is_collectable
+from cluster.register.eras import ANY_EPOCH
+from cluster.register.messages import Nack, Prepare, Promise
+from cluster.register.partitions import partition_of
+from cluster.register.records import BOTTOM, Register
+from cluster.register.remote_bodies import BodyVerdict, first_check
+
+_TRIES = 2  # the first ballot may be below a drive's floor
+
+
+async def find_garbage(
+    table: Table, owner: RowKey, bodies: Collection[DataId], settings: HealingSettings
+) -> list[DataId]:
+    """Returns those of a key's bodies that are provably garbage now. Raises ClusterError."""
+    for set_id in table.layout().by_set:
+        if await is_in_set(table, set_id, owner):
+            checks = [first_check(one, owner, set_id, set_id=set_id) for one in bodies]
+            verdicts = await decide_bodies(table, checks, settings.limits)
+            judged = zip(bodies, verdicts, strict=True)
+            return [one for one, verdict in judged if verdict is BodyVerdict.COLLECT]
+    ballot = await _fence_absent_row(table, owner, settings.round_seconds)
+    if ballot is None:
+        return []
+    empty = Register(ballot=ballot, state=BOTTOM.state, chosen=True)
+    return [
+        one
+        for one in bodies
+        if is_collectable(empty, one, seen_chosen=False, limits=settings.limits)
+    ]
+
+
+async def _fence_absent_row(table: Table, row: RowKey, seconds: float) -> Ballot | None:
+    """Returns a ballot that all drives which could hold a row have promised without having it, or None."""
+    for _ in range(_TRIES):
+        layout, ballot = table.layout(), table.clock.tick()
+        # A drive with several sets promises a ballot only once, and that promise holds in all of them.
+        requests: dict[DriveId, tuple[Drive, Prepare]] = {}
+        for set_id in layout.by_set:
+            partition = partition_of(layout.masks, set_id, row)
+            drives = table.members_of(partition).drives
+            if not is_settled(layout, partition) or any(d.state not in ANSWERING for d in drives):
+                return None
+            request = Prepare(
+                row=row, ballot=ballot, epoch=layout.epoch, bucket_epoch=ANY_EPOCH, set_id=set_id
+            )
+            requests |= {drive.drive_id: (drive, request) for drive in drives}
+        replies = await ask_each(list(requests.values()), table.timer, seconds)
+        if all(isinstance(one, Promise) and one.register.ballot == BALLOT_ZERO for one in replies):
+            return ballot
+        lows = [one.low for one in replies if isinstance(one, Nack)]
+        if not lows:
+            break
+        table.clock.advance_past(max(lows))
+    return None
