@@ -17,7 +17,7 @@ from cluster.layout.document import SYSTEM
 from cluster.layout.quorum import Quorum, durable_shards
 from cluster.layout.votes import voters_of
 from cluster.register.acceptor import introduced_parts
-from cluster.register.anti_entropy import Purge
+from cluster.register.anti_entropy import ListMissing, Purge
 from cluster.register.keys import bucket_of, is_part, owner_row, part_upload
 from cluster.register.messages import (
     CHOSEN,
@@ -69,6 +69,7 @@ class Oracle:
         self._ballots = {}  # drive: {row: ballot} at the last look
         # (drive, row): the partition, and the ids of its drives in the epoch in which the drive was told to purge the row
         self._purges = {}
+        self._stays = {}  # drive: the epoch in which it last began to join the system set
 
     def members(self):
         """The drives of all sets."""
@@ -116,6 +117,17 @@ class Oracle:
                 partition = holdings.locate(message.set_id, named.row)
                 refs = voters_of(holdings.layout, partition).refs
                 self._purges[drive.drive_id, named.row] = partition, {ref.drive for ref in refs}
+
+    def follow_system_set(self, drive):
+        """I31: a drive that is outside the system set, or begins a new stay there, may delete its system registers."""
+        place = holdings_of(drive).roles.get(SYSTEM)
+        if place is not None:
+            if place.since <= self._stays.get(drive.drive_id, 0):
+                return
+            self._stays[drive.drive_id] = place.since
+        seen = self._ballots.get(drive.drive_id, {})
+        for row in [row for row in seen if bucket_of(row) == SYSTEM_BUCKET]:
+            del seen[row]
 
     def _check_staged(self, message, part):
         held = {p for p in range(part.k + part.m) if (part.data_id, p) in self._durable}
@@ -216,6 +228,7 @@ class Oracle:
 
     def _check_rows(self, drive):
         """I1: one state for each ballot. I9: a row goes only as a tombstone that all hold, and ballots only rise."""
+        self.follow_system_set(drive)
         index = drive.disk.index
         before = self._ballots.get(drive.drive_id, {})
         now = {row: head.ballot for row, head in index.rows.items()}
@@ -385,6 +398,8 @@ class WatchedDrive:
             self._oracle.on_fence_sent(request)
         elif isinstance(request, Purge):
             self._oracle.on_purge_sent(self._bare, request)
+        elif isinstance(request, ListMissing):  # precedes each page that is copied to a drive
+            self._oracle.follow_system_set(self._bare)
 
         asked = self._bare.state
 

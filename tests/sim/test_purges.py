@@ -102,6 +102,7 @@ async def drive_that_returns(rng, trace, *, hears_that_it_left):
         if record_ref(core.table, "sim").row in rows:
             raise ViolationError("I31: the record of a bucket has outlived its tombstone")
         assert record_ref(core.table, "kept").row in rows
+        world.oracle.look()
 
 
 async def delete_nothing(_):
