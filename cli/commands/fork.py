@@ -162,8 +162,9 @@ def _refuse_originals(node: "CopiedNode", identity: "ForkIdentity", *, same_path
         return
     if unmoved := node.find_unmoved(identity):
         raise ConfigError(
-            f"a node of the original store has had its drive at {unmoved[0]}, so it may be the original itself. Nothing "
-            "was changed. If these are copies, which are in a cloned machine or have been started, add --same-paths"
+            f"a node of the original store has had its drive at {unmoved[0]}, so it may be the original itself. "
+            "Nothing was changed. If these are copies, which are in a cloned machine or have been started, add "
+            "--same-paths"
         )
     if node.may_have_original_state(identity):
         raise ConfigError(

@@ -29,7 +29,8 @@ class PlanUpgrade(AdminRequest[UpgradePlan], frozen=True):
 class UpgradeCluster(AdminRequest[UpgradePlan], frozen=True):
     """Raises the feature level, if all nodes answer and support it. Versions without that level can no longer start.
 
-    `without` names lost nodes or machines, which need not answer. They can return only with a version that has the level.
+    `without` names lost nodes or machines, which need not answer. They can return only with a version that has the
+    level.
     """
 
     route = "POST /cluster/upgrade"

@@ -36,9 +36,8 @@ from cluster.objects.model import Quota
 from ext.identity.ldap.client import NO_DIRECTORY
 from ext.identity.ldap.entries import latest_password_set
 
-DIRECTORY_CALLER = AdminCaller(
-    "directory", "ldap"
-)  # in the audit log, for what the directory has caused
+# The audit log names this caller for what the directory has caused.
+DIRECTORY_CALLER = AdminCaller("directory", "ldap")
 _MAX_PLAIN_NAME = 40
 _CHANGES = CounterMeter(
     "ldap_user_changes_total",

@@ -169,6 +169,7 @@ def _refusal(caller: str, request: RoleRequest) -> StsError:
     """Returns the error for a role that is missing or does not trust the caller, who may not learn which."""
     return StsError(
         "AccessDenied",
-        f"{caller} may not assume {request.arn}: check that the role exists, its trust policy, and the caller's policies",
+        f"{caller} may not assume {request.arn}: check that the role exists, its trust policy, and the caller's "
+        "policies",
         403,
     )

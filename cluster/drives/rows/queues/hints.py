@@ -110,9 +110,8 @@ def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _F
     def was_missed(row: RowKey) -> bool:
         set_id, position = holdings.set_of(flags[row]), request.position
         if row < AFTER_SYSTEM and not hints[row] & system_drives:
-            return (
-                True  # it names only drives that have left the system set, so any drive may drop it
-            )
+            # The hint names only drives that have left the system set, so any drive may drop it.
+            return True
         if request.drive and layout is not None:
             found = holdings.position_of(DriveId(request.drive), set_id, row)
             return set_id == request.set_id and found is not None and bool(hints[row] >> found & 1)

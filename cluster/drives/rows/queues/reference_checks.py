@@ -134,9 +134,8 @@ class ReferenceChecks:
         """Adds a check for a new shard, due once the age rule prevents any record from introducing its body."""
         holdings = self._acceptor.holdings
         sets = set(holdings.sets_for_shard(row.owner, row.position)) - {home}
-        if (
-            len(sets) <= 1
-        ):  # otherwise the shard is a repair, which a check that knows its set has caused
+        # With several sets, the shard is a repair, which a check that knows its set has caused.
+        if len(sets) <= 1:
             check = first_check(
                 row.data_id, row.owner, home,
                 set_id=min(sets, default=holdings.first_set), positions=1 << row.position,

@@ -85,5 +85,6 @@ function describe({ before, after, drives, moved_bytes: moved, buy_next: advice 
 function describeAdvice({ capacity, node_name: node, zone, gain_bytes: gain }) {
   const inZone = zone === "" ? "" : zone ? ` in zone ${zone}` : " in a new zone";
   const place = `${node ? `node ${node}` : "a new machine"}${inZone}`;
-  return `Some space cannot be used. A drive of ${formatBytes(capacity)} in ${place} would add ${formatBytes(gain)} of usable space.`;
+  const drive = `A drive of ${formatBytes(capacity)} in ${place}`;
+  return `Some space cannot be used. ${drive} would add ${formatBytes(gain)} of usable space.`;
 }
