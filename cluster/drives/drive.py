@@ -69,6 +69,8 @@ class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
     available: int  # bytes available for new shards: `free` minus the reserve
     # Equal for drives that share their space, on any nodes; 0 if it is unknown.
     file_system: int = 0
+    # Equal for drives that fail together because their file systems are on one disk; 0 if it is unknown.
+    disk: int = 0
     # The free pages of the index that have yet to be returned to the file system (ADR 58).
     reclaimable: int = 0
 

@@ -56,6 +56,7 @@ class DriveTasks:
         self._threads, self._files, self._space = threads, files, space
         self._settings, self._throttle, self._emit = settings, throttle, emit
         self._reclaimable = 0  # bytes, at the last measurement
+        self._disk = 0  # see DriveUsage; it is looked up only once
         self._has_free_pages = trio.lowlevel.ParkingLot()
         self._writing = writing
         self._seen = 0  # the last batch seen by follow_commits
@@ -88,12 +89,13 @@ class DriveTasks:
         with suppress(DriveError):  # the index is busy; try again next time
             free_list = await self._rows.read(lambda index: index.spare_bytes())
         try:  # query the file system last, because the update clears all reservations
-            reclaimable, (total, free), inodes, file_system = await self._threads.run(
+            reclaimable, (total, free), inodes, file_system, self._disk = await self._threads.run(
                 lambda: (
                     free_pages.measure(free_list or 0),
                     files.free_bytes(root),
                     files.free_inodes(root),
                     files.file_system_id(root),
+                    self._disk or files.disk_id(root),
                 )
             )
         except OSError as error:
@@ -103,7 +105,7 @@ class DriveTasks:
             return
         if free_list is not None:
             self._reclaimable = max(0, reclaimable - free_pages.residue)
-            self._space.update(total, free, self._reclaimable, inodes, file_system)
+            self._space.update(total, free, self._reclaimable, inodes, file_system, self._disk)
             if self._should_reclaim():
                 self._has_free_pages.unpark_all()
         state = self._space.decide_state(self._health.state)

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.drives.local.block_devices import find_disk
 from cluster.state.durable_files import sync_directory
 
 _PUNCH_HOLE = 0x01 | 0x02  # FALLOC_FL_KEEP_SIZE and FALLOC_FL_PUNCH_HOLE, see fallocate(2)
@@ -144,8 +145,16 @@ class FileOps:
 
     def file_system_id(self, path: Path) -> int:
         """Returns 63 bits that are equal for all paths of a file system, also across containers, or 0 if unknown."""
-        kernel = _kernel_id()
-        return kernel and (kernel ^ path.stat().st_dev) & (1 << 63) - 1
+        return _device_id(path.stat().st_dev)
+
+    def disk_id(self, path: Path) -> int:
+        """Returns 63 bits that are equal for all file systems of a disk, also across containers, or 0 if unknown."""
+        return _device_id(find_disk(path.stat().st_dev))
+
+
+def _device_id(device: int) -> int:
+    kernel = _kernel_id()
+    return kernel and (kernel ^ device) & (1 << 63) - 1
 
 
 @functools.cache

@@ -33,14 +33,20 @@ class FreeSpace:
         spare: int,
         inodes: tuple[int, int] = (0, 0),
         file_system: int = 0,
+        disk: int = 0,
     ) -> None:
-        """Records the file system's bytes, the `spare` bytes inside the index, the (total, free) inodes, and its id."""
+        """Records the file system's bytes, the `spare` bytes inside the index, the (total, free) inodes, and ids."""
         if self.counts_as_full:
             total, free, spare = total or UNLIMITED, 0, 0
         self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
         available = max(0, free - self._reserve(total)) if total else UNLIMITED
         self.usage = DriveUsage(
-            total=total, free=free, available=available, file_system=file_system, reclaimable=spare
+            total=total,
+            free=free,
+            available=available,
+            file_system=file_system,
+            disk=disk,
+            reclaimable=spare,
         )
         self._spare_bytes, self._reserved_bytes = spare, 0
 

@@ -332,6 +332,7 @@ class Status(Wire, frozen=True, tag=6):
     is_quarantined: bool
     backlog: Backlog
     reclaimable: Uint63 = 0  # of DriveUsage
+    disk: Uint63 = 0  # of DriveUsage
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
@@ -344,6 +345,7 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
             free=free,
             available=available,
             file_system=file_system,
+            disk=status.disk,
             reclaimable=status.reclaimable,
         )
     return DriveStatus(
@@ -378,6 +380,7 @@ def pack_status(status: DriveStatus) -> Status:
         status.is_quarantined,
         status.backlog,
         0 if usage is None else usage.reclaimable,
+        0 if usage is None else usage.disk,
     )
 
 
