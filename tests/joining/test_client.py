@@ -34,4 +34,8 @@ async def test_a_silent_seed_is_given_up_and_reported(silent_seed):
             nursery.start_soon(client.request_join, join, REQUEST, runtime)
             await wait_until(lambda: runtime.events)
             nursery.cancel_scope.cancel()
-    assert runtime.events == [client.JoiningWaits(reason)]
+    advice = (
+        "A seed is the peer address of a running node, and not its S3 address. A node that runs without a peer port "
+        "must be restarted with --peer-listen HOST:PORT"
+    )
+    assert runtime.events == [client.JoiningWaits(f"{reason}. {advice}")]

@@ -82,7 +82,11 @@ async def _create_token(context: AdminContext, request: api.CreateJoinToken) -> 
     member = context.node.member
     if member is None or not member.transport.address:
         raise ConfigError(
-            "no other node can reach this one: start it with --peer-listen HOST:PORT first"
+            "this node has no peer port, so no other node can join it. Restart it with --peer-listen HOST:4000 added "
+            "to its command, where HOST is an address of this machine that the other machines can reach. With "
+            "`storectl server` or `make start`, set STORECTL_NODE_PEER_LISTEN=HOST:4000 instead. In a container, set "
+            "that to :4000, and STORECTL_NODE_PEER_ADDRESS to HOST:4000. The store keeps its data. Then open the port "
+            "for UDP and TCP, and run this command again"
         )
     if member.join_server is None:
         raise ConfigError(

@@ -25,7 +25,7 @@ def peer_address(config: Config, port: int = 0) -> str:
     if host in _ANY_HOST:
         raise ConfigError(
             f"the node listens for peers at {config.peer_listen}, which other nodes cannot dial: "
-            "set --peer-address"
+            "set --peer-address, or STORECTL_NODE_PEER_ADDRESS"
         )
     return join_address(host, port or listen_port)
 

@@ -25,6 +25,10 @@ from cluster.transport.join_channel import JOINING_SECONDS, MAX_REPLY_BYTES, ope
 from cluster.transport.tls.identity import IdentityError, ValidityError
 
 AGAIN_SECONDS = 1.0
+_SEED_ADVICE = (
+    "A seed is the peer address of a running node, and not its S3 address. A node that runs without a peer port "
+    "must be restarted with --peer-listen HOST:PORT"
+)
 
 
 class JoiningWaits(msgspec.Struct, frozen=True):
@@ -46,12 +50,14 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
         raise ConfigError(str(error)) from error
     logged = ""
     while True:
-        reasons = []
+        reasons, advice = [], ""
         for seed in join.seeds:
             try:
                 reply = await _ask(seed, join.token, request, runtime)
             except (PeerDownError, StreamBrokenError, ValidityError) as error:
                 reasons.append(f"seed {seed}: {error}")
+                if isinstance(error, PeerDownError):
+                    advice = _SEED_ADVICE
                 continue
             except (IdentityError, JoinError) as error:
                 raise ConfigError(f"seed {seed}: {error}") from error
@@ -59,9 +65,9 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
                 return reply
             if isinstance(reply, JoinRefused):
                 raise ConfigError(f"seed {seed} refuses this node: {reply.reason}")
-            reasons = [reply.reason]
+            reasons, advice = [reply.reason], ""
             break
-        reason = "; ".join(reasons)
+        reason = ". ".join(filter(None, ["; ".join(reasons), advice]))
         if reason != logged:
             logged = reason
             runtime.emit(JoiningWaits(reason))

@@ -182,7 +182,9 @@ async def open_peer_port(
     if not config.peer_listen:
         if len(layout.nodes) > 1:
             raise ConfigError(
-                "this node has peers: set the address at which it listens for them with --peer-listen HOST:PORT"
+                "this node has peers: set the address at which it listens for them with --peer-listen HOST:PORT, "
+                "or in STORECTL_NODE_PEER_LISTEN. It can do without one after `storectl node retire` and "
+                "`storectl node remove` of all other nodes"
             )
         yield None
         return
