@@ -71,6 +71,7 @@ def _print_instructions(nodes: list[LocalNode]) -> None:
 storectl is running: a cluster of {_NODES} nodes with {DRIVES} directories each as drives
 under {_DIRECTORY}/, erasure code {CODE}.
 Every node serves every object, and any one of them may die.
+All directories share one disk, and the store does not survive the loss of that disk.
 
 {endpoints}
   keys         in {nodes[0].state}/{CREDENTIALS_FILE} (mode 0600)

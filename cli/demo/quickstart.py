@@ -99,6 +99,7 @@ def _print_instructions(endpoint: str, state: Path) -> None:
     print(
         f"""
 storectl is running: one node, six directories as drives under {_DIRECTORY}/, erasure code 4+2.
+The directories share one disk, so the store survives the loss of 2 of them, but not of that disk.
 
   endpoint     {endpoint}
   keys         in {shown}/{CREDENTIALS_FILE} (mode 0600)

@@ -8,9 +8,17 @@ from cluster.admin.api.layout_plan import LayoutPlan
 def print_layout_plan(plan: LayoutPlan) -> None:
     """Prints the store before and after, what each drive will hold, and what to buy next."""
     both = plan.before, plan.after
+    shares_disks = any(one.tolerates_disks not in {None, one.tolerates_drives} for one in both)
+    drives = [str(one.tolerates_drives) for one in both]
+    losses = [("drives that may fail", *drives)]
+    if shares_disks:
+        losses = [
+            ("disks that may fail", *(str(one.tolerates_disks) for one in both)),
+            ("directories that may fail", *drives),
+        ]
     rows = [
         ("usable space", *(format_size(one.usable_bytes) for one in both)),
-        ("drives that may fail", *(str(one.tolerates_drives) for one in both)),
+        *losses,
         ("machines that may fail", *(str(one.tolerates_machines) for one in both)),
     ]
     table(("store", "now", "afterwards"), rows)
@@ -24,6 +32,8 @@ def print_layout_plan(plan: LayoutPlan) -> None:
     ]
     table(("drive", "node", "size", "will hold", "when the store is full"), cells)
     paragraph(f"About {format_size(plan.moved_bytes)} will move.")
+    if shares_disks:
+        paragraph("Some drives are directories on the same disk, so they fail together.")
     if any(one.stored_bytes > one.capacity for one in plan.drives):
         paragraph("the present data would not fit", label="warning: ", colour="yellow")
     if (advice := plan.buy_next) is not None:

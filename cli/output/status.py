@@ -21,7 +21,8 @@ _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive
 
 def print_cluster_status(status: ClusterStatus) -> None:
     """Prints the output of `cluster status`."""
-    paragraph(f"cluster {status.cluster}   layout epoch {status.epoch}   code {status.code}")
+    code = status.code if status.has_parity else f"{status.code} (no parity)"
+    paragraph(f"cluster {status.cluster}   layout epoch {status.epoch}   code {code}")
     if status.fork is not None:
         paragraph(_format_fork(status.fork))
     if status.sign_of_copy is not None:
@@ -36,7 +37,7 @@ def print_cluster_status(status: ClusterStatus) -> None:
             f"{row.voting} of {row.drives}",
             _reads(row.tolerates),
             _writes(row),
-            "-" if row.tolerates.drives == -1 else format_count(row.tolerates.drives),
+            _format_losses(row.tolerates),
         )
         for row in status.sets
     ]
@@ -96,6 +97,18 @@ def _describe_versions(status: ClusterStatus) -> str:
     return line
 
 
+def _format_losses(counts: FaultTolerance) -> str:
+    if counts.drives == -1:
+        return "-"
+    if counts.drives is None or counts.disks in {None, counts.drives}:
+        return format_count(counts.drives)
+    return f"{counts.disks} (or {_format_directories(counts.drives)} on shared disks)"
+
+
+def _format_directories(count: int, adjective: str = "") -> str:
+    return f"{count} {adjective}{'directory' if count == 1 else 'directories'}"
+
+
 def _reads(counts: FaultTolerance) -> str:
     return "NO" if counts.read_drives == -1 else "yes"
 
@@ -119,7 +132,9 @@ def _describe_reads(status: ClusterStatus) -> str:
     if counts.read_drives is None:
         answer = "not known for all objects" if unreadable.may_be_more else "yes"
         return f"{answer}; the fault tolerance is unknown until the missing shards are repaired"
-    return _reads(counts) + _describe_tolerance(status, counts.read_drives, counts.read_nodes)
+    return _reads(counts) + _describe_tolerance(
+        status, counts.read_drives, counts.read_disks, counts.read_nodes
+    )
 
 
 def _describe_writes(status: ClusterStatus) -> str:
@@ -127,17 +142,26 @@ def _describe_writes(status: ClusterStatus) -> str:
     answer = min(map(_writes, status.sets))  # capitals sort before "yes"
     if answer == "yes" and largest < _LARGEST_PUT:
         answer = f"limited by free space, the largest object that fits is {format_size(largest)}"
-    return answer + _describe_tolerance(status, counts.write_drives, counts.write_nodes)
+    return answer + _describe_tolerance(
+        status, counts.write_drives, counts.write_disks, counts.write_nodes
+    )
 
 
-def _describe_tolerance(status: ClusterStatus, drives: int, nodes: int | None) -> str:
+def _describe_tolerance(
+    status: ClusterStatus, drives: int, disks: int | None, nodes: int | None
+) -> str:
     if drives < 0:
         return ""
     if drives == 0:
         return "; may fail after the loss of one more drive"
     domain = "machine" if names_machines(status.nodes) else "node"
     or_nodes = f" or {plural(nodes, domain)}" if nodes else ""
-    return f"; can tolerate the loss of {plural(drives, 'more drive')}{or_nodes}"
+    if disks is None or disks == drives:
+        return f"; can tolerate the loss of {plural(drives, 'more drive')}{or_nodes}"
+    if disks > 0:
+        return f"; can tolerate the loss of {plural(disks, 'more disk')}{or_nodes}"
+    directories = _format_directories(drives, "more ")
+    return f"; can tolerate the loss of {directories}{or_nodes}, but not of a shared disk"
 
 
 def _describe_moves(moves: MoveInfo) -> str:

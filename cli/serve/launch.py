@@ -1,6 +1,7 @@
 """What a short form of the start command adds to the settings of a node: `node start DIR`, or `server`."""
 
 import socket
+import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from ext.api import Extension
 
 ADMIN_PORT = 9900
+_WIDTH = 100  # columns of the greeting
 # Given the state directory of a running node, returns the steps of a declaration. See cli.declared.planning.
 Planner = Callable[[Path], Sequence["PlanStep"]]
 
@@ -54,7 +56,7 @@ def free_address(port: int) -> str:
         return "127.0.0.1:0"
 
 
-def describe_node(endpoint: str, admin_url: str | None, state: Path) -> str:
+def describe_node(endpoint: str, admin_url: str | None, state: Path, warning: str) -> str:
     """Returns the text with which a node greets."""
     console = (
         f'  console    {admin_url}  (sign in with "Access key" and the root keys)\n'
@@ -64,4 +66,5 @@ def describe_node(endpoint: str, admin_url: str | None, state: Path) -> str:
     keys = f"  root keys  in {state / CREDENTIALS_FILE}\n"
     if not (state / CREDENTIALS_FILE).exists():  # as with a key server
         keys = ""
-    return f"\nstorectl is running.\n\n  endpoint   {endpoint}\n{console}{keys}\n"
+    caution = f"{textwrap.fill(f'Warning: {warning}.', _WIDTH)}\n\n" if warning else ""
+    return f"\nstorectl is running.\n\n  endpoint   {endpoint}\n{console}{keys}\n{caution}"

@@ -36,9 +36,11 @@ from cli.serve.sharing import S3Port
 from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
 from cluster.admin.index_renewal import IndexRenewal
+from cluster.admin.redundancy import LowRedundancy, warn_of_redundancy
 from cluster.admin.service import AdminService
 from cluster.base.listening import bound_port, listener_url, open_listeners
 from cluster.base.supervision import keep_all_running
+from cluster.drives.drive import DriveStatus
 from cluster.node.health import NodeHealth
 from cluster.node.join.admission import StartOptions
 from cluster.node.join.server import JoinServer
@@ -55,6 +57,7 @@ if TYPE_CHECKING:
     from cli.serve.declaration import DeclarationApplier
     from cli.serve.web.site import AdminListener
 
+_GREETING_SECONDS = 2.0  # the greeting waits this long for the status of the drives
 _STDOUT = 1
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _MAX_ADMIN_CONNECTIONS = 16  # concurrent connections to the admin socket
@@ -239,14 +242,24 @@ class _Running:
             for listener in listeners:
                 listener.socket.close()
             tune_garbage_collector()
-            if self._launch.greets:
-                _print_in_background(describe_node(self._s3_url, admin_url, self._state))
+            await self._greet(node, admin_url)
             await self._is_stopping.wait()
             for one in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
                 if one is not None:
                     one.stop()
             # The drives stay open for the uploads of other nodes that are in flight.
             await node.core.maintenance.drain(self._config.stop_seconds)
+
+    async def _greet(self, node: Node, admin_url: str | None) -> None:
+        """Prints the greeting if the command has one, and states there or in the log what redundancy is lacking."""
+        drives: Sequence[DriveStatus] = ()
+        with trio.move_on_after(_GREETING_SECONDS):
+            drives = await node.core.drive_statuses()
+        warning = warn_of_redundancy(node.layout, drives)
+        if self._launch.greets:
+            _print_in_background(describe_node(self._s3_url, admin_url, self._state, warning))
+        elif warning:
+            self._emit(LowRedundancy(warning))
 
     async def _start_appliers(self, nursery: trio.Nursery) -> None:
         """Starts applying the declarations of the command and `apply.file`, and waits for their first outcomes."""

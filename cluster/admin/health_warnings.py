@@ -10,6 +10,7 @@ from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.known_drives import list_named_drives
 from cluster.admin.moves import list_move_warnings
+from cluster.admin.redundancy import has_parity, warn_of_redundancy
 from cluster.drives.drive import FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import EXCLUDED, REMOVED
@@ -69,9 +70,9 @@ def list_warnings(
     warnings += list_recovery_warnings(layout, core.describe_lost_quorum())
     down, gone = core.layout_drives.find_down(), core.layout_drives.find_dropped()
     warnings += list_stall_warnings(layout, down, gone)
-    if any(layout.code_of(set_id).m == 0 for set_id in layout.by_set):
-        warnings.append("this layout has no parity: the loss of any drive loses data")
-    elif len({layout.machines[entry.node] for entry in layout.nodes}) == 1:
+    if redundancy := warn_of_redundancy(layout, drives):
+        warnings.append(redundancy)
+    if has_parity(layout) and len({layout.machines[entry.node] for entry in layout.nodes}) == 1:
         warnings.append("all drives are on one node: the store is down whenever this machine is")
     return list(dict.fromkeys(warnings))
 

@@ -1,11 +1,12 @@
 """Forecasts the space, the tolerance and the moves of a store with more or fewer drives. Pure."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
 from cluster.admin.api import layout_plan as api
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
+from cluster.drives.shared_space import find_shared_disks
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.names import node_names
 from cluster.topology.changes.drive_list import list_drives
@@ -40,13 +41,17 @@ def plan_layout(
         after = assign(disks, before)
     except ShortageError as error:
         raise ConfigError(error.shortage.describe()) from error
-    outlook, shares = _judge(disks, after), forecast.shares(disks, after)
+    shared = {
+        bytes(drive): b"disk %d" % disk
+        for drive, disk in find_shared_disks(inventory.statuses.values()).items()
+    }
+    outlook, shares = _judge(disks, after, shared), forecast.shares(disks, after)
     stored, advice = inventory.user_bytes, None
     if (best := forecast.next_purchase(disks, after)) is not None:
         host = next((name for name, site in sites.items() if site[0] == best.machine), None)
         advice = api.Advice(best.capacity, host, best.zone, best.gain_bytes)
     return api.LayoutPlan(
-        before=_judge(disks_of(layout, layout.drives), before),
+        before=_judge(disks_of(layout, layout.drives), before, shared),
         after=outlook,
         drives=[
             api.PlannedDrive(
@@ -63,10 +68,16 @@ def plan_layout(
     )
 
 
-def _judge(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> api.Outlook:
+def _judge(
+    disks: Sequence[Disk], spaces: Sequence[KeySpace], shared: Mapping[bytes, bytes]
+) -> api.Outlook:
     losses = forecast.tolerance(disks, spaces)
+    # A shared disk is a failure domain, just as a machine is.
+    grouped = [Disk(one.id, shared.get(one.id, one.id), "", one.capacity) for one in disks]
+    by_disk = forecast.tolerance(grouped, spaces)
     return api.Outlook(
         usable_bytes=forecast.usable_bytes(disks, spaces),
         tolerates_drives=min(losses.read.drives, losses.write.drives),
         tolerates_machines=min(losses.read.machines, losses.write.machines),
+        tolerates_disks=min(by_disk.read.machines, by_disk.write.machines),
     )

@@ -4,7 +4,7 @@ A drive with missing shards may lack the shard of any object, so it does not cou
 be too low. It is too high only if shards are corrupt or missing and no read has detected that yet.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -44,14 +44,17 @@ def remaining_tolerance(
     can_read: bool,
     can_write: bool,
     set_id: int | None = None,
+    disks: Mapping[DriveId, int] | None = None,
 ) -> RemainingTolerance:
     """Returns the remaining tolerance of one set, or of the whole cluster if `set_id` is None.
 
-    `can_write` says whether a PUT succeeds now.
+    `can_write` says whether a PUT succeeds now. Drives that have the same value in `disks` count as one.
     """
 
     def count(known: Layout, lost: Collection[DriveId]) -> Tolerance:
-        return tolerates(known, lost) if set_id is None else set_tolerates(known, set_id, lost)
+        if set_id is None:
+            return tolerates(known, lost, disks)
+        return set_tolerates(known, set_id, lost, disks)
 
     if set_id is None:
         placed = {ref.drive for ref in layout.all_drives()}

@@ -3,10 +3,12 @@
 Requests succeed while all of their thresholds are met. A threshold requires at least t of the drives M, so it takes |M|
 - t + 1 drive failures to break it. Machine failures reach that number soonest if the machines with the most drives of M
 fail first. The weakest threshold determines the result, which is therefore exact.
+
+Drives count one by one, unless the caller says which of them share a disk. Those then fail together, and count as one.
 """
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import attrs
 import msgspec
@@ -41,12 +43,14 @@ class Threshold(msgspec.Struct, frozen=True):
     needed: int
 
 
-def tolerates(layout: Layout, down: Collection[DriveId] = ()) -> Tolerance:
+def tolerates(
+    layout: Layout, down: Collection[DriveId] = (), disks: Mapping[DriveId, int] | None = None
+) -> Tolerance:
     """Returns the tolerance of the weakest partition, including the system set, beyond the drives that are `down`."""
     needs = _needs_of_the_system_set(layout, down)
     for partition in layout.representatives:
         needs.add(_needs_of_a_partition(layout, partition, down))
-    return needs.tolerance(layout.machines)
+    return needs.tolerance(layout.machines, disks)
 
 
 def partition_tolerates(
@@ -58,13 +62,18 @@ def partition_tolerates(
     )
 
 
-def set_tolerates(layout: Layout, set_id: int, down: Collection[DriveId] = ()) -> Tolerance:
+def set_tolerates(
+    layout: Layout,
+    set_id: int,
+    down: Collection[DriveId] = (),
+    disks: Mapping[DriveId, int] | None = None,
+) -> Tolerance:
     """Returns the tolerance of a set's weakest partition."""
     needs = _Needs()
     for partition in layout.representatives:
         if partition.set_id == set_id:
             needs.add(_needs_of_a_partition(layout, partition, down))
-    return needs.tolerance(layout.machines)
+    return needs.tolerance(layout.machines, disks)
 
 
 @attrs.define
@@ -78,10 +87,12 @@ class _Needs:
         self.reads += other.reads
         self.writes += other.writes
 
-    def tolerance(self, machines: Machines) -> Tolerance:
+    def tolerance(
+        self, machines: Machines, disks: Mapping[DriveId, int] | None = None
+    ) -> Tolerance:
         return Tolerance(
-            read_drives=_drives_to_lose(self.reads),
-            write_drives=_drives_to_lose(self.writes),
+            read_drives=_drives_to_lose(self.reads, disks),
+            write_drives=_drives_to_lose(self.writes, disks),
             read_nodes=min(machines_to_lose(needs, machines) for needs in self.reads),
             write_nodes=min(machines_to_lose(needs, machines) for needs in self.writes),
         )
@@ -137,18 +148,27 @@ def _threshold(refs: Sequence[DriveRef], needed: int, down: Collection[DriveId])
     return Threshold([ref for ref in refs if ref.drive not in down], needed)
 
 
-def _drives_to_lose(thresholds: Sequence[Threshold]) -> int:
+def _drives_to_lose(thresholds: Sequence[Threshold], disks: Mapping[DriveId, int] | None) -> int:
+    if disks:
+        return min(
+            _groups_to_lose([disks.get(ref.drive, ref.drive) for ref in t.refs], t.needed)
+            for t in thresholds
+        )
     return max(-1, min(len(t.refs) - t.needed for t in thresholds))
 
 
 def machines_to_lose(threshold: Threshold, machines: Machines) -> int:
     """Returns how many machines may fail in the worst case, or -1 if the threshold is already broken."""
-    left = len(threshold.refs)
-    if left < threshold.needed:
+    return _groups_to_lose([machines[ref.node] for ref in threshold.refs], threshold.needed)
+
+
+def _groups_to_lose(groups: Sequence[object], needed: int) -> int:
+    """Returns how many groups of drives may fail in the worst case. `groups` names the group of each drive."""
+    left = len(groups)
+    if left < needed:
         return -1
-    fullest = Counter(machines[ref.node] for ref in threshold.refs).most_common()
-    for gone, (_, drives) in enumerate(fullest):
+    for gone, (_, drives) in enumerate(Counter(groups).most_common()):
         left -= drives
-        if left < threshold.needed:
+        if left < needed:
             return gone
     raise AssertionError("a threshold needs at least one drive")

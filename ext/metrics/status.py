@@ -58,6 +58,10 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
         "Whether every erasure set and the system set have their write quorum.",
     ): lambda status: status.has_quorum,
     GaugeMeter(
+        "cluster_has_parity",
+        "Whether the erasure code has parity shards. Without them, the loss of any drive loses data.",
+    ): lambda status: status.has_parity,
+    GaugeMeter(
         "cluster_layout_epoch",
         "The version of the layout, which rises with each change of drives or nodes.",
     ): lambda status: status.epoch,
@@ -72,6 +76,10 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
         "cluster_tolerated_drive_failures",
         "How many more drives may fail. It is -1 if requests fail already, and absent while it is unknown.",
     ): lambda status: status.tolerates.drives,
+    GaugeMeter(
+        "cluster_tolerated_disk_failures",
+        "How many more disks may fail, where drives on one file system or device count as one. It can be -1 or absent.",
+    ): lambda status: status.tolerates.disks,
     GaugeMeter(
         "cluster_tolerated_node_failures",
         "How many more nodes may fail. It is -1 if requests fail already, and absent while it is unknown.",
@@ -132,6 +140,11 @@ _OF_SET: Measures[SetHealth] = {
     GaugeMeter(
         "set_tolerated_drive_failures", "How many more drives of an erasure set may fail.", "set"
     ): lambda one: one.tolerates.drives,
+    GaugeMeter(
+        "set_tolerated_disk_failures",
+        "How many more disks of an erasure set may fail, where drives on one file system or device count as one.",
+        "set",
+    ): lambda one: one.tolerates.disks,
 }
 _OF_TIER: Measures[TierScrub] = {
     GaugeMeter(

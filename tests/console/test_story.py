@@ -35,8 +35,10 @@ def cluster(tmp_path):
 @pytest.mark.long
 def test_an_operator_repairs_a_drive_and_follows_an_outage(console, cluster):
     console.sign_in(cluster.nodes[0])
-    expect(verdict(console)).to_have_text("All drives work, and the store can lose any 2 of them.")
-    expect(figure(console, "Can still lose")).to_contain_text("2 drives or 1 node")
+    expect(verdict(console)).to_have_text(
+        "All drives work, and the store can lose 2 directories, but not a disk that they share."
+    )
+    expect(figure(console, "Can still lose")).to_contain_text("2 directories or 1 node")
     expect(figure(console, "Stored")).to_contain_text("12 objects in 1 bucket")
     expect(
         console.page.get_by_role("img", name=re.compile("Throughput.*highest [1-9]"))
@@ -80,7 +82,7 @@ def replace_a_failed_drive(console, cluster):
     expect(tile).to_contain_text("Missing")
     red, green, blue = map(int, re.findall(r"\d+", colour_of(tile.get_by_text("Missing"))))
     assert red > 2 * max(green, blue)
-    expect(page.get_by_text("Can lose 1 drive")).to_be_visible()
+    expect(page.get_by_text("Can lose 1 directory, but no disk")).to_be_visible()
     console.check("nodes-failed")
 
     tile.click()
@@ -104,7 +106,7 @@ def replace_a_failed_drive(console, cluster):
 
     console.press("Resume")
     expect(tile).to_contain_text("Healthy")
-    expect(page.get_by_text("Can lose 2 drives")).to_be_visible()
+    expect(page.get_by_text("Can lose 2 directories, but no disk")).to_be_visible()
     console.visit("/nodes?view=history")
     console.check("history")
 

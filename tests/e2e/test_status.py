@@ -22,8 +22,14 @@ def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
                 if shard.is_file():
                     shard.unlink()
         told = node.storectl("cluster", "status").stdout
-        assert "reads: yes; can tolerate the loss of 2 more drives\n" in told
-        assert "writes: yes; can tolerate the loss of 2 more drives\n" in told
+        assert (
+            "reads: yes; can tolerate the loss of 2 more directories, but not of a shared disk\n"
+            in told
+        )
+        assert (
+            "writes: yes; can tolerate the loss of 2 more directories, but not of a shared disk\n"
+            in told
+        )
         assert "repair queue: empty\n" in told
         assert client.ask("GET", "/bucket/key")[0] != 200
         status = json.loads(node.storectl("cluster", "status", "--json").stdout)

@@ -126,7 +126,10 @@ def test_the_story_of_one_node_is_true(clone):
     with started(start, clone, environment) as said:
         sign_in_as_printed(said.read_text())
         output = shell("\n".join(others), clone, environment)
-        assert "writes: yes; can tolerate the loss of 2 more drives" in output
+        assert (
+            "writes: yes; can tolerate the loss of 2 more directories, but not of a shared disk"
+            in output
+        )
         assert "the object is intact" in output
         assert "the new drive has all its data" in output
 

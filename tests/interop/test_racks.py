@@ -184,7 +184,10 @@ def fail_and_return(racks, rack):
     told = racks.operator.storectl("cluster", "status")
     text = " ".join(told.stdout.split() + told.stderr.split())
     assert told.returncode == exits.OK, text
-    assert "reads: yes; can tolerate the loss of 1 more drive writes: yes" in text
+    assert (
+        "reads: yes; can tolerate the loss of 1 more directory, but not of a shared disk writes: yes"
+        in text
+    )
     assert f"all 3 nodes of machine rack{rack} are down" in text
 
     connect(racks.lan)
@@ -227,7 +230,9 @@ def lose_and_replace(racks, rack, root):
     said(operator, "node", "remove", name, "--yes")
     racks.wait_for_full_redundancy()
     status = racks.status()
-    assert (len(status.nodes), status.warnings) == (NODES, [])
+    assert len(status.nodes) == NODES
+    (warning,) = status.warnings
+    assert "drives are directories on one disk" in warning
 
 
 def test_racks_fail_return_and_are_replaced(racks, tmp_path):
@@ -235,7 +240,8 @@ def test_racks_fail_return_and_are_replaced(racks, tmp_path):
     racks.ask(0, "PUT", "/racks")
     racks.write("healthy")
     racks.wait_for_full_redundancy()
-    assert "4 more drives or 1 machine" in racks.operator.storectl("cluster", "status").stdout
+    told = " ".join(racks.operator.storectl("cluster", "status").stdout.split())
+    assert "4 more directories or 1 machine, but not of a shared disk" in told
 
     fail_and_return(racks, 0)  # it has the first node, which normally leads background work
     lose_and_replace(racks, 1, tmp_path)

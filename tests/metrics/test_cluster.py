@@ -176,6 +176,9 @@ def replace_a_dead_drive(nodes, metrics, prometheus):
     """The alert says which drive has died, and its command repairs it from another machine, through another node."""
     node, path = nodes[0], str(nodes[0].drive(2))
     metrics.has("cluster_tolerated_drive_failures", 2)
+    metrics.has("cluster_has_parity", 1)
+    metrics.has("cluster_tolerated_disk_failures", 0)  # all drives are in one temporary directory
+    metrics.has("set_tolerated_disk_failures", 0)
     with metrics.expecting(
         becomes("drive_up", 0, path=path),
         rises("drive_faults_total", 1, path=path),

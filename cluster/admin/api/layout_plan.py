@@ -16,6 +16,8 @@ class Outlook(AdminResponse, frozen=True):
     usable_bytes: int  # for objects, after parity
     tolerates_drives: int
     tolerates_machines: int
+    # Drives on one file system or one device count as one disk, and each imagined drive as another.
+    tolerates_disks: int | None = None
 
 
 class PlannedDrive(AdminResponse, frozen=True):
@@ -48,7 +50,7 @@ class LayoutPlan(AdminResponse, frozen=True):
 
 
 class PlanLayout(AdminRequest[LayoutPlan], frozen=True):
-    """Forecasts the use of all present drives, with those of `add` and without those of `remove`. It changes nothing."""
+    """Forecasts the use of all present drives, with those of `add` and without those of `remove`. Changes nothing."""
 
     route = "POST /layout/plan"
     is_read_only = True

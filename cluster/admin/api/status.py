@@ -11,7 +11,11 @@ from cluster.admin.api.tiers import TierScrub
 
 
 class FaultTolerance(AdminResponse, frozen=True):
-    """How many more drives or nodes may fail. -1 means that requests fail already, and null that it is unknown."""
+    """How many more drives, disks or nodes may fail.
+
+    -1 means that requests fail already, and null that the number is unknown. Each directory is a drive of its own.
+    Drives on one file system or one device fail together, and count as one disk.
+    """
 
     drives: int | None  # for both reads and writes
     nodes: int | None
@@ -19,6 +23,9 @@ class FaultTolerance(AdminResponse, frozen=True):
     read_nodes: int | None
     write_drives: int
     write_nodes: int
+    disks: int | None = None  # for both reads and writes
+    read_disks: int | None = None
+    write_disks: int | None = None
 
 
 class UnreadableCount(AdminResponse, frozen=True):
@@ -108,6 +115,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     queues: QueueReport | None = None  # null if they cannot be measured now
     tiers: Sequence[TierScrub] | None = ()  # null if they cannot be read now
     moves: MoveInfo | None = None  # null if there are none
+    has_parity: bool = True  # false if the loss of one drive loses data even while all drives work
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from msgspec.structs import asdict, astuple, replace
 
@@ -14,13 +15,14 @@ from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
 from cluster.admin.known_drives import describe_drives
 from cluster.admin.moves import describe_moves, read_move_progress
+from cluster.admin.redundancy import has_parity
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
-from cluster.drives.shared_space import divide_shared_space
+from cluster.drives.shared_space import divide_shared_space, find_shared_disks
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import Code, Layout, Partition
 from cluster.layout.placement import home_set
@@ -31,7 +33,7 @@ from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.tier_format import copy_name
 from cluster.register.keys import object_row
 from cluster.register.records import Part, decode_parts
-from cluster.topology.remaining import RemainingTolerance, remaining_tolerance
+from cluster.topology.remaining import remaining_tolerance
 
 _SEARCH_SECONDS = 3.0  # for unreadable objects; GetRepairStatus searches longer
 
@@ -56,7 +58,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     placed = {ref.drive for ref in layout.holders}
     shares = divide_shared_space([status for status in statuses if status.drive in placed])
     sets = [_describe_set(node, layout, set_id, statuses, shares) for set_id in layout.by_set]
-    remaining = remaining_tolerance(
+    remaining = _measure_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
     unreadable, queues, tiers, moves = await _read_registers(node, statuses, remaining)
@@ -70,7 +72,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         ready=is_ready,
         reason=reason,
         has_quorum=not node.core.describe_lost_quorum(),
-        tolerates=_describe_tolerance(remaining),
+        tolerates=remaining,
         unreadable=unreadable,
         nodes=describe_nodes(node),
         sets=sets,
@@ -85,6 +87,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         queues=queues,
         tiers=tiers,
         moves=describe_moves(node.core, moves),
+        has_parity=has_parity(layout),
     )
 
 
@@ -98,7 +101,7 @@ def _find_receiving(layout: Layout) -> set[DriveId]:
 
 
 async def _read_registers(
-    node: Node, statuses: Sequence[DriveStatus], remaining: RemainingTolerance
+    node: Node, statuses: Sequence[DriveStatus], remaining: api.FaultTolerance
 ) -> tuple[api.UnreadableCount, api.QueueReport | None, list[TierScrub] | None, MoveProgress]:
     """Finds the parts of the status that need a quorum. They run concurrently, and each has its own time limit."""
     unreadable, queues, tiers = api.UnreadableCount(0, may_be_more=True), None, None
@@ -124,15 +127,34 @@ async def _read_registers(
     return unreadable, queues, tiers, moves
 
 
-async def _count_unreadable(node: Node, remaining: RemainingTolerance) -> api.UnreadableCount:
+async def _count_unreadable(node: Node, remaining: api.FaultTolerance) -> api.UnreadableCount:
     if remaining.read_drives is not None:  # enough drives are complete, or too few answer at all
         return api.UnreadableCount(0, may_be_more=remaining.read_drives < 0)
     found, is_complete = await find_unreadable(node.core, _SEARCH_SECONDS)
     return api.UnreadableCount(len(found), may_be_more=not is_complete)
 
 
-def _describe_tolerance(counts: RemainingTolerance) -> api.FaultTolerance:
-    return api.FaultTolerance(drives=counts.drives, nodes=counts.nodes, **asdict(counts))
+def _measure_tolerance(
+    layout: Layout,
+    drives: Sequence[DriveStatus],
+    *,
+    can_read: bool,
+    can_write: bool,
+    set_id: int | None = None,
+) -> api.FaultTolerance:
+    count = partial(
+        remaining_tolerance, layout, drives, can_read=can_read, can_write=can_write, set_id=set_id
+    )
+    counts, shared = count(), find_shared_disks(drives)
+    by_disk = count(disks=shared) if shared else counts
+    return api.FaultTolerance(
+        drives=counts.drives,
+        nodes=counts.nodes,
+        disks=by_disk.drives,
+        read_disks=by_disk.read_drives,
+        write_disks=by_disk.write_drives,
+        **asdict(counts),
+    )
 
 
 def _describe_set(
@@ -148,7 +170,7 @@ def _describe_set(
     members = {position.drive for one in partitions for position in one.positions}
     refusals = (_find_refusal(node, one.id) for one in partitions)
     refusal, is_full = next((found for found in refusals if found[0]), ("", False))
-    counts = remaining_tolerance(
+    counts = _measure_tolerance(
         layout, drives, set_id=set_id, can_read=node.waits is None, can_write=not refusal
     )
     sizes = [
@@ -168,7 +190,7 @@ def _describe_set(
         total_bytes=code.k * min(filter(None, sizes), default=0) or None,
         free_bytes=min(_find_room(code, one, divided, loads) for one in partitions),
         refusal=refusal,
-        tolerates=_describe_tolerance(counts),
+        tolerates=counts,
     )
 
 

@@ -158,6 +158,12 @@ function serviceVerdict(status, faults) {
       `all drives work, and ${plural(status.missing_shards, "shard waits", "shards wait")} for repair`,
     );
   }
+  if (!status.has_parity)
+    return judge(
+      "warning",
+      "No redundancy",
+      "all drives work, but the store has no parity, so the loss of any of them loses data",
+    );
   if (spare === 0)
     return judge(
       "warning",
@@ -166,6 +172,21 @@ function serviceVerdict(status, faults) {
     );
   if (spare === null)
     return judge("info", "Checking", "all drives work, and are catching up with each other");
+  const { disks } = status.tolerates;
+  if (disks === 0) {
+    const directories = plural(spare, "directory", "directories");
+    return judge(
+      "warning",
+      "Shared disk",
+      `all drives work, and the store can lose ${directories}, but not a disk that they share`,
+    );
+  }
+  if (disks < spare)
+    return judge(
+      "ok",
+      "Healthy",
+      `all drives work, but some share a disk, so the store can lose only ${plural(disks, "disk")}`,
+    );
   const margin = spare === 1 ? "any one of them" : `any ${formatCount(spare)} of them`;
   return judge("ok", "Healthy", `all drives work, and the store can lose ${margin}`);
 }

@@ -50,9 +50,11 @@ function toRequest({ size, node, remove }) {
 }
 
 function describe({ before, after, drives, moved_bytes: moved, buy_next: advice }) {
+  const sharesDisks = [before, after].some((one) => one.tolerates_disks < one.tolerates_drives);
   const outlook = [
     ["Usable space", (one) => formatBytes(one.usable_bytes)],
-    ["Drives that may fail", (one) => one.tolerates_drives],
+    [`${sharesDisks ? "Disks" : "Drives"} that may fail`, (one) => one.tolerates_disks],
+    ...(sharesDisks ? [["Directories that may fail", (one) => one.tolerates_drives]] : []),
     ["Machines that may fail", (one) => one.tolerates_machines],
   ];
   const bytes = (title, name) => ({ title, numeric: true, cell: (one) => formatBytes(one[name]) });
@@ -67,6 +69,7 @@ function describe({ before, after, drives, moved_bytes: moved, buy_next: advice 
       rows: outlook,
     }),
     h("p", `About ${formatBytes(moved)} will move.`),
+    sharesDisks && h("p", "Some drives are directories on the same disk, so they fail together."),
     advice && banner("info", describeAdvice(advice)),
     table({
       label: "The drives afterwards",

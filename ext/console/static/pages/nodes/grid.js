@@ -41,6 +41,12 @@ function toleranceBadge({ code, can_write: canWrite, is_full: isFull, tolerates 
   if (!canWrite) return badge("danger", isFull ? "Out of space" : "Read-only");
   if (tolerates.drives === null) return badge("info", "Catching up");
   if (tolerates.drives <= 0) return badge("warning", "Cannot lose another drive");
+  if (tolerates.disks === 0) {
+    const directories = plural(tolerates.drives, "directory", "directories");
+    return badge("warning", `Can lose ${directories}, but no disk`);
+  }
+  if (tolerates.disks < tolerates.drives)
+    return badge("warning", `Can lose ${plural(tolerates.disks, "disk")}`);
   const tone = tolerates.drives < Number(code.split("+")[1]) ? "warning" : "ok";
   return badge(tone, `Can lose ${plural(tolerates.drives, "drive")}`);
 }
