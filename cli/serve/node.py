@@ -242,7 +242,7 @@ class _Running:
             for listener in listeners:
                 listener.socket.close()
             tune_garbage_collector()
-            await self._greet(node, admin_url)
+            nursery.start_soon(self._greet, node, admin_url)
             await self._is_stopping.wait()
             for one in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
                 if one is not None:
