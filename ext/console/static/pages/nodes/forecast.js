@@ -50,9 +50,11 @@ function toRequest({ size, node, remove }) {
 }
 
 function describe({ before, after, drives, moved_bytes: moved, buy_next: advice }) {
+  const sharesDisks = [before, after].some((one) => one.tolerates_disks < one.tolerates_drives);
   const outlook = [
     ["Usable space", (one) => formatBytes(one.usable_bytes)],
-    ["Drives that may fail", (one) => one.tolerates_drives],
+    [`${sharesDisks ? "Disks" : "Drives"} that may fail`, (one) => one.tolerates_disks],
+    ...(sharesDisks ? [["Directories that may fail", (one) => one.tolerates_drives]] : []),
     ["Machines that may fail", (one) => one.tolerates_machines],
   ];
   const bytes = (title, name) => ({ title, numeric: true, cell: (one) => formatBytes(one[name]) });
@@ -67,6 +69,7 @@ function describe({ before, after, drives, moved_bytes: moved, buy_next: advice 
       rows: outlook,
     }),
     h("p", `About ${formatBytes(moved)} will move.`),
+    sharesDisks && h("p", "Some drives are directories on the same disk, so they fail together."),
     advice && banner("info", describeAdvice(advice)),
     table({
       label: "The drives afterwards",
@@ -85,5 +88,6 @@ function describe({ before, after, drives, moved_bytes: moved, buy_next: advice 
 function describeAdvice({ capacity, node_name: node, zone, gain_bytes: gain }) {
   const inZone = zone === "" ? "" : zone ? ` in zone ${zone}` : " in a new zone";
   const place = `${node ? `node ${node}` : "a new machine"}${inZone}`;
-  return `Some space cannot be used. A drive of ${formatBytes(capacity)} in ${place} would add ${formatBytes(gain)} of usable space.`;
+  const drive = `A drive of ${formatBytes(capacity)} in ${place}`;
+  return `Some space cannot be used. ${drive} would add ${formatBytes(gain)} of usable space.`;
 }
