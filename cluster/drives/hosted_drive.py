@@ -7,6 +7,7 @@ from cluster.base.ids import DataId
 from cluster.drives.drive import CommitWatermark, Drive
 from cluster.drives.index.incarnations import Incarnations
 from cluster.drives.rows.layout_copy import LayoutCopy
+from cluster.drives.rows.outdated_rows import OutdatedRows
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.scan_cursors import ScanCursors
@@ -39,6 +40,11 @@ class HostedDrive(Drive, Protocol):
     @property
     def scan_cursors(self) -> ScanCursors | None:
         """Where the background scans of the drive's rows go on."""
+        ...
+
+    @property
+    def outdated_rows(self) -> OutdatedRows | None:
+        """The drive's rows whose bodies are to be recoded."""
         ...
 
     @property

@@ -24,12 +24,13 @@ class HealingSettings:
         grow_after_seconds: How long the drives must stay the same before data or the system set is spread further.
         rebuild_drive_seconds: How long a drive must be out of service before it is rebuilt on the others.
         rebuild_node_seconds: The same for the drives of a node that does not respond.
+        narrow_after_seconds: How long uploads that began with a wider code have at least, before drives refuse them.
         layout_seconds: The interval at which the layout and the background settings are polled.
         catch_up_seconds: The interval between rounds that copy missed rows to this node's drives.
         cleanup_seconds: The interval between passes of the anti-entropy scan.
         gone_buckets_seconds: The interval between searches for deleted buckets that drives do not know about.
         repair_seconds: The interval between rounds over the repair queues.
-        repairs_at_once: How many large bodies are repaired or moved concurrently.
+        repairs_at_once: How many large bodies are repaired, moved or recoded concurrently.
         reference_seconds: The interval between rounds over the reference checks.
         reference_again_ms: The delay before a reference check is retried after a drive or register did not respond.
         reference_later_ms: The same delay if the register's state cannot decide the check yet.
@@ -46,6 +47,7 @@ class HealingSettings:
     grow_after_seconds: float = 10.0
     rebuild_drive_seconds: float = 1800.0
     rebuild_node_seconds: float = 6 * 3600.0
+    narrow_after_seconds: float = 30.0
     layout_seconds: float = 30.0
     catch_up_seconds: float = 2.0
     cleanup_seconds: float = 60.0
@@ -82,4 +84,5 @@ def is_settled(layout: Layout, partition: PartitionId) -> bool:
         if layout.system_set == SYSTEM:
             return True
         partition = layout.system_set
-    return all(one.voting and not one.handover for one in layout.partition(partition).positions)
+    found = layout.partition(partition)
+    return not found.has_joint_quorum and all(one.voting for one in found.positions)

@@ -10,7 +10,7 @@ encode one layout differently, so layouts are compared after decoding.
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from functools import cached_property, lru_cache
 from typing import Literal, TypeAlias
 
@@ -98,6 +98,7 @@ class Position(_Document, frozen=True):
     handover: Literal["", "copying", "switched"] = ""
     handover_since: int = 0  # the epoch in which that step began
     floor_ms: int = 0  # hybrid time; the drive that last handed over has promised nothing above it
+    has_copied: bool = False  # the drive has the rows that the partition's Resize needs of it
 
     @property
     def ref(self) -> DriveRef:
@@ -142,10 +143,32 @@ class Code(_Document, frozen=True):
         return f"{self.k}+{self.m}"
 
 
+class CodeChange(_Document, frozen=True):
+    """A change of the store's erasure code that is in progress (level 2). See cluster.topology.changes.code."""
+
+    target: Code
+    former: tuple[Code, ...]  # the other codes that stored bodies may still have
+    step: Literal["widening", "recoding", "verifying", "narrowing"] = "widening"
+
+
+class Resize(_Document, frozen=True):
+    """A change of the number of a partition's positions (level 2). See cluster.topology.changes.resize.
+
+    An ACCEPT needs a majority of the first `old` positions, and one of the first `new`.
+    """
+
+    old: int
+    new: int
+    since: int  # the epoch in which it began
+    switched_since: int = 0  # the epoch from which reads use the new positions, or 0
+
+
 class Partition(_Document, frozen=True):
     """The keys of a set whose hashes end with the `bits` bits of `index`, and the n = k + m drives that store them.
 
     Shard p of a body is stored at `positions[p]`. A split adds a bit, so one half keeps the index and with it the id.
+    While the code changes, there may be more than n positions. All of them hold the records, and each body has its
+    shards at the first of them.
     """
 
     set_id: int
@@ -156,6 +179,7 @@ class Partition(_Document, frozen=True):
     # Level 2.
     index: int = 0
     bits: int = 0  # the same in all partitions of a set
+    resize: Resize | None = None
 
     @property
     def id(self) -> PartitionId:
@@ -168,9 +192,36 @@ class Partition(_Document, frozen=True):
         return any(position.handover for position in self.positions)
 
     @property
+    def has_joint_quorum(self) -> bool:
+        """Whether an ACCEPT needs two majorities. No other change of the partition can begin meanwhile."""
+        return self.resize is not None or self.is_handing_over
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no change of the partition has begun."""
+        return self.resize is None and all(position.is_settled for position in self.positions)
+
+    @property
+    def readers(self) -> int:
+        """The number of positions, from the first on, whose drives are asked for promises and reads."""
+        if self.resize is None:
+            return len(self.positions)
+        return self.resize.new if self.resize.switched_since else self.resize.old
+
+    @property
+    def width(self) -> int:
+        """The number of positions that the partition has both before and after its resize."""
+        resize = self.resize
+        return len(self.positions) if resize is None else min(resize.old, resize.new)
+
+    @property
     def lost(self) -> int:
         """The number of positions whose drives were abandoned in a forced recovery and not yet replaced."""
         return sum(position.recovery == "lost" for position in self.positions)
+
+    def count_lost(self, code: Code) -> int:
+        """Like `lost`, but only among the positions at which a body with this code has its shards."""
+        return sum(position.recovery == "lost" for position in self.positions[: code.n])
 
     @property
     def is_recovering(self) -> bool:
@@ -287,6 +338,8 @@ class Layout(_Document, frozen=True, dict=True):
     # Level 2; hybrid time. Drives refuse all ballots up to it, because drives that have lost their votes in a change
     # of the voters may have promised them. See cluster.topology.changes.floors.
     floor_ms: int = 0
+    code_change: CodeChange | None = None  # level 2
+    code_since: int = 1  # level 2: the epoch from which new bodies get the present code
 
     @property
     def origin(self) -> ClusterId:
@@ -359,9 +412,9 @@ class Layout(_Document, frozen=True, dict=True):
 
         The planner keeps these groups few, so in a large store there are far fewer of them than partitions.
         """
-        first: dict[tuple[int, tuple[Position, ...]], Partition] = {}
+        first: dict[Hashable, Partition] = {}
         for one in self.partitions:
-            first.setdefault((one.set_id, one.positions), one)
+            first.setdefault((one.set_id, one.positions, one.resize), one)
         return list(first.values())
 
     @cached_property
@@ -412,8 +465,25 @@ class Layout(_Document, frozen=True, dict=True):
         return self.by_id.get(partition)
 
     def code_of(self, set_id: int) -> Code:
-        """Returns the erasure code of a set, or of a partition. Raises KeyError if there is no such set."""
+        """Returns the erasure code of a set's new bodies, or a partition's. Raises KeyError if there is none."""
         return self.by_id[set_id].code or Code(self.k, self.m)
+
+    def target_code(self, set_id: int) -> Code:
+        """Returns the code that a set has once the change in progress, if any, has ended."""
+        return self.code_of(set_id) if self.code_change is None else self.code_change.target
+
+    def stored_codes(self, partition: Partition) -> list[Code]:
+        """Returns the codes that a partition's bodies may have, apart from those with fewer data shards."""
+        former = () if self.code_change is None else self.code_change.former
+        codes = dict.fromkeys((self.code_of(partition.id), *former))
+        return [code for code in codes if code.n <= len(partition.positions)]
+
+    def widest_body(self, partition: Partition) -> int:
+        """Returns the most shards that a body may have for the drives of a partition to accept it (I33)."""
+        change = self.code_change
+        if change is not None and change.step in {"verifying", "narrowing"}:
+            return change.target.n
+        return partition.width
 
     def partitions_with(self, *changed: Partition) -> tuple[Partition, ...]:
         """Returns the partitions, with each of `changed` replacing the one that has its id."""
@@ -575,11 +645,11 @@ def _check_sets(layout: Layout) -> None:
         for number, one in enumerate(partitions):
             is_alike = (one.index, one.bits, one.code) == (number, first.bits, first.code)
             _check(is_alike, f"set {set_id}: partition {number} does not fit the others")
-            _check(
-                len(one.positions) == code.n,
-                f"set {set_id} has {len(one.positions)} positions, not {code.n}",
-            )
+            count = len(one.positions)
+            fits = count == code.n if layout.code_change is None else one.width >= code.n
+            _check(fits, f"set {set_id} has {count} positions, not {code.n}")
     has_additions = bool(layout.masks or layout.drives) or any(p.is_handing_over for p in in_order)
+    has_additions |= layout.code_change is not None
     _check(layout.feature_level >= SECOND_LEVEL or not has_additions, "it needs feature level 2")
     _check(len(layout.entries) == len(layout.drives), "a drive is listed twice")
 
@@ -602,10 +672,21 @@ def _check_positions(layout: Layout) -> None:
             others = [one for one in partition.positions if not one.is_settled]
             _check(len(others) == 1, "a handover overlaps with another change of its partition")
             _check(partition.id != layout.system_set, "a handover moves the system registers")
+        if partition.resize is not None:
+            _check_resize(layout, partition, partition.resize)
     ids = (ref.drive for ref in layout.all_drives())
     _check(all(len(drive) == DRIVE_ID_BYTES for drive in ids), "a drive id is not 16 bytes long")
     twice = [drive.hex() for (_, drive), count in taken.items() if count > 1]
     _check(not twice, f"drives that appear twice: {', '.join(twice)}")
+
+
+def _check_resize(layout: Layout, partition: Partition, resize: Resize) -> None:
+    fewer, more = sorted((resize.old, resize.new))
+    _check(1 <= fewer < more == len(partition.positions), "a resize does not fit its positions")
+    _check(layout.code_change is not None, "a resize without a change of the code")
+    is_alone = all(one.is_settled for one in partition.positions)
+    _check(is_alone, "a resize overlaps with another change of its partition")
+    _check(partition.id != layout.system_set, "a resize changes the voters of the system registers")
 
 
 def _find_fault(position: Position, epoch: int) -> str:

@@ -3,7 +3,8 @@
 While the system set changes from the old drives O to the new drives N, an accept quorum needs a majority of both (joint
 consensus; Ongaro 2014, section 4.3). This lasts for two epochs. Reads use O in the first, while N is still copying
 rows, and N in the second, so the read quorums of each epoch intersect the accept quorums of both. The handover
-of a position is the same change, with an N that differs from O in one drive.
+of a position is the same change, with an N that differs from O in one drive. So is a resize, in which one of
+them is a prefix of the other.
 
 After a forced recovery, a partition may have only c < n drives, of which f are refilling. An accept then needs min(c, Qw)
 drives, so a chosen value is missing from fewer than Qr of the drives that are not refilling. A read needs min(c, Qr +
@@ -43,6 +44,11 @@ def voters_of(layout: Layout, partition: PartitionId) -> Voters:
     refs = tuple(position.ref for position in positions)
     if layout.partition(partition).is_recovering:
         return Voters(refs, _reduced_electorate(positions))
+    if (resize := layout.partition(partition).resize) is not None:
+        read = all_vote(layout.partition(partition).readers).read
+        return Voters(
+            refs, Electorate(read, all_vote(resize.old).accept + all_vote(resize.new).accept)
+        )
     voters = sum(1 << i for i, position in enumerate(positions) if position.voting)
     quorum = Quorum(len(positions))
     accept: tuple[Group, ...] = (Group(voters, quorum.accept),)

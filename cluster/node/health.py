@@ -63,10 +63,12 @@ class NodeHealth:
             members = self._node.table.members_of(partition)
             if members.electorate.read.is_lost(members.unable()):
                 return core.describe_lost_quorum(partition)
-            answering = sum(
-                one.state in ANSWERING for one in core.layout_drives.drives_of(partition)
-            )
-            if partition != SYSTEM and answering < (k := layout.code_of(partition).k):
-                name = describe_partition(layout, partition)
-                return f"{name}: {answering} drives answer, and object data needs {k}"
+            drives = core.layout_drives.drives_of(partition)
+            for code in (
+                () if partition == SYSTEM else layout.stored_codes(layout.partition(partition))
+            ):
+                answering = sum(one.state in ANSWERING for one in drives[: code.n])
+                if answering < code.k:
+                    name = describe_partition(layout, partition)
+                    return f"{name}: {answering} drives answer, and object data needs {code.k}"
         return ""

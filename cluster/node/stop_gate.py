@@ -170,8 +170,7 @@ class StopGate:
             if again.keys() != outlooks.keys() or any(one.has_checks for one in again.values()):
                 return "drives are still finding out which shards they have missed"
         for copier in copiers:
-            k = layout.code_of(copier.set_id).k
-            if await has_exposed_body(copier, context.drives_of, gone, stopping, k, ignored):
+            if await has_exposed_body(copier, context.drives_of, gone, stopping, ignored):
                 return (
                     f"objects in set {copier.set_id} would be unreadable, because shards on other nodes are not "
                     "rebuilt yet"

@@ -97,5 +97,6 @@ class OfflineShards:
         """Returns all drives, that of the position first. During a move, the shard may be on another."""
         layout = self._layout
         partition = layout.find_partition(partition_of(layout.masks, part.set_id, owner))
-        placed = partition.positions[position].drive if partition is not None else None
+        positions = partition.positions if partition is not None else ()
+        placed = positions[position].drive if position < len(positions) else None
         return sorted(self._drives, key=lambda one: one.drive != placed)

@@ -63,6 +63,7 @@ PROMISED_BYTES = 8 << 20
 CORRUPT_KEPT = 1024
 REBUILDING = NotVoting("the drive is rebuilding")
 _NOT_HELD = NotVoting("the drive does not hold the partition")
+_TOO_WIDE = NotVoting("the state refers to a body with more shards than the code has now")
 _NOTHING: frozenset[BodyId] = frozenset()
 CORRUPT = object()  # what a drive passes as `held` for a row that failed its checksum
 
@@ -106,6 +107,7 @@ class WriteRow(_Decision, frozen=True):
     # Versions with shards that the new state drops. Empty unless the replaced state was known to be chosen.
     superseded: tuple[Version, ...]
     names_data: bool  # whether the new or the replaced state refers to shards
+    brings_outdated: bool  # whether it brings a body that is to be recoded
 
 
 class MarkChosen(_Decision, frozen=True):
@@ -279,13 +281,15 @@ class Acceptor:
         needed = stored.body_ids
         if needed and needed.difference(message.bodies, bodies_held):
             return NeedBodies()
-        if promised != ballot:
-            self._promise(message.row, ballot)
-        if self._corrupt:
-            self._corrupt.pop(message.row, None)
         # After a gap the drive may also have missed the states that brought older parts.
         missed = is_repair or message.base != held.ballot
         parts = _new_parts(message, held, bodies_held, missed=missed) if stored.names_data else ()
+        outdated = tuple(filter(self.holdings.is_outdated, parts)) if parts else ()
+        if outdated and self._is_too_wide(message.row, outdated):
+            return _TOO_WIDE
+        if promised != ballot:
+            self._promise(message.row, ballot)
+        self._corrupt.pop(message.row, None)
         held_data = bool(held.state.versions) and held.state.names_data
         return WriteRow(
             message=message,
@@ -298,7 +302,11 @@ class Acceptor:
             repair=_own_parts(holding, parts) if parts else (),
             superseded=_superseded(held, message.state) if held_data else (),
             names_data=held_data or stored.names_data,
+            brings_outdated=bool(outdated),
         )
+
+    def _is_too_wide(self, row: RowKey, outdated: Iterable[Part]) -> bool:
+        return any(self.holdings.is_too_wide(row, part) for part in outdated)
 
     def corrupt_bound(self, row: RowKey) -> Ballot:
         """Returns the highest ballot that a corrupt row can have held.
@@ -347,6 +355,10 @@ class Acceptor:
         needed = state.body_ids()
         if any(body not in message.bodies and body not in bodies_held for body in needed):
             return NeedBodies()
+        parts = (*all_parts(state), *_parts_in_new_lists(message, bodies_held))
+        outdated = tuple(filter(self.holdings.is_outdated, parts))
+        if self._is_too_wide(message.row, outdated):
+            return _TOO_WIDE
         return WriteRow(
             message=message,
             holding=holding,
@@ -355,11 +367,10 @@ class Acceptor:
             missed=True,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed,
-            repair=_own_parts(
-                holding, (*all_parts(state), *_parts_in_new_lists(message, bodies_held))
-            ),
+            repair=_own_parts(holding, parts),
             superseded=_superseded(held, state),
             names_data=state.names_data or held.state.names_data,
+            brings_outdated=bool(outdated),
         )
 
     def purge(self, named: RowAt, held: Register | object) -> bool:
@@ -447,7 +458,8 @@ def _own_parts(holding: Holding, parts: Iterable[Part]) -> tuple[Part, ...]:
     file whose index row was lost in a crash. A drive that is handing its position over queues them too, because
     a forced recovery may give the position back to it.
     """
-    return tuple(part for part in parts if part.set_id == holding.set_id)
+    set_id, position = holding.set_id, holding.position
+    return tuple(part for part in parts if part.set_id == set_id and position < part.k + part.m)
 
 
 def _new_parts(

@@ -16,10 +16,11 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import DriveId, PartitionId, RowKey
-from cluster.layout.document import SET_BITS, SYSTEM, Layout, Position, set_of
+from cluster.layout.document import SET_BITS, SYSTEM, Layout, Partition, set_of
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.partitions import family_of, partition_of
+from cluster.register.records import Part
 
 TAG_SHIFT = 8  # the flags of a row are below its tag
 _SET_MASK = (1 << SET_BITS) - 1
@@ -29,9 +30,11 @@ class DriveRole(enum.Enum):
     """What a drive does for a partition. In every role, it stores the states that are proposed to it."""
 
     REBUILDING = "rebuilding"  # copies rows, and has no vote
-    LEARNER = "learner"  # copies rows in a handover, and votes only on ACCEPTs
+    LEARNER = "learner"  # copies rows in a handover or a resize, and votes only on ACCEPTs
     VOTER = "voter"
-    FORMER = "former"  # a source for its successor; it votes on ACCEPTs until a handover has ended
+    FORMER = (
+        "former"  # a source for its successor; it votes on ACCEPTs until a joint quorum has ended
+    )
 
 
 class Holding(msgspec.Struct, frozen=True, gc=False):
@@ -101,6 +104,9 @@ class Holdings:
         named = layout.positions_of(drive) if layout is not None else ()
         self._places = {(partition.id, number) for partition, number in named}
         self.positions = {one.position for one in data} | {number for _, number in named}
+        # By set: the code that bodies should have. Below level 2, none is ever recoded.
+        sets = layout.by_set if layout is not None and record is not None else ()
+        self._codes = {one: layout.code_of(one) for one in sets} if layout is not None else {}
         # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
         is_idle = not roles and layout is not None and drive in layout.entries
         self.votes = is_idle or any(one.role is not DriveRole.REBUILDING for one in roles)
@@ -157,12 +163,30 @@ class Holdings:
     def position_of(self, drive: DriveId, set_id: int, row: RowKey) -> int | None:
         """Returns the position at which any drive votes on a row of an object, if it does. It needs a layout."""
         partition = self.layout and self.layout.find_partition(self.locate(set_id, row))
-        for number, position in enumerate(partition.positions if partition else ()):
+        for number, position in enumerate(
+            partition.positions[: partition.readers] if partition else ()
+        ):
             if position.drive == drive and (position.voting or position.recovery == "refilling"):
                 return number
         return None
 
+    def count_positions(self, set_id: int, row: RowKey) -> int | None:
+        """Returns how many positions the partition of an object's row has, or None if the layout does not tell."""
+        partition = self.layout and self.layout.find_partition(self.locate(set_id, row))
+        return len(partition.positions) if partition else None
+
     # -- shards
+
+    def is_outdated(self, part: Part) -> bool:
+        """Returns whether a body has another code than new ones in its set get, so that it is to be recoded."""
+        code = self._codes.get(part.set_id)
+        return code is not None and (part.k != code.k or part.m != code.m)
+
+    def is_too_wide(self, row: RowKey, part: Part) -> bool:
+        """Returns whether an outdated body of a row has shards at positions that are, or may soon be, dropped (I33)."""
+        assert self.layout is not None
+        partition = self.layout.partition(self.locate(part.set_id, row))
+        return part.k + part.m > self.layout.widest_body(partition)
 
     def sets_for_shard(self, owner: RowKey, position: int) -> list[int]:
         """Returns the sets in which the layout puts this position of a key's bodies on the drive, now or soon."""
@@ -243,7 +267,7 @@ class Holdings:
 def _find_roles(layout: Layout, drive: DriveId) -> Iterator[Holding]:
     of_system = None
     for partition, number in layout.positions_of(drive):
-        found = _find_role(layout, partition.positions[number], drive)
+        found = _find_role(layout, partition, number, drive)
         if found is not None:
             yield Holding(partition.id, number, *found)
             if partition.id == layout.system_set:
@@ -256,8 +280,13 @@ def _find_roles(layout: Layout, drive: DriveId) -> Iterator[Holding]:
         yield Holding(SYSTEM, 0, DriveRole.VOTER, layout.system_since)
 
 
-def _find_role(layout: Layout, position: Position, drive: DriveId) -> tuple[DriveRole, int] | None:
+def _find_role(
+    layout: Layout, partition: Partition, number: int, drive: DriveId
+) -> tuple[DriveRole, int] | None:
     """Returns a drive's role at a position that names it, and since when it has been there."""
+    position, resize = partition.positions[number], partition.resize
+    if position.drive == drive and resize is not None and number >= partition.readers:
+        return DriveRole.FORMER if resize.switched_since else DriveRole.LEARNER, position.since
     if position.drive == drive:
         counts = position.voting or position.recovery == "refilling"
         # A forced recovery makes a drive copy again, but needs the rows that it has.

@@ -22,8 +22,10 @@ from cluster.register.order import (
     remove_version,
 )
 from cluster.register.records import (
+    BodyRef,
     CompletedUpload,
     KeyState,
+    Part,
     Upload,
     Version,
     encode_state,
@@ -156,6 +158,30 @@ class SetAttributes(_Data, frozen=True):
     attributes: bytes
 
 
+class ReplacePart(_Data, frozen=True):
+    """Replaces one part of the version with this ballot by a copy, without creating a new version.
+
+    It has no effect after the hybrid time `until_ms`, when the copy may have been collected as unreferenced (I7).
+    """
+
+    version_ballot: Ballot
+    old: DataId
+    copy: Part  # its `intro` is set to the ballot of the commit
+    until_ms: int
+
+
+class ReplacePartList(_Data, frozen=True):
+    """Like ReplacePart, for a long part list. `new` is the list `old` with some parts replaced by copies.
+
+    The `intro` of each copy must be above the version ballot.
+    """
+
+    version_ballot: Ballot
+    old: BodyRef
+    new: BodyRef
+    until_ms: int
+
+
 class OpenUpload(_Data, frozen=True):
     """Adds an open upload, with `created` set to the ballot of the commit."""
 
@@ -195,6 +221,8 @@ Mutation: TypeAlias = (
     | NoteDeletion
     | SetAttributes
     | SetTiered
+    | ReplacePart
+    | ReplacePartList
     | OpenUpload
     | CountPart
     | AbortUpload
@@ -242,10 +270,8 @@ def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None
             is_here = insertion is None or may_insert(insertion, base)
         case DeleteVersion(version_id=version_id):
             is_here = may_delete(version_id, base)
-        case (
-            SetAttributes(version_ballot=version_ballot) | SetTiered(version_ballot=version_ballot)
-        ):
-            is_here = may_change(version_ballot, base)
+        case SetAttributes() | SetTiered() | ReplacePart() | ReplacePartList():
+            is_here = may_change(mutation.version_ballot, base)
         case _:
             return None
     return None if is_here else Refused(reason="moved", base=base)
@@ -339,6 +365,8 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return replace(base, versions=tuple(versions))
         case SetTiered():
             return apply_tiered(mutation, base, ballot) or Unchanged()
+        case ReplacePart() | ReplacePartList():
+            return _replace_parts(mutation, base, ballot)
         case OpenUpload() | CountPart():
             return replace(base, uploads=_change_uploads(mutation, base.uploads, ballot))
         case AbortUpload(upload_id=upload_id):
@@ -349,6 +377,24 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return replace(new, done=(*base.done, done)[-DONE_KEPT:])
         case MoveVersions() | FillSpill() | CloseSpill():
             return apply_spill(mutation, base, ballot) or Unchanged()
+
+
+def _replace_parts(
+    mutation: ReplacePart | ReplacePartList, base: KeyState, ballot: Ballot
+) -> KeyState | Unchanged:
+    def change(version: Version) -> Version:
+        if version.version_ballot != mutation.version_ballot:
+            return version
+        if isinstance(mutation, ReplacePartList):
+            return replace(version, body=mutation.new) if version.body == mutation.old else version
+        copy = replace(mutation.copy, intro=ballot)
+        parts = (copy if part.data_id == mutation.old else part for part in version.parts)
+        return replace(version, parts=tuple(parts))
+
+    versions = tuple(map(change, base.versions))
+    if ballot.hlc > mutation.until_ms or versions == base.versions:
+        return Unchanged()
+    return replace(base, versions=versions)
 
 
 def _change_uploads(

@@ -24,7 +24,7 @@ def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | No
     """
     # From level 2 on, it should also survive as many drives as the code does, and be readable without one of two
     # machines, which takes an even size.
-    parity = max(layout.code_of(one).m for one in layout.by_set) if layout.drives else 0
+    parity = max(layout.target_code(one).m for one in layout.by_set) if layout.drives else 0
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, ...]:
         quorum = Quorum(len(system))

@@ -1,14 +1,15 @@
-"""Translates between the layout and the planner. A plan enters the layout as splits, and as learners of positions."""
+"""Translates between the layout and the planner. A plan enters the layout as splits, learners and resizes."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import DriveEntry, DriveRef, Layout, Partition, Position
+from cluster.layout.document import Code, DriveEntry, DriveRef, Layout, Partition, Position
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.changes.resize import widened
 from cluster.topology.planner.model import Disk, KeySpace
 
 # Each set is planned for what it holds, plus an equal part of this fraction of the capacity.
@@ -32,7 +33,8 @@ def disks_of(layout: Layout, entries: Sequence[DriveEntry] | None = None) -> lis
 def key_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> list[KeySpace]:
     """Returns the sets, in order, as they will be when the handovers that have begun are over.
 
-    `set_bytes` holds the sizes of the objects of each set, as far as they are known.
+    `set_bytes` holds the sizes of the objects of each set, as far as they are known. While the code changes, positions
+    that have yet to be appended count as those of drives that have left.
     """
     usable = {one.drive for one in usable_drives(layout)}
     growth = _EXPECTED_GROWTH * sum(one.capacity for one in layout.drives) / len(layout.by_set) + 1
@@ -41,15 +43,28 @@ def key_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> list[KeySpace]:
         coming = position.partner if position.handover == "copying" else None
         return coming.drive if coming is not None and coming.drive in usable else position.drive
 
+    def row(partition: Partition, n: int) -> tuple[bytes, ...]:
+        return (*map(holder, partition.positions), *[b""] * n)[:n]
+
     return [
         KeySpace(
-            layout.code_of(set_id).k,
-            layout.code_of(set_id).m,
+            code.k,
+            code.m,
             set_bytes.get(set_id, 0) + growth,
-            tuple(tuple(map(holder, one.positions)) for one in _in_planner_order(partitions)),
+            tuple(row(one, code.n) for one in _in_planner_order(partitions)),
         )
         for set_id, partitions in layout.by_set.items()
+        for code in [_planned_code(layout, partitions)]
     ]
+
+
+def _planned_code(layout: Layout, partitions: Sequence[Partition]) -> Code:
+    """Returns the target code, or a wider one for as long as partitions have positions beyond it."""
+    change, target = layout.code_change, layout.target_code(partitions[0].id)
+    n = max(len(one.positions) for one in partitions)
+    if change is None or n <= target.n:
+        return target
+    return next((code for code in change.former if code.n == n), Code(n - target.m, target.m))
 
 
 def with_plan(layout: Layout, spaces: Sequence[KeySpace]) -> Layout:
@@ -66,6 +81,26 @@ def with_plan(layout: Layout, spaces: Sequence[KeySpace]) -> Layout:
     if partitions == layout.partitions:
         raise WrongStepError("the layout has this plan already")
     return next_epoch(layout, partitions=partitions)
+
+
+def with_more_positions(
+    layout: Layout, spaces: Sequence[KeySpace], is_ready: Callable[[Partition], bool]
+) -> Layout:
+    """Returns the next layout, in which partitions begin to get the positions that the target code adds.
+
+    The layout must have the splits of `spaces`. `is_ready` decides about each partition, as it would be then. Raises
+    WrongStepError if none is ready.
+    """
+    refs, changed = {one.drive: one.ref for one in layout.drives}, []
+    for partitions, space in zip(layout.by_set.values(), spaces, strict=True):
+        for partition, row in zip(_in_planner_order(partitions), space.partitions, strict=True):
+            added = row[len(partition.positions) : layout.target_code(partition.id).n]
+            if added and partition.is_settled:
+                drives = [refs[DriveId(drive)] for drive in added]
+                changed.append(widened(partition, drives, layout.epoch + 1))
+    if not (changed := [one for one in changed if is_ready(one)]):
+        raise WrongStepError("no partition can be widened now")
+    return next_epoch(layout, partitions=layout.partitions_with(*changed))
 
 
 def as_planned(layout: Layout, spaces: Sequence[KeySpace]) -> tuple[Partition, ...]:
@@ -96,7 +131,7 @@ def _planned(
         one
         if one.handover == "copying"
         else replace(one, learner=None if drive == one.drive else refs[DriveId(drive)])
-        for one, drive in zip(parent.positions, row, strict=True)
+        for one, drive in zip(parent.positions, row, strict=False)
     )
     return replace(parent, positions=positions, index=index, bits=bits)
 

@@ -14,7 +14,7 @@ import attrs
 import msgspec
 
 from cluster.base.ids import DriveId, PartitionId
-from cluster.layout.document import SYSTEM, DriveRef, Layout, Machines, Partition
+from cluster.layout.document import SYSTEM, Code, DriveRef, Layout, Machines, Partition, Position
 from cluster.layout.quorum import Quorum, adaptive_data_shards
 from cluster.layout.votes import voters_of
 
@@ -101,13 +101,18 @@ class _Needs:
 def _needs_of_a_partition(
     layout: Layout, partition: Partition, down: Collection[DriveId]
 ) -> _Needs:
-    up = [p for p in partition.positions if p.drive not in down]
-    everyone = [p.ref for p in up]
-    # During a move, the shards of a position are divided between two drives.
-    complete = [
-        p.ref
-        for p in up
-        if p.data_complete or (p.was_handed_over and p.previous and p.previous.drive not in down)
+    def find_up(code: Code) -> list[Position]:
+        return [p for p in partition.positions[: code.n] if p.drive not in down]
+
+    def is_complete(p: Position) -> bool:
+        """During a move, the shards of a position are divided between two drives."""
+        has_former = p.was_handed_over and p.previous is not None and p.previous.drive not in down
+        return p.data_complete or has_former
+
+    # While the code changes, the weakest one that a body may have decides.
+    shards = [
+        Threshold([p.ref for p in find_up(code) if is_complete(p)], code.k)
+        for code in layout.stored_codes(partition)
     ]
     code = layout.code_of(partition.set_id)
     voters = voters_of(layout, partition.id)
@@ -115,10 +120,10 @@ def _needs_of_a_partition(
         _threshold(voters.members_of(group), group.needed, down)
         for group in (voters.electorate.read, *voters.electorate.accept)
     )
-    fewest = fewest_live_for_a_put(code.k, code.m, partition.lost)
+    fewest = fewest_live_for_a_put(code.k, code.m, partition.count_lost(code))
     return _Needs(
-        reads=[read, Threshold(complete, code.k)],
-        writes=[*accepts, Threshold(everyone, fewest)],
+        reads=[read, *shards],
+        writes=[*accepts, Threshold([p.ref for p in find_up(code)], fewest)],
     )
 
 

@@ -46,6 +46,7 @@ from cluster.register.mutations import (
     OpenUpload,
     Present,
     PutVersion,
+    ReplacePart,
     SizeIs,
     Unchanged,
     UploadOpen,
@@ -350,3 +351,21 @@ def test_two_clocks_do_not_push_each_other_ahead():
         one.advance_past(other.tick())
         other.advance_past(one.tick())
     assert one.tick().hlc <= now[0] + 1
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_replaced"),
+    [
+        ({}, True),
+        ({"version_ballot": B2}, False),  # the object was overwritten
+        ({"old": data_id(7)}, False),  # another node has recoded it
+        ({"until_ms": B3.hlc - 1}, False),  # the copy may have been collected
+    ],
+)
+def test_a_part_is_replaced_by_its_copy_and_nothing_else_changes(changes, is_replaced):
+    stored = version(version_ballot=B1, parts=(part(data_id(1)), part(data_id(2))))
+    copy = part(data_id(3), k=2, m=1)
+    mutation = ReplacePart(version_ballot=B1, old=data_id(1), copy=copy, until_ms=B3.hlc)
+    after = apply_mutation(replace(mutation, **changes), KeyState(versions=(stored,)), B3)
+    recoded = replace(stored, parts=(replace(copy, intro=B3), stored.parts[1]))
+    assert after == (KeyState(versions=(recoded,)) if is_replaced else Unchanged())

@@ -322,7 +322,7 @@ async def a_lost_body(rng, trace):
             drive.report_bad_shard(header, "missing")
         await trio.sleep(1)
         lost, copier = [], Copier(world.store.context.table, 0, world.plan.healing)
-        await find_lost_data(copier, world.store.context.drives_of, 2, 10, lost)
+        await find_lost_data(copier, world.store.context.drives_of, 10, lost)
         assert {object_key(one.owner) for one in lost} == {b"old", b"older"}
 
 

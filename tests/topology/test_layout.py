@@ -62,8 +62,9 @@ def test_the_stored_bytes_are_pinned():
         b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00\x01"
     )
     assert encode_layout(layout) == (
-        b"SCLY\x01\xdc\x00\x1a" + start + b"\x91\x9b" + node + b"\xa0\xc2"
-        + b"\x91\x96\x00\x91\x9c" + position + b"\xa0\x00\x00" + b"\xc0\xc3\x00\x00" + rest + b"\x90\x90\x90\x00"
+        b"SCLY\x01\xdc\x00\x1c" + start + b"\x91\x9b" + node + b"\xa0\xc2"
+        + b"\x91\x97\x00\x91\x9d" + position + b"\xa0\x00\x00\xc2" + b"\xc0\xc3\x00\x00\xc0"
+        + rest + b"\x90\x90\x90\x00\xc0\x01"
     )  # fmt: skip
     fields = start + b"\x91\x99" + node + b"\x91\x94\x00\x91\x99" + position + b"\xc0\xc3" + rest
     assert decode_layout(b"SCLY\x01\xdc\x00\x16" + fields) == layout  # as version 1.0 wrote it

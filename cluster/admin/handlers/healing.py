@@ -64,8 +64,8 @@ async def find_unreadable(core: Core, seconds: float) -> tuple[list[api.Unreadab
     with trio.move_on_after(seconds), suppress(ClusterError):
         layout = core.layout
         for set_id in layout.by_set:
-            copier, k = Copier(core.table, set_id, HealingSettings()), layout.code_of(set_id).k
-            await find_lost_data(copier, core.layout_drives.drives_of, k, _MAX_UNREADABLE, lost)
+            copier = Copier(core.table, set_id, HealingSettings())
+            await find_lost_data(copier, core.layout_drives.drives_of, _MAX_UNREADABLE, lost)
         is_complete = len(lost) < _MAX_UNREADABLE
     if lost:
         with trio.move_on_after(seconds), suppress(ClusterError):

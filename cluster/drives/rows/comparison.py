@@ -140,9 +140,14 @@ class RowComparison:
         return refusal
 
     def _report_holdings(self, request: ReadHoldings, reply: ReplyTo) -> None:
-        holdings = self._acceptor.holdings
+        holdings, outdated = self._acceptor.holdings, self._rows.outdated
         report = HoldingsReport(
-            self._acceptor.fenced.hlc, sorted(holdings.stale), holdings.has_old_tags
+            self._acceptor.fenced.hlc,
+            sorted(holdings.stale),
+            holdings.has_old_tags,
+            is_recoded=outdated.is_recoded,
+            outdated_bytes=-1 if outdated.left_bytes is None else outdated.left_bytes,
+            unreadable=outdated.unreadable,
         )
 
         def on_read(by_tag: dict[int, tuple[int, int]] | None, error: str) -> None:

@@ -20,6 +20,7 @@ from cluster.drives.rows.bodies import RowBodies
 from cluster.drives.rows.chosen_flags import ChosenFlags
 from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.known_gaps import KnownGaps
+from cluster.drives.rows.outdated_rows import OutdatedRows
 from cluster.drives.rows.queues.hints import HintedHandoff
 from cluster.drives.rows.queues.missing_rows import KnownMissingRows
 from cluster.drives.rows.queues.outbox import Outbox
@@ -76,6 +77,7 @@ class RegisterRows:
         self.undecided = UndecidedRows()
         self.outbox = Outbox(acceptor, commits, reads, is_empty=not has_changes)
         self.hints = HintedHandoff(commits, reads)
+        self.outdated = OutdatedRows(acceptor, commits, reads)
         self.chosen_flags = ChosenFlags(commits)
         self.bodies = RowBodies(commits, reads, self.cache, last=last_body)
         self.reference_checks = ReferenceChecks(
@@ -261,6 +263,8 @@ class RegisterRows:
         row.superseded += write.superseded
         if is_object(key):
             self._update_uploads(key, row, old, register.state)
+        if write.brings_outdated:
+            self.outdated.note_arrival()
         for part in write.repair:
             batch.repair[part.data_id, write.holding.position] = owner_row(key)
 

@@ -13,12 +13,14 @@ from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.register.keys import bucket_of, end_of, is_part, part_row
 from cluster.register.messages import ScanRow
 from cluster.register.mutations import record_data
-from cluster.register.records import BodyId, Register, decode_parts, decode_state
+from cluster.register.records import BodyId, KeyState, Register, decode_parts, decode_state
 from cluster.register.spill import has_moved, may_have_moved
 from cluster.register.tiering import final_below
 
 ReadBodyOf = Callable[[RowKey, Row, BodyId, Callable[[bytes | None], None]], None]
 PARTS_AT_ONCE = 250  # part rows deleted per step; an upload may have 10,000
+# A download continues with the copy of a recoded body, so the original need not take its space for long.
+_RECODED_GRACE_MS = 10_000
 
 
 class SupersededData:
@@ -56,7 +58,9 @@ class SupersededData:
             removed = {part.data_id for version in gone for part in version.parts}
             for applied in state.ring if row.has_gap else state.ring[-1:]:
                 removed.update(applied.removed)
-            self.discard(removed - referred)
+            recoded = _find_recoded(state)
+            self.discard(removed - referred - recoded)
+            self.discard(recoded, is_recoded=True)
             for version, rowid in row.old_lists:
                 body, upload = version.body, version.upload_id
                 assert body is not None
@@ -74,10 +78,11 @@ class SupersededData:
                 self._close_upload(key, upload, row, register)
         row.superseded, row.old_lists, row.closed_uploads, row.has_gap = (), (), (), False
 
-    def discard(self, data: set[DataId]) -> None:
+    def discard(self, data: set[DataId], *, is_recoded: bool = False) -> None:
         """Marks unreferenced data as garbage. The grace period lets reads in flight finish."""
+        grace_ms = min(self._grace_ms, _RECODED_GRACE_MS) if is_recoded else self._grace_ms
         for data_id in data:
-            self._commits.batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
+            self._commits.batch.garbage[data_id] = self._clock.due_in(grace_ms)
         if data:
             self._commits.schedule()
 
@@ -86,18 +91,19 @@ class SupersededData:
     ) -> None:
         """Drops an old part list and discards its parts, except those that the upload's object still uses.
 
-        The object has a different list if some of its parts were moved to another set. The copies made by such moves
-        are left to their reference checks, because a list with copies that was not chosen may be proposed again.
+        The object has a different list if some of its parts were recoded. Earlier copies are left to their reference
+        checks, because a list with copies that was not chosen may be proposed again.
         """
         referred = set(record_data(chosen.state))
         made = next((v for v in chosen.state.versions if upload and v.upload_id == upload), None)
+        has_list = made is not None and made.body is not None and made.body.count > 0
 
         def on_old(data: bytes | None, _: str) -> None:
             if data is not None:
                 parts = [
                     p for p in decode_parts(data) if made is None or p.intro <= final_below(made)
                 ]
-                self.discard({part.data_id for part in parts} - referred)
+                self.discard({part.data_id for part in parts} - referred, is_recoded=has_list)
                 self._reference_checks.on_unreferenced(
                     key, row.tag, parts, referred, upload, chosen.ballot
                 )
@@ -163,3 +169,11 @@ class SupersededData:
             self._read_body(key, row, made.body.id, on_list)
         else:
             read_parts(start)
+
+
+def _find_recoded(state: KeyState) -> set[DataId]:
+    """Returns the data that the last change of a state has replaced by a copy."""
+    if not state.ring or not (last := state.ring[-1]).removed:
+        return set()
+    is_copy = (p.intro == last.ballot > v.version_ballot for v in state.versions for p in v.parts)
+    return set(last.removed) if any(is_copy) else set()

@@ -22,6 +22,7 @@ class AbsentDrive:
     outbox = None
     sync_checkpoints = None
     scan_cursors = None
+    outdated_rows = None
     incarnations = None
     is_in_sync = False
     fenced = BALLOT_ZERO

@@ -78,9 +78,11 @@ def others_know_all_bodies(
             return position.previous.drive not in silent
         return position.data_complete and position.drive not in silent
 
-    code = layout.code_of(partition)
-    unknown = sum(not knows(one) for one in layout.partition(partition).positions)
-    return unknown < fewest_shards(code.k, code.n)
+    found = layout.partition(partition)
+    return all(
+        sum(not knows(one) for one in found.positions[: code.n]) < fewest_shards(code.k, code.n)
+        for code in layout.stored_codes(found)
+    )
 
 
 def _complete(layout: Layout, target: PositionRef, *, seen: Position) -> Position:

@@ -16,6 +16,7 @@ from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
 from cluster.metadata.members import DrivesOf
 from cluster.register.anti_entropy import FindLacking, Lacking
+from cluster.register.records import Part
 
 
 async def find_lagging_drive(
@@ -38,24 +39,24 @@ async def has_exposed_body(
     drives_of: DrivesOf,
     gone: Collection[DriveId],
     stopping: Collection[DriveId],
-    k: int,
     ignored: range,
 ) -> bool:
     """Returns whether a version or an uploaded part is readable now, but not without the drives in `gone`.
 
-    The repair queues are read until such a body is found. `k` is the number of data shards in the set's code. Uploads
-    whose hybrid time in milliseconds is in `ignored` do not count. Raises UnavailableError if the answer cannot be
-    determined.
+    The repair queues are read until such a body is found. Uploads whose hybrid time in milliseconds is in `ignored`
+    do not count. Raises UnavailableError if the answer cannot be determined.
     """
     exposed: list[LackingBody] = []
 
     async def check(body: LackingBody) -> bool:
-        needed = 0 if exposed else await _count_needed_shards(copier, body)
+        part = None if exposed else await _find_part(copier, body)
+        if part is None:
+            return True
         # A body that is already unreadable must not block the restart of every node.
-        holders = drives_of(body.partition)
+        holders, intact = drives_of(body.partition)[: part.k + part.m], body.count_intact(part)
         formers = [one.former for one in holders if isinstance(one, SucceedingDrive)]
         leaving = [one for one in (*holders, *formers) if one.drive_id in stopping]
-        if body.good < needed <= body.good + await _count_shards(copier, leaving, body):
+        if intact < part.k <= intact + await _count_shards(copier, leaving, body):
             exposed.append(body)
         return True
 
@@ -67,7 +68,7 @@ async def has_exposed_body(
         bodies, after, is_complete = await read_repair_queues(
             copier, drives_of, remaining, after, gone
         )
-        few = (body for body in bodies if body.good < k)
+        few = (body for body in bodies if body.may_be_unreadable(copier.table.layout()))
         counted = [body for body in few if data_id_hlc(body.repair.data_id) not in ignored]
         failures = await for_each(counted, copier.settings.at_once, check)
         if not exposed and (failures or not is_complete):
@@ -75,13 +76,12 @@ async def has_exposed_body(
     return bool(exposed)
 
 
-async def _count_needed_shards(copier: Copier, body: LackingBody) -> int:
-    """Returns the body's k, or 0 if no readable record refers to it. Raises UnavailableError."""
+async def _find_part(copier: Copier, body: LackingBody) -> Part | None:
+    """Returns None if no readable record refers to the body. Raises UnavailableError."""
     try:
-        part = await find_queued_part(copier.table, body.repair, copier.set_id)
+        return await find_queued_part(copier.table, body.repair, copier.set_id)
     except (StaleBucketError, CorruptError):  # the bucket is deleted, or the part list is lost
-        return 0
-    return 0 if part is None else part.k
+        return None
 
 
 async def _count_shards(copier: Copier, drives: Sequence[Drive], body: LackingBody) -> int:

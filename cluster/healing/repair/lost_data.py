@@ -22,12 +22,11 @@ class LostData(msgspec.Struct, frozen=True):
 
 
 async def find_lost_data(
-    copier: Copier, drives_of: DrivesOf, k: int, limit: int, lost: list[LostData]
+    copier: Copier, drives_of: DrivesOf, limit: int, lost: list[LostData]
 ) -> None:
     """Appends the unreadable bodies in a set's repair queues to `lost`, until it has `limit` entries.
 
-    `k` is the number of data shards in the set's code. If the call is cancelled, `lost` holds the results so far.
-    Raises ClusterError.
+    If the call is cancelled, `lost` holds the results so far. Raises ClusterError.
     """
     after: DataId | None = NO_DATA_ID
 
@@ -35,17 +34,17 @@ async def find_lost_data(
         ref = owner_ref(body.repair, copier.set_id)
         state = (await copier.table.read(ref)).state
         for part in await read_parts(copier.table, ref, state, {body.repair.data_id}):
-            is_lost = part.data_id == body.repair.data_id and body.good < part.k
+            is_lost = part.data_id == body.repair.data_id and body.count_intact(part) < part.k
             if is_lost and len(lost) < limit:
                 owners = await _find_keys(copier.table, ref, limit - len(lost))
-                lost.extend(LostData(owner, body.good, part.k) for owner in owners)
+                lost.extend(LostData(owner, body.count_intact(part), part.k) for owner in owners)
                 del lost[limit:]
         return True
 
     while after is not None and len(lost) < limit:
         drives = copier.table.directory.of_set(copier.set_id).drives
         bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
-        few = [body for body in bodies if body.good < k]
+        few = [body for body in bodies if body.may_be_unreadable(copier.table.layout())]
         await for_each(few, copier.settings.at_once, check)
 
 

@@ -147,9 +147,9 @@ def _find_local_shards(
     context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int]
 ) -> dict[int, LocalShard]:
     """Finds up to k shards on this node, by position."""
-    shards, now = dict[int, LocalShard](), trio.current_time()
-    for position, drive in enumerate(context.drives_for(piece.part.set_id, owner)):
-        is_wanted = len(shards) < piece.part.k and position not in lost
+    shards, now, part = dict[int, LocalShard](), trio.current_time(), piece.part
+    for position, drive in enumerate(context.drives_for(part.set_id, owner)[: part.k + part.m]):
+        is_wanted = len(shards) < part.k and position not in lost
         if is_wanted and not context.read_times.is_slow(drive.drive_id, now):
             shard = drive.find_local(piece.shard(owner, position))
             if shard is not None:

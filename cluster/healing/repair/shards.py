@@ -26,7 +26,7 @@ from cluster.healing.references import decide_bodies, read_open_parts, read_part
 from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
-from cluster.layout.document import Layout
+from cluster.layout.document import Code, Layout
 from cluster.metadata.members import DrivesOf
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.store import ObjectStore
@@ -64,7 +64,21 @@ class LackingBody(msgspec.Struct, frozen=True):
     repair: MissingShard
     partition: PartitionId
     lacking: Collection[int]  # positions whose drives lack their shard and can accept it
-    good: int  # intact shards, as far as the drives know
+    holders: int  # bitmap of the positions whose drives know of no missing shard
+
+    @property
+    def good(self) -> int:
+        """The number of intact shards as far as the drives know. It may be too high while the code changes."""
+        return self.holders.bit_count()
+
+    def count_intact(self, code: Code | Part) -> int:
+        """Returns the number of intact shards if the body has this code."""
+        return (self.holders & (1 << code.k + code.m) - 1).bit_count()
+
+    def may_be_unreadable(self, layout: Layout) -> bool:
+        """Returns False if the body has enough shards for every code that it may have."""
+        codes = layout.stored_codes(layout.partition(self.partition))
+        return any(self.count_intact(code) < code.k for code in codes)
 
 
 @attrs.define
@@ -107,7 +121,8 @@ def rank_bodies(
                 if at in takers and data_id in (found or ())
             ],
             sum(
-                has(found, data_id) or has(former.get(at), data_id) for at, found in answers.items()
+                (has(found, data_id) or has(former.get(at), data_id)) << at
+                for at, found in answers.items()
             ),
         )
         for data_id, repair in repairs.items()
@@ -301,9 +316,8 @@ class ShardRepair:
         layout = self._layout()
 
         def is_mine(body: LackingBody) -> bool:
-            is_first = (
-                layout.partition(body.partition).positions[min(body.lacking)].node == self._me
-            )
+            positions, first = layout.partition(body.partition).positions, min(body.lacking)
+            is_first = first < len(positions) and positions[first].node == self._me
             # The responsible node may not know that its drive lacks the shard, if the state that refers to it reached
             # only a few drives.
             return (
@@ -387,8 +401,16 @@ class ShardRepair:
     async def _repair(self, body: LackingBody, part: Part, set_id: int) -> None:
         repair, lost = body.repair, self.count.lost
         home = set_id if repair.home is None else repair.home
+        drives = self._context.drives_for(part.set_id, repair.owner)
+        positions = [at for at in body.lacking if at < min(part.k + part.m, len(drives))]
+        if not positions:  # the drives of a wider code have no shard of this body
+            copier = Copier(self._context.table, set_id, self._settings)
+            request = DropMissingShards(data=[part.data_id], epoch=copier.epoch)
+            await copier.ask_each([(drive, request) for drive in drives[part.k + part.m :]])
+            self.count.dropped += 1
+            return
         try:
-            done = await self._rebuilder.rebuild(repair.owner, home, part, body.lacking)
+            done = await self._rebuilder.rebuild(repair.owner, home, part, positions)
         except ClusterError as error:
             if repair.data_id not in lost and len(lost) < _LOST_KEPT:
                 # A throttled page can take longer than the grace period of a body that is deleted meanwhile.

@@ -1,6 +1,6 @@
 """Keeps I4 for a body whose positions get other drives between the start of its upload and its commit."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
 import trio
@@ -11,7 +11,7 @@ from cluster.base.ids import RowKey
 from cluster.drives.drive import Drive, DriveError
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
-from cluster.layout.document import Layout, Partition, Position
+from cluster.layout.document import Code, Layout, Partition, Position
 from cluster.layout.quorum import needed_shards
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
@@ -23,6 +23,7 @@ from cluster.register.partitions import partition_of
 from cluster.register.records import Part
 
 _REPLACED = "drives were replaced during the write"
+_NARROWED = "the erasure code of the store changed during the write"
 
 
 async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, target: Target) -> Part:
@@ -33,9 +34,12 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
     """
     owner, drives, before = owner_row(ref.row), target.drives, target.partition
     needed = needed_shards(part.k, target.code.k, target.code.n, target.lost)
-    while (now := context.drives_for(part.set_id, owner)) is not drives:
-        partition = _partition_in(context.layout(), part, owner)
-        pairs = enumerate(zip(before.positions, partition.positions, strict=True))
+    while (partition := _partition_in(context.layout(), part, owner)) is not before:
+        now = context.drives_for(part.set_id, owner)
+        if not _fits(context.layout(), partition, part):
+            give_up_body(context, ref, part)
+            raise UnavailableError(_NARROWED)
+        pairs = _pair_positions(part, before, partition)
         moved = [p for p, (old, new) in pairs if not _has_stayed(old, new)]
         staged = part.staged & ~sum(1 << position for position in moved)
         for position in moved:
@@ -99,14 +103,35 @@ def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -
     if part.shared is not None:
         return part
     before, now = (_partition_in(one, part, owner) for one in (begun, layout))
-    pairs = enumerate(zip(before.positions, now.positions, strict=True))
+    if not _fits(layout, now, part):
+        raise UnavailableError(_NARROWED)
+    pairs = _pair_positions(part, before, now)
     same = sum(
         1 << p for p, (old, new) in pairs if _has_stayed(old, new) or _is_handing_over(old, new)
     )
-    staged, code = part.staged & same, layout.code_of(part.set_id)
-    if staged.bit_count() < needed_shards(part.k, code.k, code.n, before.lost):
+    staged = part.staged & same
+    if staged.bit_count() < count_needed(layout, before, part):
         raise UnavailableError(_REPLACED)
     return replace(part, staged=staged)
+
+
+def count_needed(layout: Layout, partition: Partition, part: Part) -> int:
+    """Returns how many shards of a body must be durable (I4). One of a former code needs those of its own."""
+    code = layout.code_of(part.set_id)
+    if code.n != part.k + part.m or code.k < part.k:
+        code = Code(part.k, part.m)
+    return needed_shards(part.k, code.k, code.n, partition.count_lost(code))
+
+
+def _fits(layout: Layout, partition: Partition, part: Part) -> bool:
+    """Returns False if the drives would refuse a body, because the code has become narrower (I33)."""
+    return part.k + part.m <= layout.widest_body(partition)
+
+
+def _pair_positions(
+    part: Part, before: Partition, now: Partition
+) -> Iterator[tuple[int, tuple[Position, Position]]]:
+    return enumerate(zip(before.positions[: part.k + part.m], now.positions, strict=False))
 
 
 def _has_stayed(old: Position, new: Position) -> bool:

@@ -21,7 +21,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The partition and the code for one attempt to store a body. `avoid` and `full` are bitmaps of positions."""
 
     partition: Partition
-    drives: Sequence[Drive]
+    drives: Sequence[Drive]  # one for each shard
     code: Code  # of the set
     k: int  # data shards of this body
     avoid: int  # positions that get no shard
@@ -34,8 +34,8 @@ class TargetChoice:
 
     def __init__(self, context: StoreContext, partition: PartitionId, size: int | None = 0) -> None:
         """Prepares the choice for a body of `size` bytes (None if unknown)."""
-        self._context, self._layout = context, context.layout()
-        self._drives = context.drives_of(partition)
+        self._context, self._code = context, context.layout().code_of(partition)
+        self._drives = context.drives_of(partition)[: self._code.n]
         self._partition, self._size = context.layout().partition(partition), size
         self._failed: Target | None = None  # the last failed attempt
         # Drives that refused earlier bodies are avoided. If that leaves no target, they are tried after all, because
@@ -74,7 +74,7 @@ class TargetChoice:
     def _plan(self) -> Target | None:
         """Returns how the partition would store the body, or None if it cannot or would only repeat a failed attempt."""
         partition = self._partition
-        drives, code = self._drives, self._layout.code_of(partition.set_id)
+        drives, code = self._drives, self._code
         full_drives, failed = self._context.full_drives, self._failed
         full = full_drives.find_full(drives)
         avoid = sum(1 << p for p, drive in enumerate(drives) if drive.state not in STAGING)
@@ -84,7 +84,7 @@ class TargetChoice:
             refusing = full_drives.find_refusing(drives, (self._size or 0) // code.k + 1) & ~full
             self._has_heeded, full = self._has_heeded or bool(refusing), full | refusing
         avoid |= full
-        leaving, lost = self._find_leaving(), partition.lost
+        leaving, lost = self._find_leaving(), partition.count_lost(code)
         count_k = partial(data_shards, code.k, code.m, full=full.bit_count(), lost=lost)
         # Nodes that are about to stop get no shards, unless the partition cannot do without them.
         if leaving and count_k(live=code.n - (avoid | leaving).bit_count()) is not None:
@@ -99,5 +99,5 @@ class TargetChoice:
     def _find_leaving(self) -> int:
         """Returns a bitmap of the positions whose nodes have announced a stop."""
         nodes = self._context.stop_notices.leaving(trio.current_time())
-        positions = self._partition.positions if nodes else ()
+        positions = self._partition.positions[: self._code.n] if nodes else ()
         return sum(1 << p for p, position in enumerate(positions) if position.node in nodes)

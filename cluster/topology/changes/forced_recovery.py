@@ -23,6 +23,7 @@ from cluster.layout.document import (
     set_of,
 )
 from cluster.layout.votes import voters_of
+from cluster.topology.changes import resize
 from cluster.topology.changes.history import add_to_history
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import LayoutRefusedError, TooFewRemainError, WrongStepError
@@ -179,7 +180,7 @@ def _is_replaceable(layout: Layout, partition: PartitionId, survivors: Survivors
     found = layout.partition(partition)
     refs = [ref for p in found.positions for ref in (p.ref, p.previous) if ref is not None]
     return (
-        not (found.is_recovering or found.is_handing_over)
+        not (found.is_recovering or found.has_joint_quorum)
         and _can_read(layout, partition, survivors)
         and all(ref.node in survivors.nodes for ref in refs)
         and survivors.rolled_back.isdisjoint(ref.drive for ref in refs)
@@ -195,6 +196,7 @@ def _force_partition(
 ) -> Partition:
     """Abandons the dead drives of a set. A set that has lost nothing and is not `stalled` keeps its quorums."""
     is_working = partition.id not in stalled and _can_write(layout, partition.id, survivors)
+    partition = _end_resize(partition)
     ended = tuple(_end_handover(one, survivors, recovery) for one in partition.positions)
     is_whole = is_working and all(
         p.drive in survivors.intact and (p.voting or p.previous == survivors.keep(p.previous))
@@ -213,6 +215,15 @@ def _force_partition(
         return replace(kept, recovery="lost")
 
     return replace(partition, positions=tuple(map(force, ended)))
+
+
+def _end_resize(partition: Partition) -> Partition:
+    """Keeps all positions whose drives have the rows. The forced layout's floor covers the promises of the others."""
+    if partition.resize is None:
+        return partition
+    if partition.resize.switched_since:
+        return resize.ended(partition, len(partition.positions))
+    return resize.cancelled(partition)
 
 
 def _end_handover(position: Position, survivors: Survivors, recovery: Recovery) -> Position:

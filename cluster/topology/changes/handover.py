@@ -40,7 +40,7 @@ def begun(layout: Layout, target: PositionRef) -> Position:
     old = position_at(layout, target)
     if old.learner is None:
         raise WrongStepError(f"{target} has no successor")
-    if not all(one.is_settled for one in layout.partition(target.partition).positions):
+    if not layout.partition(target.partition).is_settled:
         raise ChangeInFlightError(
             f"a position beside {target} is changing: wait until it has ended"
         )

@@ -6,7 +6,14 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from cluster.layout.document import MAX_HISTORY, Layout, LayoutChange, NodeEntry, Position
+from cluster.layout.document import (
+    MAX_HISTORY,
+    Layout,
+    LayoutChange,
+    NodeEntry,
+    Partition,
+    Position,
+)
 from cluster.layout.names import node_names
 from cluster.topology.changes.positions import PositionRef
 
@@ -38,6 +45,7 @@ def describe_change(old: Layout, new: Layout) -> str:
             _describe_recovery,
             _describe_nodes,
             _describe_drives,
+            _describe_code,
             _describe_sets,
             _describe_system_set,
         )
@@ -114,6 +122,38 @@ def _describe_drives(old: Layout, new: Layout) -> Iterator[str]:
             yield f"{named} {change}"
 
 
+def _describe_code(old: Layout, new: Layout) -> Iterator[str]:
+    before, change = old.code_change, new.code_change
+    if change is not None and (before is None or before.target != change.target):
+        yield f"the code begins to change to {change.target}"
+    if new.code_since != old.code_since:
+        yield f"new objects get the code {new.k}+{new.m}"
+    if change is None and before is not None:
+        yield f"all objects have the code {new.k}+{new.m}"
+    elif change is not None and before is not None and change.step != before.step:
+        if change.step == "verifying":
+            yield "the drives verify that all objects are recoded"
+        elif before.step == "verifying":
+            yield "all objects are recoded" if change.step == "narrowing" else "recoding goes on"
+    resized = Counter(
+        _describe_resize(one)
+        for one in new.partitions
+        if one.id in old.by_id and one.resize != old.by_id[one.id].resize
+    )
+    yield from (f"{_count_shares(count)} {text}" for text, count in resized.items())
+
+
+def _describe_resize(partition: Partition) -> str:
+    if partition.resize is None:
+        return f"is on {len(partition.positions)} drives"
+    verb = "is read from" if partition.resize.switched_since else "begins to move to"
+    return f"{verb} {partition.resize.new} drives"
+
+
+def _count_shares(count: int) -> str:
+    return "one share of the data" if count == 1 else f"each of {count} shares of the data"
+
+
 def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
     if fresh := [str(set_id) for set_id in new.by_set if set_id not in old.by_set]:
         yield f"set {', '.join(fresh)} was formed"
@@ -124,7 +164,7 @@ def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
             yield f"set {set_id} was {f'split into {len(partitions)} parts' if partitions else 'removed'}"
         for one in partitions:
             pairs = enumerate(
-                zip(former[one.index % len(former)].positions, one.positions, strict=True)
+                zip(former[one.index % len(former)].positions, one.positions, strict=False)
             )
             changes += [
                 (PositionRef(one.id, at), before, now)
@@ -140,7 +180,7 @@ def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
         yield from (f"{at} {text}" for at, text in texts)
     else:
         yield from (
-            f"each of {count} shares of the data {text}"
+            f"{_count_shares(count)} {text}"
             for text, count in Counter(text for _, text in texts).items()
         )
 
@@ -153,6 +193,8 @@ def _describe_position(old: Position, new: Position, node: str) -> str:
     if new.handover != old.handover:
         endings = {"copying": "stays on its drive", "switched": "is served by its new drive"}
         return "began to move" if new.handover else endings[old.handover]
+    if new.has_copied != old.has_copied:
+        return "has copied the metadata" if new.has_copied else "is settled"
     if new.learner != old.learner:
         return "is about to move" if new.learner is not None else "is no longer moving"
     if new.voting != old.voting:

@@ -124,14 +124,17 @@ def replacing(
 ) -> Position:
     """Returns the position of a dead drive with its replacement begun, as by replace_drive.
 
-    If the system registers or a handover are in the way, the new drive is only designated as the successor, and takes
-    over afterwards.
+    If the system registers, a handover or a resize are in the way, the new drive is only designated as the successor,
+    and takes over afterwards.
     """
     _check_replacement(layout, target, new, accept_data_loss=accept_data_loss, force=force)
     old = position_at(layout, target)
     if old.handover == "copying":
         return replace(old, learner=new, handover="", handover_since=0)
-    if holds_system_registers(layout, target) or layout.partition(target.partition).is_handing_over:
+    if (
+        holds_system_registers(layout, target)
+        or layout.partition(target.partition).has_joint_quorum
+    ):
         return replace(old, learner=new)
     return _rebuilding(layout, old, new)
 
@@ -157,7 +160,7 @@ def replace_drive(
 def find_fallback(position: Position) -> DriveRef | None:
     """Returns the drive that still has the shards of an incomplete position, and would delete them in its rebuild.
 
-    If the position's drive dies, that one should get it back. It then copies the rows again, but keeps its shards (I32).
+    If the position's drive dies, that one should get it back. It copies the rows again, but keeps its shards (I32).
     """
     return position.previous if position.voting and not position.handover else None
 
@@ -181,20 +184,28 @@ def _check_replacement(
             "resort is `storectl cluster recover`"
         )
     # The layout is stored in the system set, so activating the new drive needs that set's accept quorum.
-    code = layout.code_of(target.set_id)
-    quorum, is_system = Quorum(code.n), target.partition == layout.system_set
+    quorum, is_system = _quorum_of(layout, target), target.partition == layout.system_set
     needed = quorum.accept if is_system else quorum.read
     instead = (
         "wait until a rebuilding drive votes, or put a drive of this set back first. If they are lost for good, the "
         "last resort is `storectl cluster recover`"
     )
     _require_voters(target, sum(p.voting for p in others), needed, instead)
-    complete = sum(p.data_complete or p.was_handed_over for p in others)
-    if complete < code.k and not accept_data_loss:
-        raise DataLossError(
-            f"set {target.set_id} would have {complete} complete positions, and its code needs {code.k}: data would "
-            f"be lost. Put drives back, wait for rebuilding ones, or accept the loss explicitly"
-        )
+    if not accept_data_loss:
+        _require_shards(layout, target)
+
+
+def _require_shards(layout: Layout, target: PositionRef) -> None:
+    """Raises DataLossError if some bodies could not be decoded without this position."""
+    partition = layout.partition(target.partition)
+    for code in layout.stored_codes(partition):
+        others = (p for at, p in enumerate(partition.positions[: code.n]) if at != target.position)
+        complete = sum(p.data_complete or p.was_handed_over for p in others)
+        if complete < code.k:
+            raise DataLossError(
+                f"set {target.set_id} would have {complete} complete positions, and its code needs {code.k}: data "
+                "would be lost. Put drives back, wait for rebuilding ones, or accept the loss explicitly"
+            )
 
 
 def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
@@ -248,7 +259,7 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
         partition = layout.partition(target.partition)
         require_refilled(partition, target.position, evidence.synced, evidence.epochs)
         return replace(old, voting=True, vote_since=layout.epoch + 1, recovery="", floor_ms=0)
-    quorum = Quorum(layout.code_of(target.set_id).n)
+    quorum = _quorum_of(layout, target)
     sources = {p.drive for p in _others(layout, target) if p.voting}
     if old.previous is not None:
         sources.add(old.previous.drive)
@@ -343,6 +354,10 @@ def position_at(layout: Layout, target: PositionRef) -> Position:
     raise NotInLayoutError(f"no {target}: `cluster status` shows the sets")
 
 
+def _quorum_of(layout: Layout, target: PositionRef) -> Quorum:
+    return Quorum(layout.partition(target.partition).readers)
+
+
 def _others(layout: Layout, target: PositionRef) -> list[Position]:
     position_at(layout, target)  # raises if the set was removed
     positions = layout.partition(target.partition).positions
@@ -358,7 +373,7 @@ def _require_whole_set(layout: Layout, target: PositionRef) -> None:
                 f"{PositionRef(target.partition, number)} is {'partial' if position.voting else 'rebuilding'}: wait until "
                 "the set is complete"
             )
-    needed = Quorum(layout.code_of(target.set_id).n).accept
+    needed = _quorum_of(layout, target).accept
     _require_voters(target, len(others), needed, "copy the objects to another store instead")
 
 

@@ -39,6 +39,7 @@ from cluster.drives.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.drives.index.incarnations import INCARNATIONS, Incarnations
 from cluster.drives.index.rows import Batch, ShardRow
 from cluster.drives.rows.layout_copy import LayoutCopy, state_by_vote
+from cluster.drives.rows.outdated_rows import OutdatedRows
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.queues.repair_queue import measure_backlog
@@ -291,6 +292,11 @@ class MemoryDrive:
     def scan_cursors(self) -> ScanCursors:
         """See HostedDrive."""
         return self._registers.scan_cursors
+
+    @property
+    def outdated_rows(self) -> OutdatedRows:
+        """See HostedDrive."""
+        return self._registers.rows.outdated
 
     @property
     def is_in_sync(self) -> bool:

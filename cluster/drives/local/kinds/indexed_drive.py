@@ -46,6 +46,7 @@ from cluster.drives.rows.layout_copy import (
     restart_commits_at,
     state_by_vote,
 )
+from cluster.drives.rows.outdated_rows import OutdatedRows
 from cluster.drives.rows.queues.outbox import Outbox
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
@@ -290,6 +291,11 @@ class IndexedDrive(ABC):
     def scan_cursors(self) -> ScanCursors:
         """See HostedDrive."""
         return self._registers.scan_cursors
+
+    @property
+    def outdated_rows(self) -> OutdatedRows:
+        """See HostedDrive."""
+        return self._registers.rows.outdated
 
     @property
     def is_in_sync(self) -> bool:

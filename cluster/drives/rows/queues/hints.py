@@ -114,7 +114,11 @@ def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _F
             return True
         if request.drive and layout is not None:
             found = holdings.position_of(DriveId(request.drive), set_id, row)
-            return set_id == request.set_id and found is not None and bool(hints[row] >> found & 1)
+            if set_id != request.set_id or found is None:
+                return False
+            # Any drive may drop a hint that names only positions that a narrower code has dropped.
+            left = hints[row] & (1 << (holdings.count_positions(set_id, row) or 0)) - 1
+            return not left or bool(left >> found & 1)
         return bool(hints[row] >> position & 1)
 
     heads = index.heads([row for row in flags if was_missed(row)])
