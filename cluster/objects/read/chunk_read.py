@@ -103,11 +103,17 @@ class ChunkRead:
     def __init__(
         self, context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int] = ()
     ) -> None:
-        """Prepares the read. The positions in `lost` probably have no shard, and are tried last."""
+        """Prepares the read. The positions in `lost` probably have no shard, and are tried last.
+
+        Raises UnavailableError if the code has become so narrow that the part cannot be decoded any more.
+        """
         part = piece.part
         self._context, self._piece = context, piece
-        self._partition = context.partition_for(part.set_id, owner)
-        self._drives = context.drives_of(self._partition)
+        partition = context.partition_for(part.set_id, owner)
+        self._drives = context.drives_of(partition)[: part.k + part.m]
+        if len(self._drives) < part.k:  # the record was read before the body was recoded
+            raise UnavailableError("the object has a former erasure code, whose shards are gone")
+        self._positions = context.layout().partition(partition).positions
         self._headers = [piece.shard(owner, position) for position in range(part.k + part.m)]
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._got: dict[int, Sequence[memoryview]] = {}
@@ -264,7 +270,7 @@ class ChunkRead:
             self._start_digests(self._prefer_other_node(self._left_digests, self._open_digests))
 
     def _prefer_other_node(self, choices: list[int], asked: set[int]) -> int:
-        positions = self._context.layout().partition(self._partition).positions
+        positions = self._positions
         nodes = {positions[position].node for position in asked}
         return next((i for i, p in enumerate(choices) if positions[p].node not in nodes), 0)
 

@@ -8,17 +8,15 @@ from functools import partial
 
 import msgspec
 import trio
-from msgspec.structs import replace
 
 from cluster.base.errors import (
-    ClusterError,
     DeleteMarkerError,
     NotFoundError,
     StaleBucketError,
     SupersededError,
     UnavailableError,
 )
-from cluster.base.ids import DataId, RowKey
+from cluster.base.ids import DataId
 from cluster.erasure.geometry import Geometry
 from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
@@ -26,7 +24,8 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Object, Reader
 from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece
-from cluster.objects.read.tiered import ColdObject, FallbackReader, open_copy
+from cluster.objects.read.fallback import FallbackReader
+from cluster.objects.read.tiered import ColdObject, open_copy
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref
@@ -40,7 +39,6 @@ _MAX_READS = 4
 # One more run is read ahead for each such part of the round-trip time. It is about the time that a chunk takes to send.
 _RUN_SECONDS = 0.005
 _MAX_RUNS_AHEAD = 4
-_Content = tuple[int, bytes, int, int, int]
 
 
 async def find_object(
@@ -122,41 +120,54 @@ class StoredObject:
             return ReadyBytes(b"")
         if version.body is not None and not version.body.count:
             return ReadyBytes(memoryview(await self._body())[start:stop])
-        ranges: list[tuple[Part, int, int]] = []
-        offset = 0
+        pieces: list[Piece] = []
+        tried: set[DataId] = set()
+        try:
+            pieces, owners = await self.cut(start, stop)
+            tried.update(piece.part.data_id for piece in pieces)
+            reader: Reader = await open_pieces(self._context, self._ref, pieces, owners)
+        except UnavailableError:
+            if (other := await self._reopen(tried, stop, start)) is None:
+                raise
+            reader = other
+        if len(pieces) == 1 and stop - start <= SMALL_WORK:
+            return reader
+        return FallbackReader(reader, start, partial(self._reopen, tried, stop))
+
+    async def cut(self, start: int, stop: int) -> tuple[list[Piece], dict[DataId, RegisterRef]]:
+        """Returns the pieces of a byte range, and the register of each that belongs to a shared body.
+
+        All references are resolved now, because only the shards of a deleted body have a grace period.
+        """
+        context, ranges, offset = self._context, list[tuple[Part, int, int]](), 0
         for part in await self.parts():
             low, high = max(start - offset, 0), min(stop - offset, part.size)
             if low < high:
                 ranges.append((part, low, high))
             offset += part.size
-        try:
-            reader = await self._make_reader(ranges)
-            await reader.load_first()
-        except UnavailableError:
-            current = await self._require_current()
-            if current.tiered is None:
-                raise
-            return await open_copy(self._context, current, start, stop, self._require_current)
-        if len(ranges) == 1 and stop - start <= SMALL_WORK:
-            return reader
-        return FallbackReader(self._context, reader, start, stop, self._require_current)
-
-    async def _make_reader(self, ranges: Sequence[tuple[Part, int, int]]) -> "PartsReader":
-        """Returns a reader for byte ranges of parts.
-
-        All references are resolved now, because only the shards of a deleted body have a grace period.
-        """
-        context = self._context
         shared = await read_shared_parts(context, (part for part, _, _ in ranges))
-        pieces: list[Piece] = []
-        for named, low, high in ranges:
-            part = named if named.shared is None else shared[named.shared]
-            shape = Geometry(
-                size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk
-            )
-            pieces.append(Piece(part, shape, shape.stripes_for(low, high), low, high))
-        owners = {part.data_id: body_ref(body) for body, part in shared.items()}
-        return PartsReader(context, self._ref, self.version.version_id, pieces, owners)
+        pieces = [
+            cut_piece(context, part if part.shared is None else shared[part.shared], low, high)
+            for part, low, high in ranges
+        ]
+        return pieces, {part.data_id: body_ref(body) for body, part in shared.items()}
+
+    async def _reopen(self, tried: set[DataId], stop: int, start: int) -> Reader | None:
+        """Opens the bytes where they are now: in a recoded body, or on a tier. `tried` has the places that were used."""
+        context, current = self._context, await self._require_current()
+        if not current.is_cold:
+            with suppress(UnavailableError):
+                pieces, owners = await StoredObject(context, self._ref, current, {}).cut(
+                    start, stop
+                )
+                if pieces and pieces[0].part.data_id not in tried:
+                    tried.update(piece.part.data_id for piece in pieces)
+                    return await open_pieces(context, self._ref, pieces, owners)
+        if current.tiered is None or current.tiered.copy_id in tried:
+            return None
+        reader = await open_copy(context, current, start, stop, self._require_current)
+        tried.add(current.tiered.copy_id)
+        return reader
 
     async def _require_current(self) -> Version:
         """Looks the version up again after a failed read. Raises SupersededError if it no longer exists."""
@@ -179,12 +190,30 @@ class StoredObject:
                 data = await self._context.table.read_body(self._ref, body)
             if data is not None:
                 return data
-            # The version may have moved to another register, or have a new part list because its parts moved.
+            # The version may have moved to another register, or have a new part list because it was recoded.
             tried, current = (self._ref, body), await self._require_current()
             if current.is_cold != self.version.is_cold:
                 raise SupersededError("the version's data moved to or from a tier during the read")
             body = current.body
         raise UnavailableError("no reachable drive has the object's inline data or part list")
+
+
+def cut_piece(context: StoreContext, part: Part, low: int, high: int) -> Piece:
+    """Returns the piece with the bytes [low, high) of a part that has shards. The range must not be empty."""
+    shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
+    return Piece(part, shape, shape.stripes_for(low, high), low, high)
+
+
+async def open_pieces(
+    context: StoreContext,
+    ref: RegisterRef,
+    pieces: list[Piece],
+    shared: Mapping[DataId, RegisterRef],
+) -> "PartsReader":
+    """Returns a PartsReader that has verified its first bytes. Raises UnavailableError or CorruptError."""
+    reader = PartsReader(context, ref, pieces, shared)
+    await reader.load_first()
+    return reader
 
 
 class ReadyBytes:
@@ -219,15 +248,11 @@ class PartsReader:
         self,
         context: StoreContext,
         ref: RegisterRef,
-        version_id: bytes | None,
         pieces: list[Piece],
-        shared: Mapping[DataId, RegisterRef] | None = None,
+        shared: Mapping[DataId, RegisterRef],
     ) -> None:
         """`shared` has the register of each part that belongs to a shared body, rather than to `ref`."""
-        self._context, self._ref, self._version_id = context, ref, version_id
-        self._shared = shared or {}
-        # Parts that have moved to another set, by the row of their owner.
-        self._copies: dict[RowKey, dict[_Content, Part]] = {}
+        self._context, self._ref, self._shared = context, ref, shared
         self._pieces = pieces[::-1]
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
         self._ahead: deque[_Run] = deque()  # being read, in order
@@ -357,34 +382,11 @@ class PartsReader:
         if runs >= _MAX_RUNS_AHEAD or context.buffers.used > context.settings.buffer_budget // 2:
             return False
         drives = context.drives_for(part.set_id, self._shared.get(part.data_id, self._ref).row)
-        round_trip = sorted(drive.cost for drive in drives)[part.k - 1]
+        round_trip = sorted(drive.cost for drive in drives[: part.k + part.m])[: part.k][-1]
         return round_trip > runs * _RUN_SECONDS
 
     async def _load(self, piece: Piece) -> "_Loaded":
-        content, holder = _content_of(piece.part), self._shared.get(piece.part.data_id, self._ref)
-        owner = owner_row(holder.row)
-        part = self._copies.get(owner, {}).get(content, piece.part)
-        try:
-            return await self._read(owner, replace(piece, part=part))
-        except UnavailableError:
-            if not await self._find_copies(holder, part):
-                raise
-            return await self._read(owner, replace(piece, part=self._copies[owner][content]))
-
-    async def _find_copies(self, holder: RegisterRef, part: Part) -> bool:
-        """Looks for a copy of the part under another data id. Version 1.0 can move parts during a long download."""
-        version_id = self._version_id if holder is self._ref else None
-        ref, state = await locate_version(self._context.table, holder, version_id)
-        for version in state.versions:
-            with suppress(ClusterError):  # another version may have the copy
-                parts = await StoredObject(self._context, ref, version, {}).parts()
-                copies = {_content_of(found): found for found in parts}
-                if copies.get(_content_of(part), part).data_id != part.data_id:
-                    self._copies[owner_row(holder.row)] = copies
-                    return True
-        return False
-
-    async def _read(self, owner: RowKey, piece: Piece) -> "_Loaded":
+        owner = owner_row(self._shared.get(piece.part.data_id, self._ref).row)
         data_id, base = piece.part.data_id, piece.run.start * piece.shape.stripe_bytes
         known = self._digests[1] if self._digests[0] == data_id else None
         memory = ChunkBuffer()
@@ -448,8 +450,3 @@ class _Run:
         pool.unreserve(self.piece.held_bytes)
         if pooled is not None:
             pool.recycle(pooled)
-
-
-def _content_of(part: Part) -> _Content:
-    """Returns the fields that a moved copy of a part shares with its original."""
-    return part.number, part.digest_root, part.size, part.k, part.block

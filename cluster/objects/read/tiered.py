@@ -8,7 +8,7 @@ from functools import partial
 import attrs
 import trio
 
-from cluster.base.errors import ClusterError, CorruptError, OverloadedError, UnavailableError
+from cluster.base.errors import CorruptError, OverloadedError, UnavailableError
 from cluster.base.ids import DataId
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Reader
@@ -271,51 +271,3 @@ class _CopyReader:
         """Ends the download."""
         self._download.scope.cancel()
         self._unsent = []
-
-
-@attrs.define
-class FallbackReader:
-    """A model.Reader over a version's shards that continues with its copy on a tier if they become unreadable.
-
-    A long download may outlast the grace period for which a transition keeps the shards.
-    """
-
-    _context: StoreContext
-    _reader: Reader
-    _at: int
-    _stop: int
-    _find_current: FindCurrent
-    _has_switched: bool = attrs.field(init=False, default=False)
-    _failure: ClusterError | None = attrs.field(init=False, default=None)
-
-    async def next(self) -> Sequence[memoryview] | None:
-        """See Reader."""
-        if self._failure is not None:
-            await self._switch(self._failure)
-        try:
-            buffers = await self._reader.next()
-        except (UnavailableError, CorruptError) as error:
-            if self._has_switched:
-                raise
-            self._failure = error  # kept in case the switch is cancelled
-            return await self.next()
-        self._at += sum(map(len, buffers or ()))
-        return buffers
-
-    async def _switch(self, failure: ClusterError) -> None:
-        current = await self._find_current()
-        if current.tiered is None:
-            raise failure
-        await self._reader.aclose()
-        span = self._at, self._stop
-        self._reader = _start_reading(self._context, current, *span, self._find_current)
-        self._has_switched, self._failure = True, None
-
-    def give_back(self, unsent: list[memoryview]) -> None:
-        """See Reader."""
-        self._at -= sum(map(len, unsent))
-        self._reader.give_back(unsent)
-
-    async def aclose(self) -> None:
-        """See Reader."""
-        await self._reader.aclose()
