@@ -25,6 +25,7 @@ from cluster.healing.background_settings import BackgroundControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.rebalance.progress import MoveRecorder
 from cluster.healing.rebalance.rebalancer import Rebalancer
+from cluster.healing.recoding.recoder import Recoder
 from cluster.healing.repair.completion import Completion
 from cluster.healing.repair.shards import ShardRepair
 from cluster.healing.scheduler import Healing
@@ -128,6 +129,7 @@ class Core(Coordinator):
             after_round=completion.step,
             switch=self.background.switch,
         )
+        self.recoder = Recoder(self.store.context, own, settings.healing, self.background.switch)
         notices = self.store.context.stop_notices
         self.rebalancer = Rebalancer(
             me, self.agreement, self.table, self.layout_drives, self.peers.is_routable,
@@ -282,6 +284,7 @@ class Core(Coordinator):
                 "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,
                 "repair": partial(self.repair.run, self.agreement.wait_changed),
+                "recoder": partial(self.recoder.run, self.agreement.wait_changed),
                 "rebalancer": self.rebalancer.run,
                 "progress of moves": MoveRecorder(self.rebalancer, self.table, self.runtime).run,
                 "change feed": self.feed.run,

@@ -163,6 +163,10 @@ class MovingWorld(ChangingWorld):
             left = left or self.rng.sample(CHANGES, len(CHANGES))
             await getattr(self, left.pop())(self.follow())
 
+    def width(self, layout):
+        """How many drives the store needs."""
+        return layout.n
+
     def _usable(self, layout):
         working = {drive.drive_id for drive in self.hosted if drive.state in ANSWERING}
         return [one for one in usable_drives(layout) if one.drive in working]
@@ -186,12 +190,12 @@ class MovingWorld(ChangingWorld):
         return self.may_harm and self._survives_a_loss(self.follow())
 
     async def add(self, layout):
-        if len(self._usable(layout)) < layout.n + MOST_ADDED:
+        if len(self._usable(layout)) < self.width(layout) + MOST_ADDED:
             node = self.rng.choice([one.node for one in layout.nodes if one.state == "active"])
             self.trace.say("add", node, self.add_drive(node).drive_id[-1])
 
     async def retire(self, layout):
-        if len(usable := self._usable(layout)) > layout.n:
+        if len(usable := self._usable(layout)) > self.width(layout):
             await self.set_state(self.rng.choice(usable), "retiring")
         else:
             await self.add(layout)
@@ -220,7 +224,7 @@ class MovingWorld(ChangingWorld):
     async def empty(self, layout):
         node = self.rng.choice(layout.members)
         is_first = all(one.state == "active" for one in layout.nodes)
-        if is_first and sum(one.node != node for one in self._usable(layout)) >= layout.n:
+        if is_first and sum(one.node != node for one in self._usable(layout)) >= self.width(layout):
             await self.change("drain", partial(set_node_state, node=node, state="draining"))
 
     async def kill(self, layout):
@@ -240,9 +244,9 @@ class MovingWorld(ChangingWorld):
             if any(drive.drive_id not in layout.entries for drive in self._on_active_nodes(layout)):
                 process = self.processes[self.rng.choice(layout.members)]
                 with suppress(ClusterError), trio.move_on_after(5):
-                    if not layout.m and not process.died.is_set():
+                    if not layout.target_code(0).m and not process.died.is_set():
                         await process.core.rebalancer.list_drives()
-            elif len(self._usable(layout)) < layout.n:
+            elif len(self._usable(layout)) < self.width(layout):
                 await self.add(layout)
 
     def _on_active_nodes(self, layout):

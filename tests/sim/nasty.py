@@ -86,6 +86,7 @@ class Nasty:
             grow_after_seconds=grow_after_seconds,
             rebuild_drive_seconds=rebuild_seconds,
             rebuild_node_seconds=rebuild_seconds,
+            narrow_after_seconds=0.5,
             layout_seconds=layout_seconds,
             catch_up_seconds=turn("catch_up", 1.0, 0.3),
             cleanup_seconds=turn("forget", 2.0, 0.4),

@@ -100,11 +100,15 @@ class PartitionOracle(Oracle):
                 best[head.row] = rank, head, drive.disk.index
         for row, (_, head, index) in best.items():
             if head.flags & CHOSEN and not is_part(row) and bucket_of(row) not in dead:
-                yield from ((row, part) for part in self.parts_of(head, index))
+                yield from ((row, one) for one in self.parts_of(head, index) if one.shared is None)
 
     def _check_bodies(self):
         """I32: at all times, the drives that the layout names for a body's positions have enough of its shards."""
         for row, part in self._bodies():
+            if len(self._positions_of(part)) < part.k + part.m:
+                raise ViolationError(
+                    f"I33: {row!r} has a body of {part.k}+{part.m} on fewer positions"
+                )
             held = sum(
                 any(self._holds(ref, part, number) for ref in (position.ref, position.previous))
                 for number, position in enumerate(self._positions_of(part))
@@ -112,9 +116,14 @@ class PartitionOracle(Oracle):
             if held < part.k:
                 raise ViolationError(f"I32: {row!r} has {held} shards of {part.k}+{part.m}")
 
+    def codes(self):
+        """The codes of the bodies of all objects, as pairs of k and m."""
+        return {(part.k, part.m) for _, part in self._bodies()}
+
     def _positions_of(self, part):
         layout, owner = self.layout(), self._owners[part.data_id]
-        return layout.partition(partition_of(layout.masks, part.set_id, owner)).positions
+        partition = layout.partition(partition_of(layout.masks, part.set_id, owner))
+        return partition.positions[: part.k + part.m]
 
     def _holds(self, ref, part, number):
         drives = (one for one in self.drives if ref is not None and one.drive_id == ref.drive)

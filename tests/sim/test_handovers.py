@@ -183,12 +183,13 @@ no_completion = partial(refused, completion, "completed")
 
 
 @contextmanager
-def missed_by(drive):
-    """For a while, the drive hears of no write, and no other drive keeps a hint of that."""
+def missed_by(*drives):
+    """For a while, the drives hear of no write, and no other drive keeps a hint of that."""
+    deaf = {drive.drive_id for drive in drives}
 
     def lossy(usual):
         def submit(self, request, reply):
-            if self.drive_id != drive.drive_id or not isinstance(request, Accept | Learn):
+            if self.drive_id not in deaf or not isinstance(request, Accept | Learn):
                 usual(self, request, reply)
 
         return submit
@@ -461,7 +462,7 @@ MUTANTS = {
     ),
     "tombstones are purged during a handover": (
         deletion_that_the_learner_misses,
-        lambda: edited(healing_settings.is_settled, " and not one.handover", ""),
+        lambda: edited(healing_settings.is_settled, "not found.has_joint_quorum and ", ""),
         "I31",
     ),
     "the fence of a bucket is not copied": (

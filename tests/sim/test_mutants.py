@@ -11,6 +11,7 @@ from cluster.register import acceptor
 from tests.sim import (
     test_clones,
     test_handovers,
+    test_recoding,
     test_replicas,
     test_sharing,
     test_tiers,
@@ -21,6 +22,7 @@ from tests.sim.mutants import MUTANTS, edited
 LONG_MUTANTS = {
     **MUTANTS,
     **{name: mutant for name, (_, mutant, _) in test_handovers.MUTANTS.items()},
+    **{name: mutant for name, (_, mutant, _) in test_recoding.MUTANTS.items()},
     **{name: partial(edited, *edit) for name, (*edit, _) in test_replicas.MUTANTS.items()},
     **{name: partial(edited, *edit) for name, (_, _, edit) in test_sharing.MUTANTS.items()},
     **{

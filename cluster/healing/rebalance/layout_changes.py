@@ -30,6 +30,7 @@ from cluster.metadata.table import Table
 from cluster.register.anti_entropy import HoldingsReport, ListMissing, MissingRows, ReadHoldings
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes import resize
 from cluster.topology.changes.handover import switched
 from cluster.topology.changes.moves import continue_move
 from cluster.topology.changes.positions import (
@@ -58,8 +59,16 @@ class Rebuild(msgspec.Struct, frozen=True):
 
 
 def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
-    """Lists the positions that are being rebuilt on a node's drives, or handed over to them."""
+    """Lists the positions that are being rebuilt on a node's drives, handed over to them, or resized."""
     found = []
+    for partition in layout.partitions if layout.code_change is not None else ():
+        for number in resize.list_receivers(partition):
+            if partition.resize is not None and partition.positions[number].node == node:
+                refs, needed = resize.find_sources(partition, number)
+                target, drive = PositionRef(partition.id, number), partition.positions[number].ref
+                found.append(
+                    Rebuild(target, drive, partition.resize.since, dict.fromkeys(refs, 0), needed)
+                )
     for target, position in list_moving(layout):
         learner = position.learner
         if position.handover == "copying" and learner is not None and learner.node == node:
@@ -96,6 +105,8 @@ def _give_vote(
     layout: Layout, target: PositionRef, *, rebuild: Rebuild, evidence: Evidence
 ) -> Position:
     position = position_at(layout, target)
+    if layout.partition(target.partition).resize is not None:
+        return resize.copied(layout, target, rebuild.since, evidence.synced[rebuild.drive.drive])
     if position.handover:
         return switched(layout, target, rebuild.since, evidence.synced[rebuild.drive.drive])
     if position.since != rebuild.since:

@@ -13,7 +13,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, PartitionId
 from cluster.drives.drive import STAGING, VOTING, DriveState
 from cluster.healing.rebalance.inventory import Inventory
-from cluster.layout.document import MAX_SYSTEM_DRIVES, SYSTEM, DriveRef, Layout, Position
+from cluster.layout.document import MAX_SYSTEM_DRIVES, SYSTEM, DriveRef, Layout, Partition, Position
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.handover import begun, cancelled
 from cluster.topology.changes.positions import (
@@ -85,7 +85,7 @@ def find_movable(
     }
     usable, found = {one.drive for one in usable_drives(layout)}, dict[PositionRef, DriveRef]()
     for partition in layout.partitions if layout.has_moves else ():
-        if not all(one.is_settled and states[one.drive] in VOTING for one in partition.positions):
+        if not is_whole(partition, states) or _awaits_resize(layout, partition):
             continue
         holders = {one.drive for one in partition.positions}
         for number, position in enumerate(partition.positions):
@@ -99,6 +99,19 @@ def find_movable(
             ):
                 found[PositionRef(partition.id, number)] = learner
     return found
+
+
+def is_whole(partition: Partition, states: Mapping[DriveId, DriveState]) -> bool:
+    """Returns whether a partition is settled, and all its drives vote."""
+    return partition.is_settled and all(states[one.drive] in VOTING for one in partition.positions)
+
+
+def _awaits_resize(layout: Layout, partition: Partition) -> bool:
+    """A resize goes before the moves, because it is quick, and they would hold it up until all shards are copied."""
+    change = layout.code_change
+    return change is not None and (
+        change.step == "narrowing" or len(partition.positions) < change.target.n
+    )
 
 
 def plan_wave(
@@ -154,9 +167,8 @@ def plan_system_change(
         is_leaving &= len(usable - avoid) >= min(len(layout.system), len(usable))
         return partial(leave_system_set, avoid=avoid) if is_leaving and usable - avoid else None
     positions = layout.partition(layout.system_set).positions
-    if not all(one.voting for one in positions) or all(
-        not one.learner or one.drive in avoid for one in positions
-    ):
+    is_moving = any(one.learner and one.drive not in avoid for one in positions)
+    if not all(one.voting for one in positions) or not (is_moving or layout.code_change):
         return None
     return (
         list_system_drives

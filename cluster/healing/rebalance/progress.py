@@ -1,4 +1,4 @@
-"""Measures how far the moves of the layout have come, and publishes that in a system document for all nodes.
+"""Measures how far the moves and the recoding have come, and publishes that in a system document for all nodes.
 
 The figures are estimates. A position counts as moved in proportion to how far the repair queue of its new drive has
 shrunk. That queue fills while the drive copies the rows, so this first phase shows no progress.
@@ -24,6 +24,7 @@ from cluster.healing.rebalance.rebalancer import Rebalancer
 from cluster.layout.document import Position
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
+from cluster.topology.changes.code import list_witnesses
 
 _PERIOD_SECONDS = 5.0
 _RATE_SAMPLES = 120  # the rate is that of the last ten minutes
@@ -31,6 +32,16 @@ _RATE_SECONDS = 10.0  # no rate is given for a shorter time
 
 # Why no position is moving although some should. It is empty if they are moving, or are about to.
 Obstacle: TypeAlias = Literal["", "drives", "space"]
+
+
+class RecodingProgress(msgspec.Struct, frozen=True, array_like=True):
+    """The bodies that a change of the code rewrites. Sizes do not include parity."""
+
+    since: int = 0  # Layout.code_since; 0 until all drives have counted their outdated bodies
+    total_bytes: int = 0
+    left_bytes: int = 0
+    bytes_per_second: int = 0  # 0 if it is not known
+    unreadable: int = 0  # rows with a body that cannot be read
 
 
 class MoveProgress(msgspec.Struct, frozen=True, array_like=True):
@@ -43,6 +54,7 @@ class MoveProgress(msgspec.Struct, frozen=True, array_like=True):
     obstacle: Obstacle = ""
     longest_queues: Mapping[DriveId, int] = {}  # of each drive that is receiving shards
     refusal: str = ""  # why overdue drives are not rebuilt, or new ones not used
+    recoding: RecodingProgress = RecodingProgress()
 
 
 _decoder = msgspec.msgpack.Decoder(MoveProgress)
@@ -89,6 +101,19 @@ def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
     return MoveProgress(since, round(moved), round(left), 0, obstacle, longest)
 
 
+def measure_recoding(before: RecodingProgress, inventory: Inventory) -> RecodingProgress:
+    """Returns the progress, without a rate. It stays as `before` while a drive has not counted its bodies. Pure."""
+    layout = inventory.layout
+    reports = [inventory.reports.get(drive) for drive in list_witnesses(layout)]
+    counted = [one for one in reports if one is not None and one.outdated_bytes >= 0]
+    if before.since != layout.code_since:
+        before = RecodingProgress()
+    if len(counted) < len(reports):
+        return before
+    left, unreadable = sum(r.outdated_bytes for r in counted), sum(r.unreadable for r in counted)
+    return RecodingProgress(layout.code_since, max(before.total_bytes, left), left, 0, unreadable)
+
+
 def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obstacle:
     receivers = {
         (one.learner if one.handover == "copying" and one.learner else one).drive
@@ -107,6 +132,23 @@ def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obs
     return "" if is_cleaning or is_tied or plan_wave(inventory, movable) else "space"
 
 
+class _Rate:
+    """The rate at which a number of bytes has grown in the last ten minutes."""
+
+    def __init__(self) -> None:
+        self._samples = deque[tuple[float, int]](maxlen=_RATE_SAMPLES)  # times and bytes
+
+    def note(self, done_bytes: int | None) -> int:
+        """Returns bytes per second, or 0 if that is not known. None says that the work stands still."""
+        if done_bytes is None:
+            self._samples.clear()
+            return 0
+        self._samples.append((trio.current_time(), done_bytes))
+        (first_time, first_bytes), (time, done) = self._samples[0], self._samples[-1]
+        seconds = time - first_time
+        return max(0, round((done - first_bytes) / seconds)) if seconds >= _RATE_SECONDS else 0
+
+
 class MoveRecorder:
     """Keeps the document up to date while `run` is running and this node's rebalancer is the one that acts."""
 
@@ -114,36 +156,39 @@ class MoveRecorder:
         self._rebalancer, self._table, self._runtime = rebalancer, table, runtime
         self._document = progress_document(table)
         self._last: MoveProgress | None = None  # None until this node has read it
-        self._samples = deque[tuple[float, int]](maxlen=_RATE_SAMPLES)  # times and bytes moved
+        self._moving, self._recoding = _Rate(), _Rate()
 
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
             await trio.sleep(_PERIOD_SECONDS)
             if not self._rebalancer.is_acting:
-                self._last = None
-                self._samples.clear()
+                self._last, self._moving, self._recoding = None, _Rate(), _Rate()
                 continue
             with suppress(ClusterError):  # no quorum: the next round tries again
                 await self._record()
 
     async def _record(self) -> None:
         last = self._last = self._last or await self._document.read()
-        now = MoveProgress()
-        if self._table.layout().has_moves:
+        now, recoding, layout = MoveProgress(), RecodingProgress(), self._table.layout()
+        if layout.has_moves or layout.code_change is not None:
             inventory = await self._rebalancer.take_inventory()
-            if inventory.layout is not self._table.layout():
+            if inventory.layout is not layout or layout is not self._table.layout():
                 return  # the drives have refused to report under the old epoch
-            now = await self._runtime.offload(partial(measure_moves, last, inventory))
-        now = replace(now, bytes_per_second=self._note_rate(now), refusal=self._rebalancer.refusal)
+            if layout.has_moves:
+                now = await self._runtime.offload(partial(measure_moves, last, inventory))
+            if layout.code_change is not None and layout.code_change.step != "widening":
+                recoding = measure_recoding(last.recoding, inventory)
+        is_running = not self._rebalancer.is_paused
+        moved = now.moved_bytes if is_running and now.since and not now.obstacle else None
+        recoded = (
+            recoding.total_bytes - recoding.left_bytes if is_running and recoding.since else None
+        )
+        now = replace(
+            now,
+            bytes_per_second=self._moving.note(moved),
+            refusal=self._rebalancer.refusal,
+            recoding=replace(recoding, bytes_per_second=self._recoding.note(recoded)),
+        )
         if now != last:
             self._last = await self._document.update(lambda _: now)
-
-    def _note_rate(self, progress: MoveProgress) -> int:
-        if not progress.since or progress.obstacle or self._rebalancer.is_paused:
-            self._samples.clear()
-            return 0
-        self._samples.append((trio.current_time(), progress.moved_bytes))
-        (first_time, first_bytes), (time, moved) = self._samples[0], self._samples[-1]
-        seconds = time - first_time
-        return max(0, round((moved - first_bytes) / seconds)) if seconds >= _RATE_SECONDS else 0

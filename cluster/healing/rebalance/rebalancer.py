@@ -1,9 +1,9 @@
 """Keeps the partitions spread over the usable drives, from feature level 2 on (ADR 55).
 
 The first reachable node does this. It lists new drives, marks drives as failed and as returned, runs the planner when
-the usable drives have changed, and begins and ends the planned moves. The nodes of the new drives do the copying. All
-state that matters is in the layout, so any node can take over, and two that act at once only race for the same
-compare-and-set.
+the usable drives have changed, begins and ends the planned moves, and leads a change of the code. The nodes of the new
+drives do the copying. All state that matters is in the layout, so any node can take over, and two that act at once only
+race for the same compare-and-set.
 """
 
 import math
@@ -13,6 +13,7 @@ from functools import partial
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId, NodeId
@@ -21,6 +22,7 @@ from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.healing.rebalance.absences import Absences, find_dead, find_overdue
+from cluster.healing.rebalance.code_changes import CodeChanger
 from cluster.healing.rebalance.inventory import Inventory, ask_holdings, take_inventory
 from cluster.healing.rebalance.next_steps import (
     find_movable,
@@ -31,10 +33,12 @@ from cluster.healing.rebalance.next_steps import (
 )
 from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import DriveEntry, DriveRef, Layout
+from cluster.layout.document import Code, DriveEntry, DriveRef, Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.table import Table
+from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes.code import begin_code_change
 from cluster.topology.changes.drive_list import list_drives, set_drive_state, usable_drives
 from cluster.topology.changes.handover import finished
 from cluster.topology.changes.positions import (
@@ -91,6 +95,7 @@ class Rebalancer:
         self._refusal: RebuildRefused | None = None
         self._refused_with: tuple[DriveEntry, ...] = ()
         self._planned_for: Hashable = None
+        self._code = CodeChanger(self._ask_drives, self.take_inventory, runtime, settings)
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -146,6 +151,16 @@ class Rebalancer:
         """Lists all new drives now, even those that wait for an operator. Raises ClusterError."""
         await self._list((await self.take_inventory()).entries())
 
+    async def change_code(self, target: Code, entries: Collection[DriveEntry]) -> None:
+        """Begins a change of the code, and lists these drives in the same epoch. Raises ClusterError."""
+
+        def change(layout: Layout) -> Layout:
+            with suppress(WrongStepError):  # they are listed already
+                layout = replace(list_drives(layout, entries), epoch=layout.epoch)
+            return begin_code_change(layout, target)
+
+        await self._agreement.propose(self._table, change)
+
     async def _step(self, layout: Layout) -> None:
         """Makes at most one change, so that each decision is based on the current layout."""
         states = {ref.drive: self._drives.drive(ref).state for ref in self.known_drives()}
@@ -157,10 +172,12 @@ class Rebalancer:
         dead = find_dead(layout, absences, self._drives.find_dropped())
         for act in (
             partial(self._end_handovers, layout, states, dead),
+            partial(self._end_resizes, layout, states, dead),
             partial(self._update_list, layout),
             partial(self._judge_absences, layout, absences, down),
             partial(self._plan, layout),
             partial(self._begin_moves, layout, states, dead),
+            partial(self._change_code, layout, states),
         ):
             with suppress(ConfigError):  # a step that is refused must not hold up the others
                 await act()
@@ -175,7 +192,7 @@ class Rebalancer:
         new = {ref for ref in self.known_drives() if ref.drive not in layout.entries}
         # Without parity, each further drive makes a loss more likely, so the operator decides about it.
         is_leaving = len(usable_drives(layout)) < len(layout.drives)
-        if not is_leaving and any(not layout.code_of(one).m for one in layout.by_set):
+        if not is_leaving and any(not layout.target_code(one).m for one in layout.by_set):
             new &= placed
         if new != self._new[0]:
             self._new = set(new), now
@@ -258,7 +275,8 @@ class Rebalancer:
         usable = {disk.id for disk in disks}
         is_stranded = any(one.drive not in usable and one.learner is None for one in positions)
         needs_plan = is_stranded or _has_impossible_move(layout, usable)
-        situation = tuple(disks), not layout.has_moves, layout.epoch if needs_plan else 0
+        given = tuple(disks), layout.code_change
+        situation = given, not layout.has_moves, layout.epoch if needs_plan else 0
         if situation == self._planned_for:
             return
         set_bytes = (await self.take_inventory()).set_bytes if len(layout.by_set) > 1 else {}
@@ -270,8 +288,8 @@ class Rebalancer:
         except (ShortageError, WrongStepError):
             self._planned_for = situation
             return
-        await self._agreement.propose(self._table, partial(_only_after, layout, planned))
-        self._planned_for = tuple(disks), False, 0
+        await self._propose_after(layout, planned)
+        self._planned_for = given, False, 0
 
     async def _end_handovers(
         self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
@@ -308,6 +326,30 @@ class Rebalancer:
     async def _take_steps(self, steps: Mapping[PositionRef, PositionStep]) -> None:
         if steps:
             await self._agreement.propose(self._table, partial(change_positions, steps=steps))
+
+    async def _propose_after(self, layout: Layout, changed: Layout | None) -> None:
+        if changed is not None:
+            await self._agreement.propose(self._table, partial(_only_after, layout, changed))
+
+    # -- the code
+
+    async def _end_resizes(
+        self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
+    ) -> None:
+        if layout.code_change is not None:
+            gone = self._drives.find_dropped()
+            await self._propose_after(
+                layout, await self._code.end_resizes(layout, states, dead, gone)
+            )
+
+    async def _change_code(self, layout: Layout, states: Mapping[DriveId, DriveState]) -> None:
+        changed = await self._code.advance(layout, states, is_paused=self.is_paused)
+        await self._propose_after(layout, changed)
+
+    async def _ask_drives(self, layout: Layout) -> Mapping[DriveId, HoldingsReport]:
+        drives = (self._drives.drive(ref) for ref in self.known_drives())
+        answering = [drive for drive in drives if drive.state in ANSWERING]
+        return await ask_holdings(self._table, answering, layout.epoch)
 
 
 def _has_impossible_move(layout: Layout, usable: Collection[bytes]) -> bool:

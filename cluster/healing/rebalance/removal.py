@@ -11,7 +11,7 @@ from cluster.topology.planner.forecast import shortage, tolerance, usable_bytes
 from cluster.topology.planner.model import Shortage, ShortageError
 from cluster.topology.planning import disks_of, key_spaces
 
-_FULL = 0.95  # the fraction of the usable space that the data may fill afterwards
+FULL_FRACTION = 0.95  # the fraction of the usable space that the data may fill afterwards
 _LEAST_KEPT = (
     0.5  # the fraction of the usable space that new drives must leave, unless an operator agrees
 )
@@ -32,7 +32,7 @@ def find_shortage(
         ShortageError
     ):  # `shortage` also tells whether the missing drives need new machines
         spaces = list(assign(rest, spaces))
-    return shortage(rest, spaces, round(inventory.user_bytes / _FULL), present)
+    return shortage(rest, spaces, round(inventory.user_bytes / FULL_FRACTION), present)
 
 
 def would_shrink(inventory: Inventory, new: Collection[DriveEntry]) -> bool:
@@ -48,4 +48,4 @@ def would_shrink(inventory: Inventory, new: Collection[DriveEntry]) -> bool:
         before, after = (usable_bytes(some, assign(some, spaces)) for some in (disks, more))
     except ShortageError:
         return False  # the store needs any drive that it can get
-    return after < min(before, max(_LEAST_KEPT * before, inventory.user_bytes / _FULL))
+    return after < min(before, max(_LEAST_KEPT * before, inventory.user_bytes / FULL_FRACTION))

@@ -1,0 +1,148 @@
+"""Takes a change of the erasure code through its steps (cluster.topology.changes.code), as a part of the rebalancer.
+
+The nodes of the drives do the work: they copy the rows for a resize (layout_changes.py), and recode the bodies
+(cluster.healing.recoding).
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
+
+import attrs
+import trio
+
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import VOTING, DriveState
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.healing.rebalance.next_steps import is_whole
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import SYSTEM, Layout, Partition
+from cluster.layout.votes import voters_of
+from cluster.register.anti_entropy import HoldingsReport
+from cluster.topology.changes import resize
+from cluster.topology.changes.code import begin_recoding, end_narrowing, follow_reports
+from cluster.topology.changes.drive_list import usable_drives
+from cluster.topology.changes.positions import next_epoch
+from cluster.topology.growth import find_system_size
+from cluster.topology.planner.assignment import assign
+from cluster.topology.planner.model import KeySpace
+from cluster.topology.planning import disks_of, key_spaces, with_more_positions, with_plan
+
+States = Mapping[DriveId, DriveState]
+
+
+def plan_resize_steps(layout: Layout, states: States, dead: Collection[DriveId]) -> Layout | None:
+    """Returns the next layout, in which each resize that is copying is cancelled or switched if it should be. Pure."""
+    usable, changed = {one.drive for one in usable_drives(layout)}, []
+    for partition in layout.partitions:
+        begun = partition.resize
+        if begun is None or begun.switched_since:
+            continue
+        drives = [one.drive for one in partition.positions]
+        is_wanted = begun.new == layout.target_code(partition.id).n
+        # A dead drive is rebuilt first, unless it is about to be dropped.
+        has_drives = usable.issuperset(drives[begun.old :]) and not any(
+            drive in dead for drive in drives[: begun.new]
+        )
+        if not (is_wanted and has_drives and _can_accept(layout, partition, states)):
+            changed.append(resize.cancelled(partition))
+        elif not resize.list_receivers(partition):
+            changed.append(resize.switched(partition, layout.epoch + 1))
+    return next_epoch(layout, partitions=layout.partitions_with(*changed)) if changed else None
+
+
+def plan_narrowing(
+    layout: Layout, states: States, reports: Mapping[DriveId, HoldingsReport]
+) -> Layout | None:
+    """Returns the next layout, in which the partitions that are ready begin to drop their last positions. Pure."""
+    changed = []
+    for one in layout.partitions:
+        n = layout.target_code(one.id).n
+        is_ready = one.is_settled and _are_tagged([p.drive for p in one.positions[:n]], reports)
+        if is_ready and len(one.positions) > n and _can_accept(layout, one, states):
+            changed.append(resize.narrowed(one, n, layout.epoch + 1))
+    return next_epoch(layout, partitions=layout.partitions_with(*changed)) if changed else None
+
+
+def _can_accept(layout: Layout, partition: Partition, states: States) -> bool:
+    voters = voters_of(layout, partition.id)
+    down = [ref.drive for ref in voters.refs if states[ref.drive] not in VOTING]
+    return not voters.electorate.cannot_accept(voters.bitmap(down))
+
+
+def _are_tagged(drives: Sequence[DriveId], reports: Mapping[DriveId, HoldingsReport]) -> bool:
+    """Until the drives have tagged their rows, their totals need all parts of a split partition in one place."""
+    return all(drive in reports and not reports[drive].has_old_tags for drive in drives)
+
+
+@attrs.define
+class CodeChanger:
+    """Decides the steps of a change of the code. `ask_drives` returns the reports of the drives in the given layout."""
+
+    _ask_drives: Callable[[Layout], Awaitable[Mapping[DriveId, HoldingsReport]]]
+    _take_inventory: Callable[[], Awaitable[Inventory]]
+    _runtime: Runtime
+    _settings: HealingSettings
+    _planned: tuple[int, Sequence[KeySpace]] = attrs.field(init=False, default=(0, ()))  # by epoch
+    # The epoch from which new bodies get the present code, and when this node first acted on it.
+    _code_seen: tuple[int, float] = attrs.field(init=False, default=(0, 0.0))
+
+    async def end_resizes(
+        self, layout: Layout, states: States, dead: Collection[DriveId], gone: Collection[DriveId]
+    ) -> Layout | None:
+        """Returns the next layout for the resizes that have begun, if any. Raises ConfigError if they must wait."""
+        if (changed := plan_resize_steps(layout, states, dead)) is not None:
+            return changed
+        if not any(one.resize and one.resize.switched_since for one in layout.representatives):
+            return None
+        floors = {key: one.floor_ms for key, one in (await self._ask_drives(layout)).items()}
+        return resize.finish_resizes(layout, layout.epoch, floors, gone)
+
+    async def advance(self, layout: Layout, states: States, *, is_paused: bool) -> Layout | None:
+        """Returns the next layout of the change, if there is one. Raises ConfigError if it must wait."""
+        change = layout.code_change
+        if change is None or layout.system_set != SYSTEM:
+            return None  # the system registers are untied from their partition first
+        if change.step == "widening":
+            if any(len(one.positions) < change.target.n for one in layout.representatives):
+                return None if is_paused else await self._widen(layout, states)
+            return begin_recoding(layout) if _is_system_set_ready(layout, states) else None
+        reports = await self._ask_drives(layout)
+        if change.step == "narrowing":
+            narrower = None if is_paused else plan_narrowing(layout, states, reports)
+            return narrower or end_narrowing(layout)
+        if self._code_seen[0] != layout.code_since:
+            self._code_seen = layout.code_since, trio.current_time()
+        changed = follow_reports(layout, {key: one.is_recoded for key, one in reports.items()})
+        is_early = trio.current_time() < self._code_seen[1] + self._settings.narrow_after_seconds
+        is_verifying = changed.code_change is not None and changed.code_change.step == "verifying"
+        return None if is_verifying and is_early else changed
+
+    async def _widen(self, layout: Layout, states: States) -> Layout | None:
+        n = layout.target_code(layout.partitions[0].id).n
+        if not any(len(one.positions) < n and is_whole(one, states) for one in layout.partitions):
+            return None
+        if self._planned[0] != layout.epoch:
+            set_bytes = (await self._take_inventory()).set_bytes if len(layout.by_set) > 1 else {}
+            plan = partial(assign, disks_of(layout), key_spaces(layout, set_bytes))
+            self._planned = layout.epoch, await self._runtime.offload(plan)
+        spaces = self._planned[1]
+        if sum(len(space.partitions) for space in spaces) > len(layout.partitions):
+            return with_plan(layout, spaces)
+        reports = await self._ask_drives(layout)
+
+        def is_ready(widened: Partition) -> bool:
+            drives = [one.drive for one in widened.positions]
+            return _are_tagged(drives, reports) and all(
+                states[drive] in VOTING and widened.id not in reports[drive].stale
+                for drive in drives
+            )
+
+        return with_more_positions(layout, spaces, is_ready)
+
+
+def _is_system_set_ready(layout: Layout, states: States) -> bool:
+    """Returns whether the system set has as much redundancy as the target code, as far as the drives allow."""
+    down = [drive for drive, state in states.items() if state not in VOTING]
+    is_changing = bool(layout.system_next or layout.system_previous)
+    return not is_changing and find_system_size(layout, down) is None

@@ -1,0 +1,224 @@
+"""Recodes the bodies of one register: stores each again with the present code, and makes the record refer to the copy.
+
+The stored bytes are copied as they are, so an encrypted body needs no key. The version keeps its id, ETag, times and
+attributes, and no change is announced. A copy replaces its original only if all its shards are durable.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager
+from functools import partial
+
+import attrs
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError, CorruptError, UnavailableError
+from cluster.base.ids import DataId, RowKey, data_id_hlc
+from cluster.drives.drive import DriveError
+from cluster.drives.throttle import Priority, Throttle
+from cluster.layout.document import Layout
+from cluster.metadata.table import RegisterRef
+from cluster.objects.context import StoreContext
+from cluster.objects.model import PutRequest, Reader, Seal
+from cluster.objects.read.get import ReadyBytes, StoredObject, cut_piece, open_pieces
+from cluster.objects.read.source import ObjectSource
+from cluster.objects.spill.registers import change_version
+from cluster.objects.write.moved_shards import require_in_place
+from cluster.objects.write.refused import CommitWatch, give_up_body
+from cluster.objects.write.sharded_put import store_shards
+from cluster.objects.write.target_choice import TargetChoice
+from cluster.register.keys import is_part, owner_row
+from cluster.register.mutations import ReplacePart, ReplacePartList
+from cluster.register.proposer import Committed
+from cluster.register.records import BodyId, Part, Version, make_part_list
+from cluster.register.remote_bodies import all_positions
+
+_LISTED_AT_ONCE = 16  # parts that are copied for each rewrite of a long part list
+_LATE_SHARD_SECONDS = 1.0
+
+
+class UnreadableBodyError(UnavailableError):
+    """A body cannot be recoded, because too few of its shards can be read."""
+
+
+def is_outdated(layout: Layout, part: Part) -> bool:
+    """Returns whether a part has shards, and another code than new bodies in its set get."""
+    if part.shared is not None:
+        return False
+    code = layout.code_of(part.set_id)
+    return (part.k, part.m) != (code.k, code.m)
+
+
+def has_all_drives(context: StoreContext, set_id: int, row: RowKey) -> bool:
+    """Returns whether every drive that would get a shard of a new body of this row can take it."""
+    try:
+        return not TargetChoice(context, context.partition_for(set_id, row)).first().avoid
+    except ClusterError:
+        return False
+
+
+@attrs.frozen
+class BodyRecoder:
+    """Recodes versions of the register `ref`. `on_recoded` is called with each part that was replaced."""
+
+    _context: StoreContext
+    _ref: RegisterRef
+    _throttle: Throttle
+    _max_put_ms: int
+    _on_recoded: Callable[[Part], None]
+
+    async def recode(self, version: Version) -> bool:
+        """Recodes the outdated parts of a version, until the version changes. Returns whether it had any.
+
+        Raises:
+            UnreadableBodyError: A part cannot be read.
+            ClusterError: A drive cannot take its shard, or the register has no quorum.
+        """
+        context = self._context
+        parts = await StoredObject(context, self._ref, version, {}).parts()
+        outdated = [part for part in parts if is_outdated(context.layout(), part)]
+        at_once = 1 if version.body is None else _LISTED_AT_ONCE
+        for start in range(0, len(outdated), at_once):
+            replaced = await self._replace(version, parts, outdated[start : start + at_once])
+            if replaced is None:
+                break
+            version, parts = replaced
+        return bool(outdated)
+
+    async def _replace(
+        self, version: Version, parts: tuple[Part, ...], originals: Sequence[Part]
+    ) -> tuple[Version, tuple[Part, ...]] | None:
+        """Replaces some parts in one commit. Returns the version and its parts then, or None if it has changed."""
+        context, begun, watch = self._context, self._context.layout(), CommitWatch()
+        copies: dict[DataId, Part] = {}
+        try:
+            for part in originals:
+                copies[part.data_id] = await self._copy(part)
+                copies[part.data_id] = await self._require_whole(copies[part.data_id])
+            context.clock.advance_past(version.version_ballot)
+            intro = context.clock.tick()
+            copies = {old: replace(copy, intro=intro) for old, copy in copies.items()}
+            parts = tuple(copies.get(part.data_id, part) for part in parts)
+            mutation, bodies = self._make_mutation(version, parts, copies)
+            commit = partial(self._commit, version, mutation, bodies, begun, copies.values())
+            if not (await watch.run(commit)).wrote:
+                return None
+        finally:
+            for copy in () if watch.may_have_written else copies.values():
+                give_up_body(context, self._ref, copy)
+        for part in originals:
+            self._on_recoded(part)
+        if isinstance(mutation, ReplacePart):
+            return version, parts
+        for part in originals:
+            # The drives drop only the uploaded parts with an old list. They leave copies to their reference checks.
+            if part.intro > version.version_ballot:
+                give_up_body(context, self._ref, part)
+        return replace(version, body=mutation.new), parts
+
+    def _make_mutation(
+        self, version: Version, parts: tuple[Part, ...], copies: Mapping[DataId, Part]
+    ) -> tuple[ReplacePart | ReplacePartList, Mapping[BodyId, bytes]]:
+        until_ms = min(data_id_hlc(copy.data_id) for copy in copies.values()) + self._max_put_ms
+        ballot = version.version_ballot
+        if version.body is None:
+            ((old, copy),) = copies.items()
+            return ReplacePart(version_ballot=ballot, old=old, copy=copy, until_ms=until_ms), {}
+        new, bodies = make_part_list(parts)
+        return ReplacePartList(
+            version_ballot=ballot, old=version.body, new=new, until_ms=until_ms
+        ), bodies
+
+    def _commit(
+        self,
+        version: Version,
+        mutation: ReplacePart | ReplacePartList,
+        bodies: Mapping[BodyId, bytes],
+        begun: Layout,
+        copies: Collection[Part],
+    ) -> Awaitable[Committed]:
+        table, ref, owner = self._context.table, self._ref, owner_row(self._ref.row)
+        revise = partial(require_in_place, self._context, owner, begun, copies)
+        if is_part(ref.row):
+            return table.commit(ref, mutation, revise=revise)
+        key = replace(ref, row=owner)
+        return change_version(
+            table, key, version.version_id, mutation, (), bodies=bodies, revise=revise
+        )
+
+    async def _copy(self, part: Part) -> Part:
+        context, reader = self._context, await self._open(part)
+        async with aclosing(ObjectSource(part.size, reader)) as stored:
+            source = _Original(part.size, stored, self._throttle, part.k, context.layout().chunk)
+            seal = Seal(etag=part.etag, attributes=part.attributes)
+            request = PutRequest(source=source, seal=lambda _: seal)
+            copy, _ = await store_shards(context, self._ref, request, bytearray(), part.number)
+        assert copy.size == part.size
+        await source.pause()
+        return copy
+
+    async def _open(self, part: Part) -> Reader:
+        if not part.size:
+            return ReadyBytes(b"")
+        with _reading():
+            pieces = [cut_piece(self._context, part, 0, part.size)]
+            return await open_pieces(self._context, self._ref, pieces, {})
+
+    async def _require_whole(self, copy: Part) -> Part:
+        """Returns a copy with all shards marked as durable. Raises UnavailableError if it has less redundancy."""
+        context, lacking = self._context, all_positions(copy) & ~copy.staged
+        if is_outdated(context.layout(), copy):
+            raise UnavailableError("a drive could not take its shard, or the code has changed")
+        if lacking:
+            await trio.sleep(_LATE_SHARD_SECONDS)  # a write does not wait for the slowest drives
+        for position, drive in enumerate(context.drives_for(copy.set_id, self._ref.row)):
+            if lacking >> position & 1:
+                try:
+                    with trio.fail_after(context.settings.stage_seconds):
+                        size = await drive.stat_shard(copy.data_id, position)
+                except (DriveError, trio.TooSlowError):
+                    size = None
+                if size is None:
+                    raise UnavailableError("a drive has not stored its shard")
+        return replace(copy, staged=all_positions(copy))
+
+
+@attrs.define
+class _Original:
+    """A model.Source over a stored body with `k` data shards, which the throttle may delay after each chunk."""
+
+    size_hint: int | None
+    _stored: ObjectSource
+    _throttle: Throttle
+    _k: int
+    _chunk: int
+    _begun: float = attrs.field(init=False, factory=trio.current_time)
+    _read: int = attrs.field(init=False, default=0)  # bytes since the last delay
+    _charged: int = attrs.field(init=False, default=0)  # those of them that the throttle knows of
+
+    async def readinto(self, buffer: memoryview) -> int:
+        """See Source. It may be cancelled and called again, so it never waits after it has taken bytes.
+
+        Raises UnreadableBodyError.
+        """
+        if self._read >= self._chunk:
+            await self.pause()
+        with _reading():
+            count = await self._stored.readinto(buffer)
+        self._read += count
+        return count
+
+    async def pause(self) -> None:
+        """Waits as long as the throttle demands for what has been read."""
+        moved, self._charged = max(1, self._read - self._charged) / self._k, self._read
+        begun, self._begun = self._begun, trio.current_time()
+        await self._throttle.pause(Priority.REPAIR, begun, moved=moved)
+        self._begun, self._read, self._charged = trio.current_time(), 0, 0
+
+
+@contextmanager
+def _reading() -> Iterator[None]:
+    try:
+        yield
+    except (UnavailableError, CorruptError) as error:
+        raise UnreadableBodyError(str(error)) from error

@@ -1,0 +1,242 @@
+"""Finds the outdated bodies that a node's drives know of, and recodes this node's share of them.
+
+All drives of a partition hold the same rows, so a hash of the key picks the position whose node does the work. Nothing
+but the records themselves says what is left, and so the work goes on after any restart.
+
+A drive may also hold an old state of a row that is not its share, or the responsible drive may have missed the row.
+Whenever a scan recodes nothing, a sample of the other drives' rows is therefore brought up to date on both drives.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import msgspec
+import trio
+import xxhash
+
+from cluster.base.ids import DriveId, RowKey
+from cluster.drives.drive import DriveError
+from cluster.drives.hosted_drive import HostedDrive
+from cluster.drives.rows.outdated_rows import OutdatedRow, OutdatedRows
+from cluster.drives.throttle import BackgroundSwitch, Priority
+from cluster.healing.anti_entropy.scan import drop_closed_parts
+from cluster.healing.recoding.bodies import BodyRecoder, UnreadableBodyError, has_all_drives
+from cluster.healing.repair.shards import RoundPacing
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import HealingSettings, healing_ref
+from cluster.layout.document import Layout
+from cluster.objects.context import StoreContext
+from cluster.objects.settings import SMALL_WORK
+from cluster.register.holdings import DriveRole
+from cluster.register.keys import AFTER_SYSTEM, is_part, owner_row, part_upload
+from cluster.register.mutations import find_upload
+from cluster.register.records import Part
+
+_DRIVE_SECONDS = 30.0  # a drive that takes longer for a page is tried again in the next round
+_SAMPLE_ROWS = 64
+_SMALL_BESIDE_CLIENTS = 4
+_REPORTED_KEPT = 1000
+
+
+class RecodingFailed(msgspec.Struct, frozen=True):
+    """The event that a body cannot be recoded, because too few of its shards are readable. It will be retried."""
+
+    owner: RowKey
+    reason: str
+
+
+@attrs.define
+class RecodingCount:
+    """What this process has recoded. The bytes do not include parity."""
+
+    bodies: int = 0
+    bytes: int = 0
+
+
+@attrs.define
+class _Scan:
+    """What one pass over a drive's rows has found."""
+
+    drive: HostedDrive
+    rows: OutdatedRows
+    found: int = 0  # outdated rows
+    own_bytes: int = 0  # of this drive's share, without what the pass has recoded
+    unreadable: set[RowKey] = attrs.field(factory=set)
+    others: list[OutdatedRow] = attrs.field(factory=list)  # a sample of the other drives' shares
+
+
+def find_responsible(layout: Layout, outdated: OutdatedRow) -> int:
+    """Returns the position whose node recodes the bodies of a row."""
+    code = layout.code_of(outdated.holding.set_id)
+    return xxhash.xxh3_64_intdigest(owner_row(outdated.row), seed=1) % code.n
+
+
+class Recoder:
+    """Recodes the share of one node's drives while `run` is running."""
+
+    def __init__(
+        self,
+        context: StoreContext,
+        own: Callable[[], Mapping[DriveId, HostedDrive]],
+        settings: HealingSettings,
+        switch: BackgroundSwitch,
+    ) -> None:
+        self._context, self._own, self._settings, self._switch = context, own, settings, switch
+        self._reported: set[RowKey] = set()
+        self.count = RecodingCount()
+
+    async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
+        """Runs until cancelled. A layout change starts a round early."""
+        pacing = RoundPacing(self._settings.repair_seconds)
+        while True:
+            begun, before, layout = trio.current_time(), self.count.bodies, self._context.layout()
+            await self.recode_all()
+            is_idle = self.count.bodies == before
+            with trio.move_on_after(
+                pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
+            ):
+                if self._context.layout() is layout:
+                    await wait_for_layout()
+
+    async def recode_all(self) -> None:
+        """Goes once through the drives that may have outdated bodies. All count theirs first, for the progress."""
+        for is_counting in (True, False):
+            for drive in list(self._own().values()):
+                rows = drive.outdated_rows
+                if rows is not None and (rows.left_bytes is None) == is_counting:
+                    with suppress(DriveError, trio.TooSlowError):
+                        await self._scan(_Scan(drive, rows), is_counting=is_counting)
+
+    def _may_work(self) -> bool:
+        """Returns False while another code is about to be used, or while the old shards would not be removed."""
+        layout = self._context.layout()
+        is_widening = layout.code_change is not None and layout.code_change.step == "widening"
+        return not is_widening and not layout.is_gc_paused
+
+    async def _scan(self, scan: _Scan, *, is_counting: bool) -> None:
+        context, rows, before = self._context, scan.rows, self.count.bodies
+        with trio.fail_after(_DRIVE_SECONDS):
+            census = await rows.begin_census() if self._may_work() else None
+        if census is None:
+            return
+        code_since, throttle = (
+            context.layout().code_since,
+            self._switch.throttle(scan.drive.drive_id),
+        )
+        start: RowKey | None = AFTER_SYSTEM
+        while start is not None:
+            await self._switch.wait_running()
+            if not self._may_work() or context.layout().code_since != code_since:
+                return
+            begun = trio.current_time()
+            with trio.fail_after(_DRIVE_SECONDS):
+                page, start = await rows.read_page(start)
+            await throttle.pause(Priority.REBALANCE, begun)
+            share = self._take_share(scan, page)
+            if not is_counting:
+                await self._recode_rows(scan, share)
+        rows.end_census(census, own_bytes=max(0, scan.own_bytes), has_found=scan.found > 0)
+        if not is_counting:
+            rows.unreadable = len(scan.unreadable)
+            if self.count.bodies == before:
+                await for_each(scan.others, self._settings.at_once, partial(self._reconcile, scan))
+
+    def _take_share(self, scan: _Scan, page: Sequence[OutdatedRow]) -> list[OutdatedRow]:
+        """Returns the rows that this drive is responsible for, and samples the others (Vitter's algorithm R)."""
+        layout, share = self._context.layout(), []
+        for one in page:
+            scan.found += 1
+            holding = one.holding
+            if holding.role is DriveRole.VOTER and holding.position == find_responsible(
+                layout, one
+            ):
+                share.append(one)
+                scan.own_bytes += one.size
+            elif len(scan.others) < _SAMPLE_ROWS:
+                scan.others.append(one)
+            elif (slot := self._context.runtime.rng.randrange(scan.found)) < _SAMPLE_ROWS:
+                scan.others[slot] = one
+        return share
+
+    async def _recode_rows(self, scan: _Scan, share: Sequence[OutdatedRow]) -> None:
+        """Recodes rows concurrently. While clients are active, one large and a few small ones run at a time."""
+        settings = self._settings
+        small = [one for one in share if one.size <= SMALL_WORK]
+        large = [one for one in share if one.size > SMALL_WORK]
+        await self._recode_some(scan, small, settings.at_once, _SMALL_BESIDE_CLIENTS)
+        await self._recode_some(scan, large, settings.repairs_at_once, 1)
+
+    async def _recode_some(
+        self, scan: _Scan, some: Sequence[OutdatedRow], at_once: int, beside_clients: int
+    ) -> None:
+        slots = trio.CapacityLimiter(at_once)
+
+        async def recode(one: OutdatedRow) -> bool:
+            slots.total_tokens = beside_clients if self._switch.are_clients_active() else at_once
+            async with slots:
+                return await self._recode_row(scan, one)
+
+        await for_each(some, at_once, recode)
+
+    async def _recode_row(self, scan: _Scan, outdated: OutdatedRow) -> bool:
+        """Recodes the bodies of a row's chosen state. Raises ClusterError."""
+        context, row, set_id = self._context, outdated.row, outdated.holding.set_id
+        await self._switch.wait_running()
+        if not self._may_work() or not has_all_drives(context, set_id, row):
+            return True
+        if await self._drop_if_closed(scan, outdated):
+            return True
+
+        def on_recoded(part: Part) -> None:
+            self.count.bodies += 1
+            self.count.bytes += part.size
+            scan.own_bytes -= part.size
+            scan.rows.note_recoded(part.size)
+
+        ref, throttle = healing_ref(row, set_id), self._switch.throttle(scan.drive.drive_id)
+        recoder = BodyRecoder(context, ref, throttle, self._settings.limits.max_put_ms, on_recoded)
+        is_current = False  # whether the chosen state is outdated too, and not only this drive's
+        for version in (await context.table.read(ref)).state.versions:
+            try:
+                is_current |= await recoder.recode(version)
+            except UnreadableBodyError as error:
+                is_current = True
+                self._report(scan, row, str(error))
+        if not is_current:
+            await self._copier(outdated).decide_row(scan.drive, row, outdated.ballot)
+        return True
+
+    def _report(self, scan: _Scan, row: RowKey, reason: str) -> None:
+        if len(scan.unreadable) < _REPORTED_KEPT:
+            scan.unreadable.add(row)
+        if row not in self._reported and len(self._reported) < _REPORTED_KEPT:
+            self._reported.add(row)
+            self._context.runtime.emit(RecodingFailed(owner_row(row), reason))
+
+    async def _reconcile(self, scan: _Scan, outdated: OutdatedRow) -> bool:
+        """Gives the chosen state of a row to this drive and to the responsible one. Raises ClusterError."""
+        if await self._drop_if_closed(scan, outdated):
+            return True
+        context, copier, row = self._context, self._copier(outdated), outdated.row
+        await copier.decide_row(scan.drive, row, outdated.ballot)
+        members = context.table.members_of(copier.locate(row))
+        await copier.install_chosen(
+            members.drives[find_responsible(context.layout(), outdated)], row
+        )
+        return True
+
+    async def _drop_if_closed(self, scan: _Scan, outdated: OutdatedRow) -> bool:
+        """Returns whether a row is a part of a closed upload, which is dropped instead. Raises ClusterError."""
+        row = outdated.row
+        if not is_part(row):
+            return False
+        ref = healing_ref(owner_row(row), outdated.holding.set_id)
+        if find_upload((await self._context.table.read(ref)).state, part_upload(row)) is not None:
+            return False
+        await drop_closed_parts(self._copier(outdated), scan.drive, row)
+        return True
+
+    def _copier(self, outdated: OutdatedRow) -> Copier:
+        return Copier(self._context.table, outdated.holding.set_id, self._settings)

@@ -1,0 +1,328 @@
+"""Changes of the erasure code: every body gets the new one, and each safeguard is shown to be needed by a mutant."""
+
+from contextlib import contextmanager, suppress
+from functools import partial
+
+import pytest
+import trio
+
+from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
+from cluster.healing.anti_entropy import scan
+from cluster.healing.rebalance import code_changes
+from cluster.healing.recoding.recoder import Recoder
+from cluster.layout import votes
+from cluster.layout.document import Code, Layout
+from cluster.objects.model import PartChoice, Seal, Versioning
+from cluster.objects.sharing.spaces import set_dedup
+from cluster.topology.changes import code as code_steps, resize
+from tests.objects.local_store import read_all
+from tests.sim import recoding
+from tests.sim.checkers import ViolationError
+from tests.sim.cluster import NODES
+from tests.sim.content import Bytes, content, part_request, put_request
+from tests.sim.mutants import edited, replaced
+from tests.sim.run import simulate
+from tests.sim.seeds import batches, find_violation, see_all, sweep
+from tests.sim.test_handovers import LARGE, QuietMoves, missed_by, moves, refused, without
+from tests.sim.test_moved_bodies import put_upload
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+BATCHES = 4
+SHARE = 25  # of the seeds of a single node
+
+
+class QuietRecoding(QuietMoves):
+    grow_after_seconds = 0.5  # the system set grows first
+
+    async def begin_change(self, k, m):
+        """Adds the drives that the code needs, and begins the change."""
+        for number in range(len(self.hosted), k + m):
+            self.add_drive(NODES[number % len(NODES)])
+        entries = []
+        while len({*self.follow().entries, *(one.drive for one in entries)}) < len(self.hosted):
+            await trio.sleep(0.2)  # until the node of a new drive has given it the layout
+            await self.core.peers.refresh_drives()
+            entries = (await self.core.rebalancer.take_inventory()).entries()
+        await self.core.rebalancer.change_code(Code(k, m), entries)
+
+    async def until_step(self, step):
+        await self.until(lambda: getattr(self.follow().code_change, "step", None) == step)
+
+    async def until_resizing(self):
+        await self.until(lambda: any(one.resize for one in self.follow().partitions))
+
+    async def until_changed(self):
+        await self.until_step(None)
+        await self.until_moved()
+
+    def drives_at(self, *numbers):
+        (partition,) = self.follow().partitions
+        by_id = {drive.drive_id: drive for drive in self.hosted}
+        return [by_id[partition.positions[number].drive] for number in numbers]
+
+
+changing = partial(moves, base=QuietRecoding)
+no_copy = partial(refused, resize, "copied")
+
+
+async def every_kind_of_body(rng, trace, *, old, new):
+    async with changing(rng, trace, *old) as (world, plain):
+        store = world.store
+        bucket = await store.set_versioning(plain, Versioning.ENABLED)
+        values = [(number, size) for number, size in enumerate([0, 100, 9000, 70_000] * 6)]
+        # So many versions of a key fill spill registers.
+        versions = [await store.put(bucket, b"key", put_request(one, rng)) for one in values]
+        await put_upload(store, bucket, b"listed", 40 * 9000, 40)
+        await put_upload(store, bucket, b"parts", 30_000)
+        upload, choices = await store.create_upload(bucket, b"open", b""), []
+        for number, data in enumerate((content(LARGE), b""), 1):
+            part = await store.put_part(bucket, b"open", upload, number, part_request(data, rng))
+            choices.append(PartChoice(number=number, etag=part.etag))
+        await store.create_bucket("shared", "root", b"")
+        await set_dedup(store.context, "shared", is_on=True)
+        shared = await store.get_bucket("shared")
+        for key in (b"one", b"two"):
+            await store.put(shared, key, put_request((2, 2_000_000), rng))
+        await store.put(bucket, b"long", put_request((3, 12_000_000), rng))
+        reader = await (await store.get(bucket, b"long")).open(0, 12_000_000)
+        downloaded = b"".join(await reader.next())
+
+        await world.begin_change(*new)
+        await world.until_changed()
+        await trio.sleep(30)
+
+        while (buffers := await reader.next()) is not None:
+            downloaded += b"".join(buffers)
+        await reader.aclose()
+        assert downloaded == content((3, 12_000_000))
+        seal = Seal(etag="upload", attributes=b"")
+        await store.complete_upload(bucket, b"open", upload, choices, lambda *_: seal)
+        assert {(p.k, p.m) for p in await (await store.get(bucket, b"open")).parts()} == {new}
+        for before in versions:
+            found = await store.get(bucket, b"key", before.version_id)
+            after, parts = found.version, await found.parts()
+            assert (after.etag, after.mtime_ms) == (before.etag, before.mtime_ms)
+            assert {(part.k, part.m) for part in parts} <= {new}
+        expected = {
+            b"key": values[-1],
+            b"listed": (1, 360_000),
+            b"parts": (1, 30_000),
+            b"open": LARGE,
+        }
+        for key, value in expected.items():
+            assert await read_all(store, bucket, key) == content(value)
+        assert await read_all(store, shared, b"two") == content((2, 2_000_000))
+        await trio.sleep(30)
+        assert world.oracle.codes() == {new}
+        assert world.oracle.unreferenced() + world.oracle.differences() == []
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [((1, 0), (2, 1)), pytest.param((4, 2), (2, 1), marks=pytest.mark.long)]
+)
+def test_every_kind_of_body_is_recoded_and_its_old_shards_go(old, new):
+    simulate(partial(every_kind_of_body, old=old, new=new), seed=1)
+
+
+async def write_beside_a_full_drive(rng, trace):
+    async with changing(rng, trace, 4, 2) as (world, bucket):
+        await trio.sleep(10)  # the drives have found that they hold nothing to recode
+        world.hosted[2].faults.full = True
+        version = await world.store.put(bucket, b"key", put_request(LARGE, rng))
+        await trio.sleep(20)
+        assert world.oracle.codes() == {(version.parts[0].k, version.parts[0].m)} != {(4, 2)}
+        world.hosted[2].faults.full = False
+        await world.until(lambda: world.oracle.codes() == {(4, 2)})
+        assert await read_all(world.store, bucket, b"key") == content(LARGE)
+
+
+def test_a_body_with_fewer_data_shards_is_recoded_when_the_cause_has_passed():
+    simulate(write_beside_a_full_drive, seed=1)
+
+
+async def body_that_cannot_be_read(rng, trace):
+    async with changing(rng, trace, 1, 0) as (world, bucket):
+        for key in (b"good", b"lost"):
+            version = await world.store.put(bucket, key, put_request(LARGE, rng))
+        (drive,) = world.hosted
+        world.oracle.look = lambda: None  # it would report the loss
+        del drive.disk.shards[version.parts[0].data_id, 0]
+        await world.begin_change(2, 1)
+        await world.until(lambda: sum(one.outdated_rows.unreadable for one in world.hosted) == 1)
+        await world.until(lambda: world.oracle.codes() == {(1, 0), (2, 1)})
+        assert world.follow().code_change.step == "recoding"
+        await world.store.delete(bucket, b"lost")
+        await world.until_changed()
+
+
+def test_an_unreadable_body_holds_up_only_the_end_of_a_change_until_it_is_deleted():
+    simulate(body_that_cannot_be_read, seed=1)
+
+
+# -- the safeguards
+
+
+@contextmanager
+def hanging(drives):
+    for drive in drives:
+        drive.faults.hung = True
+    try:
+        yield
+    finally:
+        for drive in drives:
+            drive.faults.hung = False
+
+
+def without_anti_entropy():
+    async def find_nothing(*_):
+        return scan.ScannedPage()
+
+    return replaced(scan, "compare_rows", lambda _: find_nothing)
+
+
+async def try_to_write(world, bucket, missed):
+    """Returns whether a write of which these drives hear nothing is acknowledged."""
+    is_written = False
+    with missed_by(*missed):
+        with suppress(ClusterError), trio.move_on_after(5):
+            await world.store.put(bucket, b"key", put_request((1, 1), world.rng))
+            is_written = True
+        await trio.sleep(5)  # until the coordinator has sent its hints
+    return is_written
+
+
+async def require_found(world, bucket, silent):
+    with hanging(silent):
+        try:
+            await world.store.get(bucket, b"key")
+        except NotFoundError as error:
+            raise ViolationError("an acknowledged write is lost") from error
+
+
+async def write_that_the_new_drives_miss(rng, trace):
+    """They have copied the rows by then, and form a quorum of the wider partition by themselves."""
+    async with changing(rng, trace, 1, 0) as (world, bucket):
+        with without_anti_entropy():
+            with replaced(code_changes, "plan_resize_steps", lambda _: lambda *_: None):
+                await world.begin_change(2, 1)
+                await world.until(lambda: sum(one.has_copied for one in world.positions) == 2)
+                is_written = await try_to_write(world, bucket, world.drives_at(1, 2))
+            await world.until_step("recoding")
+            if is_written:
+                await require_found(world, bucket, world.drives_at(0))
+
+
+async def write_that_most_old_drives_miss(rng, trace):
+    """Reads still ask any three of the six, while two of the first three are a majority of the narrower partition."""
+    async with changing(rng, trace, 4, 2) as (world, bucket):
+        with no_copy(), without_anti_entropy():
+            await world.begin_change(2, 1)
+            await world.until_resizing()
+            if await try_to_write(world, bucket, world.drives_at(2, 3, 4, 5)):
+                await require_found(world, bucket, world.drives_at(0, 1))
+        await world.until_changed()
+
+
+async def write_that_the_remaining_drives_have_missed(rng, trace):
+    """It was chosen by four drives, of which only one remains."""
+    async with changing(rng, trace, 4, 2) as (world, bucket):
+        first, *others = world.drives_at(0, 1, 2)
+        with without_anti_entropy():
+            assert await try_to_write(world, bucket, others)
+            await world.begin_change(2, 1)
+            await world.until_step(None)
+            await require_found(world, bucket, [first])
+
+
+async def slow_recoding(rng, trace):
+    async with changing(rng, trace, 4, 2) as (world, bucket):
+        await world.store.put(bucket, b"key", put_request(LARGE, rng))
+        with without(Recoder, "_recode_rows"):
+            await world.begin_change(2, 1)
+            with trio.move_on_after(20):
+                await world.until_step(None)
+        await world.until_changed()
+        assert await read_all(world.store, bucket, b"key") == content(LARGE)
+
+
+async def upload_that_outlasts_the_recoding(rng, trace):
+    """It has the old code, and ends after the last reports of the drives, but before a partition becomes narrower."""
+    async with changing(rng, trace, 4, 2) as (world, bucket):
+
+        class Slow(Bytes):
+            async def readinto(self, buffer):
+                if self.at == len(self.data):
+                    await world.until_step("narrowing")
+                return await super().readinto(buffer)
+
+        async def upload():
+            request = put_request(LARGE, rng, source=Slow(content(LARGE), rng))
+            with suppress(UnavailableError):
+                await world.store.put(bucket, b"key", request)
+
+        with (
+            replaced(code_changes, "plan_narrowing", lambda _: lambda *_: None),
+            without(Recoder, "_recode_rows"),
+        ):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(upload)
+                await trio.sleep(0.1)
+                await world.begin_change(2, 1)
+        with without(Recoder, "_recode_rows"):
+            await world.until_step(None)
+
+
+def accepting_with(group):
+    both = "all_vote(resize.old).accept + all_vote(resize.new).accept"
+    return edited(votes.voters_of, both, f"all_vote(resize.{group}).accept")
+
+
+# Each with its scenario, and the words of the violation.
+MUTANTS = {
+    "a write during a resize needs only the old drives": (
+        write_that_the_new_drives_miss, partial(accepting_with, "old"), "lost",
+    ),
+    "a write during a resize needs only the new drives": (
+        write_that_most_old_drives_miss, partial(accepting_with, "new"), "lost",
+    ),
+    "the drives that remain in a narrower partition do not copy": (
+        write_that_the_remaining_drives_have_missed,
+        lambda: edited(resize.list_receivers, "resize.old if resize.old < resize.new else 0", "resize.old"),
+        "lost",
+    ),
+    "partitions become narrower before all bodies are recoded": (
+        slow_recoding,
+        lambda: edited(code_steps.follow_reports, "is_recoded.get(drive) for", "True for"),
+        "I33",
+    ),
+    "drives accept a wide body after their last report": (
+        upload_that_outlasts_the_recoding,
+        lambda: edited(Layout.widest_body, "return change.target.n", "pass"),
+        "I33",
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_scenario_is_safe(name):
+    simulate(MUTANTS[name][0], seed=1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_mutant_is_caught(name):
+    scenario, mutant, words = MUTANTS[name]
+    with mutant():
+        find_violation(scenario, [1], words)
+
+
+@pytest.mark.parametrize("batch", batches(BATCHES, usual=0))
+def test_seeds(request, batch):
+    seeds = request.config.getoption("--seeds") // SHARE
+    sweep(recoding.scenario, range(batch, seeds, BATCHES), "recoding")
+
+
+@pytest.mark.long
+def test_the_seeds_show_every_step_and_a_reversal():
+    wanted = {"wider", "narrower", "verifying", "narrowing", "reverse", "kill"}
+    see_all(recoding.scenario, range(80), wanted, lambda world: world.changes, "recoding")
