@@ -1,22 +1,28 @@
-"""`storectl layout`: shows which drives form which erasure sets."""
+"""`storectl layout`: shows and changes where data is placed, and with which erasure code."""
 
+from functools import partial
 from pathlib import Path
 
 import click
+from msgspec.structs import asdict
 
+from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, STATE, YES, absolute_drive, confirm
+from cli.commands.options import JSON, NO_WAIT, STATE, YES, absolute_drive, confirm
+from cli.exits import fail
 from cli.output import topology as output
-from cli.output.console import paragraph, show
-from cli.output.layout_plan import print_layout_plan
+from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show
+from cli.output.layout_plan import print_code_plan, print_layout_plan
+from cli.output.status import describe_code_change
 from cli.output.text import parse_size
 from cluster.admin.api import layout as api
-from cluster.admin.api.layout_plan import ImaginedDrive, PlanLayout
+from cluster.admin.api.layout_plan import ChangeCode, ImaginedDrive, PlanCode, PlanLayout
+from cluster.admin.api.status import GetClusterStatus
 
 
 @click.group()
 def layout() -> None:
-    """Show where data is placed, and plan to add or remove drives."""
+    """Show where data is placed, plan for drives, and change the erasure code."""
 
 
 @layout.command("show")
@@ -72,6 +78,60 @@ def layout_apply(*, yes: bool, state: Path | None, as_json: bool) -> None:
     confirm(yes=yes)
     text = "the new drives are being filled: `storectl layout show` shows the progress"
     show(call_node(state, api.ApplyLayout()), lambda _: paragraph(text), as_json=as_json)
+
+
+@layout.command("code")
+@click.argument("code", metavar="K+M")
+@click.option("--dry-run", is_flag=True, help="Only show what the change would do.")
+@click.option(
+    "--force", is_flag=True, help="Accept that the store survives fewer failures afterwards."
+)
+@YES
+@NO_WAIT
+@STATE
+@JSON
+def layout_code(
+    *,
+    code: str,
+    dry_run: bool,
+    force: bool,
+    yes: bool,
+    no_wait: bool,
+    state: Path | None,
+    as_json: bool,
+) -> None:
+    """Change the erasure code of the whole store, such as to 4+2, while it serves.
+
+    Objects are stored as K data shards and M parity shards, each on a drive of its own. New writes get the new code
+    first, and stored objects are rewritten in the background. To go back, change to the old code at any time.
+    """
+    plan = call_node(state, PlanCode(code, force))
+    if dry_run or not as_json:
+        show(plan, print_code_plan, as_json=as_json)
+    if dry_run:
+        return
+    confirm(yes=yes)
+    plan = call_node(state, ChangeCode(code, force))
+    is_over = not no_wait and follow_progress(
+        partial(_poll_code_change, state, plan.code),
+        f"all objects have the code {plan.code}",
+        quiet=as_json,
+        shown_by="storectl cluster status",
+    )
+    if as_json:
+        print_json(asdict(plan) | {"is_over": is_over})
+    elif no_wait:
+        paragraph("The code is being changed: `storectl cluster status` shows the progress.")
+
+
+def _poll_code_change(state: Path | None, code: str) -> WorkLeft | None:
+    status = call_node(state, GetClusterStatus())
+    change = status.code_change
+    if (target := status.code if change is None else change.code) != code:
+        fail(f"another command has changed the code to {target} meanwhile", exits.FAILED)
+    if change is None:
+        return None
+    return WorkLeft(describe_code_change(change), change.progress.left_bytes)
 
 
 @layout.command("history")

@@ -8,6 +8,7 @@ from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
 from cluster.admin.api.status import (
     ClusterStatus,
+    CodeChangeInfo,
     FaultTolerance,
     MoveInfo,
     ObjectPlacement,
@@ -17,6 +18,11 @@ from cluster.layout.forks import OUTBOUND_WORK
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
 _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive
+_CODE_STEPS = {
+    "widening": "copying the metadata to more drives",
+    "verifying": "checking that no object has the old code",
+    "narrowing": "removing the metadata from the drives that no longer need it",
+}
 
 
 def print_cluster_status(status: ClusterStatus) -> None:
@@ -51,6 +57,8 @@ def print_cluster_status(status: ClusterStatus) -> None:
     paragraph(f"repair queue: {_describe_repairs(status.missing_shards)}")
     if status.moves is not None:
         paragraph(f"moving data: {_describe_moves(status.moves)}")
+    if (change := status.code_change) is not None:
+        paragraph(f"changing the code to {change.code}: {describe_code_change(change)}")
     if status.catching_up:
         paragraph(
             f"catching up: about {plural(status.catching_up, 'recent write')} on the way to a slow drive, with less "
@@ -64,6 +72,11 @@ def print_cluster_status(status: ClusterStatus) -> None:
     paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)
+    if (advice := status.code_advice) is not None:
+        paragraph(
+            f"with the code {advice.code}, the store would {advice.benefit}: `storectl layout code {advice.code}`",
+            label="advice: ",
+        )
 
 
 def _print_other_space(status: ClusterStatus) -> None:
@@ -164,11 +177,20 @@ def _describe_tolerance(
     return f"; can tolerate the loss of {directories}{or_nodes}, but not of a shared disk"
 
 
+def describe_code_change(change: CodeChangeInfo) -> str:
+    """Returns the step and the progress of a change of the erasure code."""
+    if change.step == "recoding":
+        return f"rewriting objects, {_describe_moves(change.progress)}"
+    text, obstacle = _CODE_STEPS[change.step], change.progress.waits_because
+    return f"{text}; it waits, because {obstacle}" if obstacle else text
+
+
 def _describe_moves(moves: MoveInfo) -> str:
     if moves.moved_bytes is None or moves.left_bytes is None:
-        return "not measured yet"
-    total = moves.moved_bytes + moves.left_bytes
-    done = f"{100 * moves.moved_bytes // max(1, total)}% of about {format_size(total)}"
+        done = "not measured yet"
+    else:
+        total = moves.moved_bytes + moves.left_bytes
+        done = f"{100 * moves.moved_bytes // max(1, total)}% of about {format_size(total)}"
     if moves.waits_because:
         return f"{done}; it waits, because {moves.waits_because}"
     if moves.seconds_left is None:

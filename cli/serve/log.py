@@ -36,7 +36,7 @@ _MAX_FEED_TEXT = 8192  # characters of a field in the live feed
 _ERRORS = frozenset({
     "AuditRecordsLost", "AuditTargetFails", "BeyondRepair", "bug", "CertificateRefused", "DeclarationRefused",
     "DriveHeldOut", "DriveNotOpened", "DriveTakenOut", "LayoutInDoubt", "ReloadRefused", "ResponseBroken", "stop_hangs",
-    "storage_process_ended", "AccessLogRecordsLost", "TierCopyLost",
+    "storage_process_ended", "AccessLogRecordsLost", "TierCopyLost", "RecodingFailed",
 })  # fmt: skip
 _WARNINGS = frozenset({
     "CopyRefused", "DestinationUnavailable", "KeyNotReplicated", "NodeTakenOver", "PeerWatermarksUnusable",

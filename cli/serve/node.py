@@ -331,7 +331,7 @@ class _Running:
         _write_endpoint(self._state, endpoint, admin_url, process)
         self._stage = ""
         self._log.line(
-            "listening", endpoint=endpoint, code=node.plan.code, drives=len(node.drives),
+            "listening", endpoint=endpoint, code=f"{node.layout.k}+{node.layout.m}", drives=len(node.drives),
             workers=self._shared.workers, admin=admin_url,
         )  # fmt: skip
 

@@ -1,6 +1,6 @@
 """Forecasts the space, the tolerance and the moves of a store with more or fewer drives. Pure."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from cluster.admin.api import layout_plan as api
@@ -41,17 +41,13 @@ def plan_layout(
         after = assign(disks, before)
     except ShortageError as error:
         raise ConfigError(error.shortage.describe()) from error
-    shared = {
-        bytes(drive): b"disk %d" % disk
-        for drive, disk in find_shared_disks(inventory.statuses.values()).items()
-    }
-    outlook, shares = _judge(disks, after, shared), forecast.shares(disks, after)
+    outlook, shares = judge_store(inventory, disks, after), forecast.shares(disks, after)
     stored, advice = inventory.user_bytes, None
     if (best := forecast.next_purchase(disks, after)) is not None:
         host = next((name for name, site in sites.items() if site[0] == best.machine), None)
         advice = api.Advice(best.capacity, host, best.zone, best.gain_bytes)
     return api.LayoutPlan(
-        before=_judge(disks_of(layout, layout.drives), before, shared),
+        before=judge_store(inventory, disks_of(layout, layout.drives), before),
         after=outlook,
         drives=[
             api.PlannedDrive(
@@ -68,9 +64,14 @@ def plan_layout(
     )
 
 
-def _judge(
-    disks: Sequence[Disk], spaces: Sequence[KeySpace], shared: Mapping[bytes, bytes]
+def judge_store(
+    inventory: Inventory, disks: Sequence[Disk], spaces: Sequence[KeySpace]
 ) -> api.Outlook:
+    """Returns the space and the tolerance of an assignment. The inventory tells which drives share a disk."""
+    shared = {
+        bytes(drive): b"disk %d" % disk
+        for drive, disk in find_shared_disks(inventory.statuses.values()).items()
+    }
     losses = forecast.tolerance(disks, spaces)
     # A shared disk is a failure domain, just as a machine is.
     grouped = [Disk(one.id, shared.get(one.id, one.id), "", one.capacity) for one in disks]

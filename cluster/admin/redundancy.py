@@ -11,7 +11,11 @@ from cluster.layout.document import Layout
 from cluster.layout.names import node_names
 from cluster.topology.tolerance import tolerates
 
-_NO_PARITY = "this store has no parity, so the loss of any drive loses data"
+_NO_PARITY = (
+    "this store has no parity, so the loss of any drive loses data. To protect it, add drives and run "
+    "`storectl layout code`"
+)
+_NO_PARITY_YET = "until the change of the code has ended, some objects have no parity, and the loss of a drive loses data"
 
 
 class LowRedundancy(msgspec.Struct, frozen=True):
@@ -21,8 +25,8 @@ class LowRedundancy(msgspec.Struct, frozen=True):
 
 
 def has_parity(layout: Layout) -> bool:
-    """Returns whether the codes of all erasure sets have parity shards."""
-    return all(layout.code_of(set_id).m > 0 for set_id in layout.by_set)
+    """Returns whether all codes that stored objects may have include parity shards."""
+    return all(code.m > 0 for one in layout.representatives for code in layout.stored_codes(one))
 
 
 def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
@@ -31,7 +35,8 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
     A drive that does not answer is assumed to have a disk of its own.
     """
     if not has_parity(layout):
-        return _NO_PARITY
+        change = layout.code_change
+        return _NO_PARITY_YET if change is not None and change.target.m else _NO_PARITY
     hosts = {ref.drive: ref.node for ref in layout.all_drives()}
     shared = find_shared_disks(one for one in drives if one.drive in hosts)
     if not shared:

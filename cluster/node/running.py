@@ -66,6 +66,7 @@ from cluster.state.key_shares import KeyShares
 from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import KeyPair, read_root_key_pair
 from cluster.topology import agreement
+from cluster.topology.changes.code import check_requested_code
 from cluster.topology.formation import first_layout
 from cluster.transport.base import NoTransport
 from storectl import __version__
@@ -317,9 +318,7 @@ async def open_node(
             open_slots(plan, runtime, settings=settings, files=files, state=state.path)
         )
         await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
-        layout = await runtime.offload(
-            partial(_find_layout, plan, slots, admission, config.node_name)
-        )
+        layout = await runtime.offload(partial(_find_layout, plan, slots, admission, config))
         addresses = AddressBook(plan.node, lambda: layout, options.seeds)
         peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
         port = await stack.enter_async_context(
@@ -528,15 +527,18 @@ def core_settings(
     )
 
 
-def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, name: str) -> Layout:
+def _find_layout(
+    plan: Plan, slots: DriveSlots, admission: Admission | None, config: Config
+) -> Layout:
     """Returns the newest layout on the drives, or else that of the cluster being joined, or else a new one.
 
-    Raises ConfigError if there is none and a new one cannot be made.
+    Raises ConfigError if there is none and a new one cannot be made, or if `config` asks for another code.
     """
     copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
     held = [found for copy in copies if (found := agreement.read_copy(copy)) is not None]
     if held:
         newest = max(held, key=lambda layout: layout.epoch)
+        check_requested_code(newest, config.erasure)
         return inherit_layout(newest, plan.cluster, plan.ancestors)
     if admission is not None:
         return admission.layout
@@ -546,7 +548,11 @@ def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, nam
             "of this node, or run `storectl drive readmit --all` to see why they are out"
         )
     entry = LayoutNode(
-        node=plan.node, address="", name=name, version=__version__, supported_level=SUPPORTED_LEVEL
+        node=plan.node,
+        address="",
+        name=config.node_name,
+        version=__version__,
+        supported_level=SUPPORTED_LEVEL,
     )
     drives = [slot.member.drive for slot in plan.slots]
     return first_layout(plan.cluster, {entry: drives}, parse_profile(plan.code))

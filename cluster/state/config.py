@@ -118,7 +118,8 @@ class Config:
     erasure: str = _setting(
         "node.erasure",
         "",
-        "The erasure code of a new store, such as 4+2. If empty, it depends on the number of drives.",
+        "The erasure code of a new store, such as 4+2. If empty, it depends on the number of drives. "
+        "`storectl layout code` changes it later.",
     )
     region: str = _setting(
         "s3.region",

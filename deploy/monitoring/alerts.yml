@@ -129,6 +129,17 @@ groups:
             `storectl cluster status` says whether it is paused, or waits for a drive or for free space.
           runbook_url: docs/how-to/alerts.md#storectlmovewaiting
 
+      - alert: StorectlRecodingWaiting
+        expr: max by (job) (storectl_recoding_waiting) == 1
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: The change of the erasure code has been waiting for six hours.
+          description: >-
+            `storectl cluster status` says whether it is paused, waits for a drive, or cannot read some objects.
+          runbook_url: docs/how-to/alerts.md#storectlrecodingwaiting
+
       - alert: StorectlBackgroundWorkPaused
         expr: max by (job) (storectl_background_work_paused) == 1
         for: 6h

@@ -126,6 +126,22 @@ _OF_MOVES: Measures[MoveInfo] = {
         "move_waiting", "Whether the moves are paused, or wait for a drive or for free space."
     ): lambda moves: bool(moves.waits_because),
 }
+_OF_CODE_CHANGE: Measures[MoveInfo] = {
+    GaugeMeter(
+        "recoding_done_bytes", "How much the present change of the erasure code has rewritten."
+    ): lambda progress: progress.moved_bytes,
+    GaugeMeter(
+        "recoding_left_bytes",
+        "How much has yet to be rewritten with the new erasure code. It is 0 if the code is not changing.",
+    ): lambda progress: progress.left_bytes,
+    GaugeMeter(
+        "recoding_left_seconds",
+        "The time that the rewriting still needs, at the rate of the last ten minutes.",
+    ): lambda progress: progress.seconds_left,
+    GaugeMeter(
+        "recoding_waiting", "Whether a change of the erasure code is paused, or cannot go on."
+    ): lambda progress: bool(progress.waits_because),
+}
 _NO_MOVES = MoveInfo(moved_bytes=0, left_bytes=0, seconds_left=0, waits_because="")
 _OF_SET: Measures[SetHealth] = {
     GaugeMeter(
@@ -220,6 +236,13 @@ _OF_NODE: Measures[Node] = {
     CounterMeter(
         "repair_bytes_total", "Bytes of the shards that this node has rebuilt."
     ): lambda node: node.core.repair.count.bytes,
+    CounterMeter(
+        "recoded_bodies_total",
+        "Objects and parts that this node has rewritten with the present erasure code.",
+    ): lambda node: node.core.recoder.count.bodies,
+    CounterMeter(
+        "recoded_bytes_total", "The size of the objects and parts that this node has rewritten."
+    ): lambda node: node.core.recoder.count.bytes,
 }
 _BUILD = GaugeMeter(
     "build_info",
@@ -261,6 +284,8 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     yield _BUILD, (__version__, platform.python_version(), status.cluster), 1
     yield from measure(_OF_CLUSTER, status)
     yield from measure(_OF_MOVES, status.moves or _NO_MOVES)
+    change = status.code_change
+    yield from measure(_OF_CODE_CHANGE, _NO_MOVES if change is None else change.progress)
     yield from measure(_OF_NODE, node)
     if status.fork is not None:
         for work in OUTBOUND_WORK:

@@ -1,11 +1,14 @@
-"""The console forecasts a further drive. It, the status and the metrics then follow the move to that drive."""
+"""The console forecasts a further drive. It, the status and the metrics then follow the move to that drive.
+
+The same holds for a change of the erasure code.
+"""
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.console.driver import ADMIN_LISTENER
 from tests.e2e.node import running_node
-from tests.metrics.scraping import Scraper
+from tests.metrics.scraping import MOVE_FAMILIES, Scraper
 from tests.metrics.test_cluster import create_token
 from tests.metrics.test_node import ask
 from tests.tier.processes import run
@@ -51,3 +54,41 @@ def test_a_move_is_planned_and_shows_its_progress(console, tmp_path):
         metrics.has("move_left_bytes", 0)
         expect(page.get_by_text("No shard is missing")).to_be_visible()
         page.goto("about:blank")  # it would poll the stopped node
+
+
+def test_an_advised_code_is_planned_and_its_change_shows_its_progress(console, tmp_path):
+    with running_node(tmp_path, drives=3, arguments=(*ADMIN_LISTENER, "--erasure=3+0")) as node:
+        page, metrics = console.page, Scraper(node, create_token(node, "admin:GetMetrics"))
+        ask(node, "PUT", "/bucket")
+        for number in range(OBJECTS):
+            ask(node, "PUT", f"/bucket/{number}", bytes(SIZE))
+        run(node, "heal", "speed", "0.02")
+        metrics.has("recoding_left_bytes", 0)
+        console.sign_in(node)
+        console.visit("/nodes")
+        expect(page.get_by_text("the store would survive the loss of a drive")).to_be_visible()
+        console.check("code-advice")
+        console.press("Change to 2+1…")
+        dialog = page.get_by_role("dialog")
+        expect(dialog).to_contain_text("Afterwards (2+1)")
+        console.check("code-plan")
+        dialog.get_by_role("textbox").fill("4+2")
+        expect(dialog).to_contain_text("the store needs 3 more drives")
+        dialog.get_by_role("textbox").fill("2+1")
+        dialog.get_by_role("button", name="Change the code").click()
+
+        metrics.has("recoding_left_bytes", pytest.approx(OBJECTS * SIZE / 2, rel=0.999))
+        metrics.has("recoding_done_bytes", pytest.approx(OBJECTS * SIZE / 2, rel=0.999))
+        metrics.has("recoding_left_seconds", pytest.approx(300, abs=299.9))
+        expect(page.get_by_role("progressbar", name="Changing the code to 2+1")).to_be_visible()
+        console.check("recoding")
+        run(node, "heal", "pause")
+        metrics.has("recoding_waiting", 1)
+        run(node, "heal", "speed", "max")
+        run(node, "heal", "resume")
+        metrics.has("recoding_left_bytes", 0)
+        metrics.has("recoded_bodies_total", OBJECTS)
+        metrics.has("recoded_bytes_total", OBJECTS * SIZE)
+        assert metrics.checked == {name for name in MOVE_FAMILIES if name.startswith("recod")}
+        expect(page.get_by_text("No shard is missing")).to_be_visible()
+        page.goto("about:blank")

@@ -34,7 +34,8 @@ QUEUE_LIMIT_FAMILIES = {
     "feed_queue_bytes",
     "feed_queue_limit_ratio",
 }
-MOVE_FAMILIES = {name for name in METERS if name.startswith("move_")}  # see tests/console/
+# See tests/console/test_moves.py.
+MOVE_FAMILIES = {name for name in METERS if name.startswith(("move_", "recoding_", "recoded_"))}
 GRPC_FAMILIES = {name for name in METERS if name.startswith("grpc_")}  # see tests/grpc_api/
 LDAP_FAMILIES = {name for name in METERS if name.startswith("ldap_")}  # see tests/identity/
 

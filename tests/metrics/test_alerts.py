@@ -26,6 +26,7 @@ CASES = {
     "DriveUnstable": {f"drive_faults_total{{{DRIVE}}}": ("0x400 1x19", "0x400 1x9 2x9")},
     "DriveCorruption": {f"drive_scrub_corruptions{{{DRIVE}}}": ("0x420", "3x420")},
     "RepairStalled": {f"drive_missing_shards{{{DRIVE}}}": ("1000-1x420", "1000x420")},
+    "RecodingWaiting": {"recoding_waiting{}": ("0x300 1x119", "1x420")},
     "MoveWaiting": {"move_waiting{}": ("0x300 1x119", "1x420")},
     "BackgroundWorkPaused": {"background_work_paused{}": ("0x300 1x119", "1x420")},
     "ScrubOverdue": {

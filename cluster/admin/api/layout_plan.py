@@ -1,4 +1,4 @@
-"""Messages about what the store would be like with more or fewer drives."""
+"""Messages about what the store would be like with more or fewer drives, or with another erasure code."""
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
@@ -56,3 +56,37 @@ class PlanLayout(AdminRequest[LayoutPlan], frozen=True):
     is_read_only = True
     add: tuple[ImaginedDrive, ...] = ()
     remove: tuple[str, ...] = ()
+
+
+class CodePlan(AdminResponse, frozen=True, kw_only=True):
+    """The store with its present erasure code, and with another."""
+
+    code_before: str
+    code: str
+    before: Outlook
+    # That of the rewritten data until it is spread over all drives. It differs from `after` only for a narrower code.
+    on_the_way: Outlook
+    after: Outlook
+    rewritten_bytes: int  # the size of all objects, without parity
+    new_drives: int  # that are not in use yet, and will be
+
+
+class PlanCode(AdminRequest[CodePlan], frozen=True):
+    """Forecasts ChangeCode, and fails for the same reasons. It changes nothing."""
+
+    route = "POST /layout/code/plan"
+    is_read_only = True
+    code: str
+    force: bool = False
+
+
+class ChangeCode(AdminRequest[CodePlan], frozen=True):
+    """Begins to change the erasure code of the whole store to `code`, such as "4+2". It replaces a change in progress.
+
+    It fails if the store lacks drives or space. It needs `force` if the store survives the loss of a drive, a machine
+    or a zone now, and would not afterwards. GetClusterStatus shows the progress.
+    """
+
+    route = "POST /layout/code"
+    code: str
+    force: bool = False

@@ -1,6 +1,7 @@
 """Messages about the health of the cluster, and of a single object."""
 
 from collections.abc import Sequence
+from typing import Literal
 
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.drives import DriveInfo
@@ -85,6 +86,23 @@ class MoveInfo(AdminResponse, frozen=True, kw_only=True):
     waits_because: str  # empty unless the moves stand still
 
 
+class CodeChangeInfo(AdminResponse, frozen=True, kw_only=True):
+    """A change of the erasure code that is in progress."""
+
+    code: str  # the target
+    former: list[str]  # the other codes that stored objects may still have
+    # First the metadata gets more copies, then the objects are rewritten, and finally extra copies are dropped.
+    step: Literal["widening", "recoding", "verifying", "narrowing"]
+    progress: MoveInfo  # of the objects that are rewritten; these sizes do not include parity
+
+
+class CodeAdvice(AdminResponse, frozen=True, kw_only=True):
+    """An erasure code that suits the drives better than the present one."""
+
+    code: str
+    benefit: str  # continues "The store would ..."
+
+
 class ClusterStatus(AdminResponse, frozen=True):
     """The health of the cluster, as seen by the node that answers."""
 
@@ -115,6 +133,8 @@ class ClusterStatus(AdminResponse, frozen=True):
     queues: QueueReport | None = None  # null if they cannot be measured now
     tiers: Sequence[TierScrub] | None = ()  # null if they cannot be read now
     moves: MoveInfo | None = None  # null if there are none
+    code_change: CodeChangeInfo | None = None
+    code_advice: CodeAdvice | None = None
     has_parity: bool = True  # false if the loss of one drive loses data even while all drives work
 
 

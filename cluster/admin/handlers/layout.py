@@ -4,11 +4,13 @@ from collections import defaultdict
 from functools import partial
 
 from cluster.admin.api import layout as api
-from cluster.admin.api.layout_plan import LayoutPlan, PlanLayout
+from cluster.admin.api.layout_plan import ChangeCode, CodePlan, LayoutPlan, PlanCode, PlanLayout
+from cluster.admin.code_plan import plan_code
 from cluster.admin.known_drives import find_known_drive, known_drives
 from cluster.admin.layout_plan import plan_layout
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.layout.document import DriveRef, Layout, Position
+from cluster.erasure.profile import parse_profile
+from cluster.layout.document import Code, DriveRef, Layout, Position
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import NodeNames, node_names
 
@@ -77,6 +79,17 @@ async def _apply(context: AdminContext, request: api.ApplyLayout) -> api.LayoutI
     return await _get_layout(context, request)
 
 
+async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> CodePlan:
+    core, profile = context.node.core, parse_profile(request.code)
+    require_level(core.layout.feature_level, SECOND_LEVEL, "changing the erasure code")
+    await core.peers.refresh_drives()
+    inventory, target = await core.rebalancer.take_inventory(), Code(profile.k, profile.m)
+    plan = await core.runtime.offload(partial(plan_code, inventory, target, force=request.force))
+    if isinstance(request, ChangeCode):
+        await core.rebalancer.change_code(target, inventory.entries())
+    return plan
+
+
 async def _list_history(
     context: AdminContext, _: api.ListLayoutHistory
 ) -> list[api.LayoutHistoryEntry]:
@@ -88,5 +101,7 @@ LAYOUT_OPERATIONS = (
     AdminOperation(api.GetLayout, _get_layout),
     AdminOperation(PlanLayout, _plan),
     AdminOperation(api.ApplyLayout, _apply),
+    AdminOperation(PlanCode, _plan_code),
+    AdminOperation(ChangeCode, _plan_code),
     AdminOperation(api.ListLayoutHistory, _list_history),
 )

@@ -9,6 +9,7 @@ from msgspec.structs import asdict, astuple, replace
 from cluster.admin.api import status as api
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import describe_queues
+from cluster.admin.code_status import describe_code_change, find_code_advice
 from cluster.admin.handlers.forks import describe_fork
 from cluster.admin.handlers.healing import describe_background, find_unreadable, summarize_scrubs
 from cluster.admin.handlers.nodes import describe_nodes
@@ -87,6 +88,8 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         queues=queues,
         tiers=tiers,
         moves=describe_moves(node.core, moves),
+        code_change=describe_code_change(node.core, statuses, moves.recoding),
+        code_advice=await find_code_advice(node.core),
         has_parity=has_parity(layout),
     )
 
@@ -176,7 +179,7 @@ def _describe_set(
     sizes = [
         round(one.usage.total / loads[one.drive])
         for one in shares
-        if one.drive in members and one.usage is not None
+        if one.drive in members and one.drive in loads and one.usage is not None
     ]
     whole, divided = ({one.drive: one for one in some} for some in (drives, shares))
     return api.SetHealth(
@@ -198,7 +201,8 @@ def _find_loads(layout: Layout) -> dict[DriveId, float]:
     """Returns for each drive the fraction of a set's objects of which it has a shard, summed over the sets."""
     loads: dict[DriveId, float] = {}
     for partitions in layout.by_set.values():
-        counts = Counter(position.drive for one in partitions for position in one.positions)
+        n = layout.code_of(partitions[0].id).n
+        counts = Counter(position.drive for one in partitions for position in one.positions[:n])
         for drive, count in counts.items():
             loads[drive] = loads.get(drive, 0) + count / len(partitions)
     return loads
@@ -227,13 +231,14 @@ def _find_room(
 
     Without `loads`, that is the size of the largest object that the partition can store now.
     """
-    drives = [statuses[one.drive] for one in partition.positions if one.drive in statuses]
+    positions = partition.positions[: code.n]
+    drives = [statuses[one.drive] for one in positions if one.drive in statuses]
     spaces = sorted(
         round(drive.usage.available / loads.get(drive.drive, 1))
         for drive in drives
         if drive.state in STAGING and drive.usage is not None
     )
-    full, lost = sum(drive.state in FULL for drive in drives), partition.lost
+    full, lost = sum(drive.state in FULL for drive in drives), partition.count_lost(code)
     sizes = (  # each drive that is too small for its shard counts as full
         space
         * (data_shards(code.k, code.m, live=len(spaces) - small, full=full + small, lost=lost) or 0)
@@ -283,6 +288,9 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
 
 
 async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlacement:
+    drives = node.store.context.drives_for(
+        part.set_id, row if part.shared is None else part.shared.row
+    )
     shards = [
         api.ShardInfo(
             position=position,
@@ -290,11 +298,7 @@ async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlaceme
             staged_at_commit=bool(part.staged >> position & 1),
             state=await _find_shard_state(drive, part, position),
         )
-        for position, drive in enumerate(
-            node.store.context.drives_for(
-                part.set_id, row if part.shared is None else part.shared.row
-            )
-        )
+        for position, drive in enumerate(drives[: part.k + part.m])
     ]
     return api.PartPlacement(
         number=part.number, size=part.size, data_id=part.data_id.hex(), code=f"{part.k}+{part.m}",

@@ -90,9 +90,7 @@ async def readmit_stopped(
             )
             for drive, path in chosen.items()
         ]
-    plan = plan_known_drives(
-        founds, code=None, owner=(record.cluster, record.node), last_paths=record.drives
-    )
+    plan = plan_known_drives(founds, owner=(record.cluster, record.node), last_paths=record.drives)
     slots = [slot for slot in plan.slots if slot.member.drive in chosen]
     answering = call_for_directories(
         _probe, only_directories(s.path for s in slots if s.state is DriveState.ACTIVE)

@@ -114,7 +114,7 @@ def plan_drives(
 
     Args:
         founds: The result of `inspect_directories` for the configured directories.
-        code: The erasure code that the operator requested, if any.
+        code: The erasure code that the operator requested for a new store, if any.
         new_id: Returns 16 random bytes.
         owner: The cluster and node that the drives should belong to, according to the state directory.
         last_paths: The last known path of each drive, according to the state directory.
@@ -128,13 +128,12 @@ def plan_drives(
         if names is None:
             names = _generate_ids(choose_code(code, len(founds)), len(founds), new_id)
         return _plan_first_start(founds, names)
-    return plan_known_drives(founds, code=code, owner=owner, last_paths=last_paths)
+    return plan_known_drives(founds, owner=owner, last_paths=last_paths)
 
 
 def plan_known_drives(
     founds: Sequence[FoundDirectory],
     *,
-    code: str | None,
     owner: Owner | None,
     last_paths: Mapping[DriveId, DriveLocation] | None,
 ) -> Plan:
@@ -145,10 +144,6 @@ def plan_known_drives(
     # A format that is no longer `forming` is newer than one that is. Faults are merged from all drives below, because
     # each may be recorded on a different one.
     reference = max(formats, key=lambda form: (not form.forming, form.revision))
-    if code is not None and code != reference.code:
-        raise ConfigError(
-            f"these drives are formatted as {reference.code}, not {code}: omit --erasure, or use other directories"
-        )
     faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
     members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
     known_paths = {m.drive: parse_location(m.path) for m in members} | dict(last_paths or {})

@@ -72,7 +72,7 @@ def tolerance(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> PlannedToler
     domains = Domains(disks)
     reads, writes = [], []
     for space in spaces:
-        for_reads, for_writes = _drives_needed(space)
+        for_reads, for_writes = drives_needed(space)
         for row in set(space.partitions):
             left = [domains.index[drive] for drive in row if drive in domains.index]
             reads.append(_losses(domains, left, for_reads))
@@ -80,7 +80,7 @@ def tolerance(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> PlannedToler
     return PlannedTolerance(read=_weakest(reads), write=_weakest(writes))
 
 
-def _drives_needed(space: KeySpace) -> tuple[int, int]:
+def drives_needed(space: KeySpace) -> tuple[int, int]:
     """Returns how many drives of a partition a read needs, and how many a write needs, for data and metadata."""
     quorum = Quorum(space.n)
     writable = (
@@ -138,7 +138,7 @@ def shortage(
 
 def _too_few_domains(domains: Domains, space: KeySpace, keep: PlannedTolerance) -> Shortage | None:
     n = space.n
-    needs = list(zip((keep.read, keep.write), _drives_needed(space), strict=True))
+    needs = list(zip((keep.read, keep.write), drives_needed(space), strict=True))
     per_machine = min((n - needed for losses, needed in needs if losses.machines > 0), default=n)
     per_zone = min((n - needed for losses, needed in needs if losses.zones > 0), default=n)
     assert min(per_machine, per_zone) > 0, "this code cannot have had the tolerance to keep"

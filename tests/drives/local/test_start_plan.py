@@ -170,11 +170,6 @@ def test_a_directory_that_cannot_be_read_keeps_no_other_from_serving(formed, ids
     assert os.strerror(errno.ELOOP) in plan.slots[4].reason
 
 
-def test_another_code_is_refused(formed, ids):
-    with pytest.raises(ConfigError, match="formatted as 4\\+2"):
-        plan_for(formed, ids, "3+3")
-
-
 def test_a_first_start_syncs_the_directories_in_which_it_creates_others(tmp_path, ids):
     synced = set()
 

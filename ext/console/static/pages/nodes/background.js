@@ -26,7 +26,7 @@ export function repairCard({ status, drives }) {
       repairMeter(drive),
       h("p.hint", describeRepair(drive)),
     );
-  const working = drives.filter(isUnderRepair);
+  const [working, recoding] = [drives.filter(isUnderRepair), status.code_change];
   const isWaiting = drives.some((drive) => drive.set !== null && hasFailed(drive));
   const idle = isWaiting
     ? {
@@ -51,12 +51,14 @@ export function repairCard({ status, drives }) {
     },
     unreadableBanner(status),
     lostCopiesBanner(lostCopies(status)),
-    status.moves && moveProgress(status.moves),
-    working.length || status.moves ? working.map(progress) : emptyState(idle),
+    status.moves && moveProgress("Moving data", status.moves),
+    recoding && moveProgress(`Changing the code to ${recoding.code}`, recoding.progress),
+    working.length || status.moves || recoding ? working.map(progress) : emptyState(idle),
   );
 }
 
-function moveProgress({ moved_bytes: moved, left_bytes: left, seconds_left, waits_because }) {
+function moveProgress(label, progress) {
+  const { moved_bytes: moved, left_bytes: left, seconds_left, waits_because } = progress;
   const total = moved + left;
   const fraction = moved === null ? null : moved / Math.max(1, total);
   const end = seconds_left === null ? "" : `, done in about ${formatDuration(seconds_left)}`;
@@ -66,8 +68,8 @@ function moveProgress({ moved_bytes: moved, left_bytes: left, seconds_left, wait
       : `${formatPercent(fraction)} of about ${formatBytes(total)}${end}`;
   return h(
     "div.progress",
-    h("strong", "Moving data"),
-    meter(fraction, { label: "Moving data", role: "progressbar" }),
+    h("strong", label),
+    meter(fraction, { label, role: "progressbar" }),
     h("p.hint", waits_because ? `${text}. It waits, because ${waits_because}.` : text),
   );
 }

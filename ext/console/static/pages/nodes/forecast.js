@@ -49,27 +49,34 @@ function toRequest({ size, node, remove }) {
   return { add: capacity ? [{ node, capacity }] : [], remove: remove ? [remove] : [] };
 }
 
-function describe({ before, after, drives, moved_bytes: moved, buy_next: advice }) {
-  const sharesDisks = [before, after].some((one) => one.tolerates_disks < one.tolerates_drives);
-  const outlook = [
+/** Returns the table that compares states of the store. `columns` has pairs of a title and an outlook. */
+export function outlookTable(columns) {
+  const sharesDisks = columns.some(([, one]) => one.tolerates_disks < one.tolerates_drives);
+  const rows = [
     ["Usable space", (one) => formatBytes(one.usable_bytes)],
     [`${sharesDisks ? "Disks" : "Drives"} that may fail`, (one) => one.tolerates_disks],
     ...(sharesDisks ? [["Directories that may fail", (one) => one.tolerates_drives]] : []),
     ["Machines that may fail", (one) => one.tolerates_machines],
   ];
-  const bytes = (title, name) => ({ title, numeric: true, cell: (one) => formatBytes(one[name]) });
+  const column = ([title, one]) => ({ title, numeric: true, cell: ([, show]) => show(one) });
   return [
     table({
       label: "The store",
-      columns: [
-        { title: "The store", wide: true, cell: ([name]) => name },
-        { title: "Now", numeric: true, cell: ([, show]) => show(before) },
-        { title: "Afterwards", numeric: true, cell: ([, show]) => show(after) },
-      ],
-      rows: outlook,
+      columns: [{ title: "The store", wide: true, cell: ([name]) => name }, ...columns.map(column)],
+      rows,
     }),
-    h("p", `About ${formatBytes(moved)} will move.`),
     sharesDisks && h("p", "Some drives are directories on the same disk, so they fail together."),
+  ];
+}
+
+function describe({ before, after, drives, moved_bytes: moved, buy_next: advice }) {
+  const bytes = (title, name) => ({ title, numeric: true, cell: (one) => formatBytes(one[name]) });
+  return [
+    outlookTable([
+      ["Now", before],
+      ["Afterwards", after],
+    ]),
+    h("p", `About ${formatBytes(moved)} will move.`),
     advice && banner("info", describeAdvice(advice)),
     table({
       label: "The drives afterwards",

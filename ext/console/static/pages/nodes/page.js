@@ -12,6 +12,7 @@ import { emptyState, live } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { message } from "../../ui/text.js";
 import { repairCard, scrubCard } from "./background.js";
+import { changeCode, codeAdviceBanner } from "./code.js";
 import { addDrive, replaceDrive } from "./drive-actions.js";
 import { showForecast } from "./forecast.js";
 import { erasureSets } from "./grid.js";
@@ -43,6 +44,7 @@ export function render({ query, signal }) {
       title: "Nodes and drives",
       actions: [
         may("admin:PlanLayout") && button("Plan a change", { onclick: showForecast }),
+        may("admin:ChangeCode") && button("Change the code", { onclick: () => changeCode() }),
         may("admin:CreateJoinToken") && button("Add a node", { icon: "plus", onclick: addNode }),
         may("admin:AddDrive") && button("Add a drive", { icon: "plus", onclick: addDrive }),
       ],
@@ -66,13 +68,14 @@ function problems({ status, drives }) {
     tone === "danger" || status.nodes.some((node) => !node.is_up && !node.is_excluded);
   return h(
     "div.stack",
-    { hidden: !needsVerdict && !failed.length },
+    { hidden: !needsVerdict && !failed.length && !status.code_advice },
     needsVerdict &&
       banner(
         tone,
         h("p", h("strong", sentence), " ", h("a", { href: "#/overview" }, "See the advice")),
       ),
     failed.slice(0, MOST_BANNERS).map((drive) => failureBanner(drive, status)),
+    codeAdviceBanner(status),
   );
 }
 

@@ -1,0 +1,88 @@
+"""Forecasts a change of the erasure code, and refuses one for which the store lacks something. Pure."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from cluster.admin.api.layout_plan import CodePlan
+from cluster.admin.layout_plan import judge_store
+from cluster.base.errors import ConfigError
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.healing.rebalance.removal import FULL_FRACTION
+from cluster.layout.document import Code
+from cluster.topology.changes.code import begin_code_change
+from cluster.topology.changes.drive_list import list_drives
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.planner import forecast
+from cluster.topology.planner.assignment import assign
+from cluster.topology.planner.model import Disk, KeySpace, PlannedTolerance, ShortageError
+from cluster.topology.planning import disks_of, key_spaces
+
+_FORCE = "To accept that, repeat the request with --force."
+
+
+def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
+    """Runs the planner, which takes seconds in a large store. New drives count.
+
+    Raises:
+        ConfigError: The store has this code, or lacks drives or space for it. Or, without `force`, it survives the loss
+            of a drive, a machine or a zone now, and would not with this code.
+    """
+    layout = inventory.layout
+    with suppress(WrongStepError):
+        layout = list_drives(layout, inventory.entries())
+    disks, refusal = disks_of(layout), f"the code cannot be changed to {target}."
+    before = key_spaces(inventory.layout, inventory.set_bytes)
+    try:
+        # A narrower code first fills the drives of the first positions, and is spread over the others only afterwards.
+        wide = assign(disks, key_spaces(begin_code_change(layout, target), inventory.set_bytes))
+        on_the_way = [_narrowed(space, target) for space in wide]
+        after = assign(disks, on_the_way)
+    except ShortageError as error:
+        raise ConfigError(f"{refusal} {error}") from error
+    needed = round(_count_user_bytes(inventory, target) / FULL_FRACTION)
+    if lack := forecast.shortage(disks, after, needed, None):
+        raise ConfigError(f"{refusal} {lack.describe()}")
+    if lack := forecast.shortage(disks, on_the_way, needed, None):
+        raise ConfigError(
+            f"{refusal} While the data is rewritten, only {target.n} of the drives that hold an object can take its new "
+            f"shards. {lack.describe()} A code between the two may fit as a first step."
+        )
+    listed = disks_of(layout, layout.drives)
+    if not force and (loss := _describe_loss(disks, after, forecast.tolerance(listed, before))):
+        raise ConfigError(f"{refusal} {loss} {_FORCE}")
+    return CodePlan(
+        code_before=", ".join(dict.fromkeys(str(layout.code_of(one)) for one in layout.by_set)),
+        code=str(target),
+        before=judge_store(inventory, listed, before),
+        on_the_way=judge_store(inventory, disks, on_the_way),
+        after=judge_store(inventory, disks, after),
+        rewritten_bytes=sum(inventory.set_bytes.values()),
+        new_drives=len(layout.drives) - len(inventory.layout.drives),
+    )
+
+
+def _narrowed(space: KeySpace, code: Code) -> KeySpace:
+    return KeySpace(code.k, code.m, space.weight, tuple(row[: code.n] for row in space.partitions))
+
+
+def _count_user_bytes(inventory: Inventory, target: Code) -> float:
+    """Returns how much usable space the objects need with a code. Every position has a whole copy of their records."""
+    layout, total = inventory.layout, 0.0
+    for partition in layout.partitions:
+        size = inventory.set_bytes.get(partition.set_id, 0) / (1 << partition.bits)
+        records = inventory.position_bytes(partition) - size / layout.code_of(partition.id).k
+        total += size + max(0.0, records) * target.k
+    return total
+
+
+def _describe_loss(
+    disks: Sequence[Disk], after: Sequence[KeySpace], now: PlannedTolerance
+) -> str | None:
+    """Says which kind of failure the store survives now, and would not survive afterwards."""
+    then = forecast.tolerance(disks, after)
+    if then.read.drives < 1 <= now.read.drives:
+        return "It has no parity, so the loss of any drive would lose data."
+    if then.write.drives < 1 <= now.write.drives:
+        return "Writes would fail after the loss of any drive."
+    lack = forecast.shortage(disks, after, 0, now)
+    return None if lack is None else lack.describe()

@@ -1,0 +1,102 @@
+"""Describes a change of the erasure code that is in progress, or advises one, for the status of the cluster."""
+
+from collections.abc import Sequence
+from functools import lru_cache, partial
+from statistics import median_low
+
+from cluster.admin.api.status import CodeAdvice, CodeChangeInfo, MoveInfo
+from cluster.drives.drive import FULL, STAGING, DriveStatus
+from cluster.healing.rebalance.progress import RecodingProgress
+from cluster.layout.document import Code, DriveEntry, Layout
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.node.core import Core
+from cluster.topology.changes.drive_list import usable_drives
+from cluster.topology.planner.code_advice import Rating, advise_code
+from cluster.topology.planner.model import Disk
+from cluster.topology.planning import disks_of
+
+
+def describe_code_change(
+    core: Core, drives: Sequence[DriveStatus], measured: RecodingProgress
+) -> CodeChangeInfo | None:
+    """Returns None unless the code is changing."""
+    layout = core.layout
+    if (change := layout.code_change) is None:
+        return None
+    obstacle = _find_obstacle(core, drives, measured)
+    progress = MoveInfo(
+        moved_bytes=None, left_bytes=None, seconds_left=None, waits_because=obstacle
+    )
+    if measured.since == layout.code_since and change.step != "widening":
+        rate, left = measured.bytes_per_second, measured.left_bytes
+        progress = MoveInfo(
+            moved_bytes=measured.total_bytes - left,
+            left_bytes=left,
+            seconds_left=left / rate if rate and not obstacle else None,
+            waits_because=obstacle,
+        )
+    return CodeChangeInfo(
+        code=str(change.target),
+        former=[str(code) for code in change.former],
+        step=change.step,
+        progress=progress,
+    )
+
+
+def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: RecodingProgress) -> str:
+    layout, placed = core.layout, {ref.drive for ref in core.layout.holders}
+    states = [one.state for one in drives if one.drive in placed]
+    if core.rebalancer.is_paused:
+        return "background work is paused"
+    if layout.is_gc_paused:
+        return "garbage collection is paused after a forced recovery"
+    if len(usable_drives(layout)) < (n := layout.target_code(layout.partitions[0].id).n):
+        return f"the code needs {n} drives: add a drive, or choose another code"
+    if any(state in FULL for state in states):
+        return "a drive is full: delete objects, or add a drive"
+    if any(state not in STAGING for state in states):
+        return "a drive is out of service"
+    if measured.unreadable and measured.since == layout.code_since:
+        return "some objects cannot be read: bring their drives back, or delete the objects that the log names in RecodingFailed"
+    return ""
+
+
+async def find_code_advice(core: Core) -> CodeAdvice | None:
+    """Returns a code that would be safer or cheaper on the present drives. Those that are not in use yet count."""
+    layout = core.layout
+    if layout.feature_level < SECOND_LEVEL or layout.code_change is not None or not layout.drives:
+        return None
+    size = median_low(one.capacity for one in layout.drives)
+    new = [
+        DriveEntry(ref.drive, ref.node, size)
+        for ref in core.rebalancer.known_drives()
+        if ref.drive not in layout.entries and _is_active(layout, ref.node)
+    ]
+    disks = tuple(disks_of(layout, [*usable_drives(layout), *new]))
+    weakest = min((layout.code_of(one) for one in layout.by_set), key=lambda code: code.m)
+    return await core.runtime.offload(partial(_advise, disks, weakest))
+
+
+def _is_active(layout: Layout, node: int) -> bool:
+    return any(one.node == node and one.state == "active" for one in layout.nodes)
+
+
+@lru_cache(maxsize=1)
+def _advise(disks: tuple[Disk, ...], code: Code) -> CodeAdvice | None:
+    found = advise_code(disks, code.k, code.m)
+    if found is None:
+        return None
+    now, better = found
+    return CodeAdvice(code=f"{better.k}+{better.m}", benefit=_describe_benefit(now, better))
+
+
+def _describe_benefit(now: Rating, better: Rating) -> str:
+    benefits, parity = [], better.m
+    if better.safety.survives_a_machine > now.safety.survives_a_machine:
+        benefits.append("survive the loss of a machine")
+    elif better.safety > now.safety:
+        benefits.append(f"survive the loss of {'a drive' if parity == 1 else f'{parity} drives'}")
+    # Without parity, the present drives are not all in use, so the space cannot be compared.
+    if now.m and abs(change := round(100 * (better.usable_bytes / now.usable_bytes - 1))) > 1:
+        benefits.append(f"have {abs(change)}% {'more' if change > 0 else 'less'} usable space")
+    return " and ".join(benefits)

@@ -1,0 +1,162 @@
+"""The steps of a change of the code, the quorums of a resize, and what the plan of a change refuses."""
+
+from itertools import combinations, product
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.admin.code_plan import plan_code
+from cluster.base.errors import ConfigError
+from cluster.layout.document import Code, DriveEntry, decode_layout, encode_layout
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.votes import voters_of
+from cluster.topology.changes import code, resize
+from cluster.topology.changes.positions import PositionRef, change_positions, next_epoch
+from cluster.topology.changes.refusals import NotSyncedError, WrongStepError
+from cluster.topology.changes.system_set import list_system_drives
+from cluster.topology.tolerance import tolerates
+from tests.healing.test_next_steps import TB, inventory
+from tests.topology.layouts import drive_ref, make_layout
+
+
+def store(nodes, drives, k, m):
+    """Returns a store that lists all drives, and has one partition on the first of them."""
+    refs = [drive_ref(node + 1, index) for node in range(nodes) for index in range(drives)]
+    entries = tuple(DriveEntry(ref.drive, ref.node, TB) for ref in refs)
+    layout = make_layout(nodes, drives, k, m)
+    return list_system_drives(replace(layout, feature_level=SECOND_LEVEL, drives=entries))
+
+
+def with_partition(layout, partition):
+    return next_epoch(layout, partitions=(partition,))
+
+
+def resized(layout, count):
+    """Yields the layouts of a resize of the only partition."""
+    (partition,), epoch = layout.partitions, layout.epoch + 1
+    free = [one.ref for one in layout.drives if one.ref not in layout.holders]
+    if (added := count - len(partition.positions)) > 0:
+        yield (layout := with_partition(layout, resize.widened(partition, free[:added], epoch)))
+    else:
+        yield (layout := with_partition(layout, resize.narrowed(partition, count, epoch)))
+    everyone = [one.drive for one in layout.drives]
+    for number in resize.list_receivers(layout.partitions[0]):
+        with pytest.raises(NotSyncedError):
+            resize.switched(layout.partitions[0], layout.epoch + 1)
+        target = PositionRef(0, number)
+        copied = resize.copied(layout, target, epoch, everyone)
+        yield (layout := change_positions(layout, {target: lambda *_, one=copied: one}))
+    yield (
+        layout := with_partition(layout, resize.switched(layout.partitions[0], layout.epoch + 1))
+    )
+    with pytest.raises(WrongStepError):
+        resize.finish_resizes(layout, layout.epoch, {})
+    yield resize.finish_resizes(layout, layout.epoch, dict.fromkeys(everyone, 5))
+
+
+def quorums(layout, groups):
+    voters = voters_of(layout, 0)
+    for size in range(len(voters.refs) + 1):
+        for refs in combinations(voters.refs, size):
+            bits = voters.bitmap([ref.drive for ref in refs])
+            if all(
+                (bits & one.members).bit_count() >= one.needed for one in groups(voters.electorate)
+            ):
+                yield set(refs)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        pair
+        for pair in product([(1, 0), (1, 1), (2, 1), (2, 2), (4, 2)], repeat=2)
+        if pair[0] != pair[1]
+    ],
+)
+def test_the_reads_of_each_epoch_of_a_resize_meet_the_writes_of_its_neighbours(old, new):
+    begun = code.begin_code_change(store(3, 2, *old), Code(*new))
+    if sum(new) < sum(old):
+        begun = code.begin_recoding(begun)
+    before, *during, after = [begun, *resized(begun, sum(new))]
+    assert (len(after.partitions[0].positions), after.floor_ms) == (sum(new), 5)
+    for reader, writer in [*product([before, *during, after], during), (during[0], before)]:
+        assert decode_layout(encode_layout(writer)) == writer
+        writes = list(quorums(writer, lambda electorate: electorate.accept))
+        for read in quorums(reader, lambda electorate: [electorate.read]):
+            assert all(read & write for write in writes)
+
+
+def reports(layout, *, is_recoded=True):
+    return dict.fromkeys(code.list_witnesses(layout), is_recoded)
+
+
+def test_a_wider_code_is_used_when_the_positions_exist_and_counts_when_all_is_recoded():
+    begun = code.begin_code_change(store(3, 1, 1, 0), Code(2, 1))
+    *during, wide = resized(begun, 3)
+    for layout in (begun, *during):
+        with pytest.raises(WrongStepError):
+            code.begin_recoding(layout)
+    recoding = code.begin_recoding(wide)
+    assert (recoding.code_of(0), tolerates(recoding).read_drives) == (Code(2, 1), 0)
+    _, *others = reports(recoding).items()
+    for incomplete in (dict(others), reports(recoding, is_recoded=False)):
+        with pytest.raises(WrongStepError):
+            code.follow_reports(recoding, incomplete)
+    assert code.follow_reports(recoding, reports(recoding)).code_change is None
+
+
+def test_a_narrower_code_needs_a_second_report_before_positions_go():
+    recoding = code.begin_recoding(code.begin_code_change(store(3, 2, 4, 2), Code(2, 1)))
+    verifying = code.follow_reports(recoding, reports(recoding))
+    assert [one.widest_body(one.partitions[0]) for one in (recoding, verifying)] == [6, 3]
+    again = code.follow_reports(verifying, reports(verifying, is_recoded=False))
+    assert again.code_change == recoding.code_change
+    narrowing = code.follow_reports(verifying, reports(verifying))
+    with pytest.raises(WrongStepError):
+        code.end_narrowing(narrowing)
+    *_, narrow = resized(narrowing, 3)
+    assert code.end_narrowing(narrow).code_change is None
+
+
+def test_a_change_that_replaces_another_remembers_all_codes_that_bodies_may_have():
+    first = code.begin_recoding(code.begin_code_change(store(3, 2, 4, 2), Code(2, 1)))
+    with pytest.raises(WrongStepError, match="is changing to"):
+        code.begin_code_change(first, Code(2, 1))
+    second = code.begin_recoding(code.begin_code_change(first, Code(3, 3)))
+    assert set(second.stored_codes(second.partitions[0])) == {Code(4, 2), Code(2, 1), Code(3, 3)}
+
+
+@pytest.mark.parametrize(
+    ("layout", "used", "target", "words"),
+    [
+        (store(3, 1, 2, 1), 0.1, (4, 2), "needs 3 more drives"),
+        (store(3, 2, 4, 2), 0.9, (3, 3), r"To hold its data, the store needs \d+\.\d \w+ more"),
+        (store(3, 2, 4, 2), 0.6, (2, 1), "only 3 of the drives"),
+        (
+            store(3, 2, 4, 2),
+            0.1,
+            (5, 1),
+            "survive the loss of a machine, the store needs 3 more machines",
+        ),
+        (store(3, 2, 4, 2), 0.1, (6, 0), "no parity"),
+        (store(3, 2, 4, 2), 0.1, (1, 1), "Writes would fail"),
+    ],
+)
+def test_a_code_is_refused_with_what_is_lacking(layout, used, target, words):
+    found = inventory(layout, used=used)
+    for one in found.reports.values():
+        one.set_bytes[0] = round(layout.k * used * TB)
+    with pytest.raises(ConfigError, match=words) as refusal:
+        plan_code(found, Code(*target), force=False)
+    if "--force" in str(refusal.value):
+        assert plan_code(found, Code(*target), force=True).after.tolerates_machines == 0
+    else:
+        with pytest.raises(ConfigError, match=words):
+            plan_code(found, Code(*target), force=True)
+
+
+def test_the_plan_of_a_narrower_code_shows_the_space_on_the_way():
+    plan = plan_code(inventory(store(3, 2, 4, 2), used=0.1), Code(2, 1), force=False)
+    outlooks = plan.before, plan.on_the_way, plan.after
+    assert [round(one.usable_bytes / TB) for one in outlooks] == [4, 2, 4]
+    assert [one.tolerates_drives for one in outlooks] == [2, 1, 1]
