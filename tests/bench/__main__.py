@@ -61,6 +61,7 @@ CASES = {
     "start": footprint.start,
     "rebuild": repair.rebuild,
     "rebuild-small": repair.rebuild_small,
+    "recode": repair.recode,
     "return": repair.drive_returns,
     "restart": heavy.restart,
     "big": heavy.big,

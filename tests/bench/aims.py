@@ -50,6 +50,7 @@ AIMS: Mapping[str, Aim] = {
     "start.testing": {},
     "rebuild.shared-disk": {"mib_s": 100},
     "rebuild.own-disk": {"mib_s": 100},
+    "recode": {"mib_s": 67},
     "rebuild-small.4k": {"ops": 500},
     "rebuild-small.32k": {"ops": 500},
     "return.idle": {"seconds": 10},

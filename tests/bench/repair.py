@@ -1,4 +1,4 @@
-"""The cases of repair: a lost drive is rebuilt, and a drive that was away gets what it has missed."""
+"""The cases of repair: a lost drive is rebuilt, one that was away gets what it has missed, and the code changes."""
 
 import concurrent.futures
 import itertools
@@ -73,6 +73,42 @@ def rebuild_small(bench):
                     ops=round(count / seconds), cpu_us=round(cpu / count * 1e6), seconds=round(seconds, 1),
                 )
             )  # fmt: skip
+
+
+def recode(bench):
+    """The objects of `rebuild` get the code 4+2, from 5+1. As there, the rate is that of the shards that are written."""
+    share = (256 if bench.quick else 1024) * MIB
+    sizes = (MIB, 4 * MIB, 16 * MIB, 64 * MIB)
+    mib = share * len(sizes) / MIB
+    with bench.fresh_node(room=2 * coded(share * len(sizes))) as node:
+        for number, size in itertools.product(range(share // max(sizes)), sizes):
+            node.put_many(f"{number}-{size}-", max(sizes) // size, size, 4)
+        _change_code(node, "5+1")
+        seconds, cpu = _change_code(node, "4+2")
+        written = mib * 6 / DATA_SHARDS
+        bench.add(
+            Row(
+                row="recode", case=f"{mib:.0f} MiB of objects; CPU for each MiB that is written",
+                mib_s=round(written / seconds, 1), cpu_us=round(cpu / written * 1e6),
+                note=f"{mib / seconds:.0f} MiB/s of objects; the node's peak is {_peak_mib(node)} MiB",
+            )
+        )  # fmt: skip
+
+
+def _change_code(loaded, code):
+    """Returns the seconds from the command until all objects have the code, and the node's CPU."""
+    node = loaded.node
+    forget_pages(loaded.directory)
+    told = node.storectl("layout", "code", code, "--yes", "--no-wait")
+    assert told.returncode == 0, told.stderr
+    cpu = cpu_seconds(node.process.pid)
+    seconds = _time_until(lambda: send_request(node.state, GetClusterStatus()).code_change is None)
+    return seconds, cpu_seconds(node.process.pid) - cpu
+
+
+def _peak_mib(loaded):
+    status = Path(f"/proc/{loaded.node.process.pid}/status").read_text()
+    return int(status.split("VmHWM:")[1].split()[0]) // KIB
 
 
 def _replace(loaded, old, new):
