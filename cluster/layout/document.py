@@ -20,6 +20,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, check_supported
 from cluster.layout.names import node_names
+from cluster.layout.quorum import needed_shards
 
 BLOCK_BYTES = 64 * 1024
 # The first read of a PUT, which decides whether the object is stored inline, must fit into one stripe.
@@ -477,6 +478,13 @@ class Layout(_Document, frozen=True, dict=True):
         former = () if self.code_change is None else self.code_change.former
         codes = dict.fromkeys((self.code_of(partition.id), *former))
         return [code for code in codes if code.n <= len(partition.positions)]
+
+    def count_needed(self, partition: Partition, body: Code) -> int:
+        """Returns how many shards of a body must be durable (I4). One with a former code needs those of its own."""
+        code = self.code_of(partition.id)
+        if code.n != body.n or code.k < body.k:
+            code = body
+        return needed_shards(body.k, code.k, code.n, partition.count_lost(code))
 
     def widest_body(self, partition: Partition) -> int:
         """Returns the most shards that a body may have for the drives of a partition to accept it (I33)."""

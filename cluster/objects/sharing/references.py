@@ -7,6 +7,7 @@ import trio
 
 from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.supervision import run_for_each
+from cluster.layout.document import Code
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Seal
@@ -17,7 +18,6 @@ from cluster.objects.sharing.referrers import (
     hold_open,
     remove_referrer,
 )
-from cluster.objects.write.moved_shards import count_needed
 from cluster.register.anti_entropy import FindLacking, Lacking
 from cluster.register.messages import Reply
 from cluster.register.records import Part, SharedBody
@@ -68,7 +68,7 @@ async def _has_enough_shards(context: StoreContext, body: SharedBody, part: Part
     """Returns whether as many drives report an intact shard as a PUT would need."""
     partition = context.partition_for(part.set_id, body.row)
     layout, drives = context.layout(), context.drives_of(partition)
-    needed = count_needed(layout, layout.partition(partition), part)
+    needed = layout.count_needed(layout.partition(partition), Code(part.k, part.m))
     answers: dict[int, bool] = {}
     decided = trio.Event()
 

@@ -110,17 +110,9 @@ def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -
         1 << p for p, (old, new) in pairs if _has_stayed(old, new) or _is_handing_over(old, new)
     )
     staged = part.staged & same
-    if staged.bit_count() < count_needed(layout, before, part):
+    if staged.bit_count() < layout.count_needed(before, Code(part.k, part.m)):
         raise UnavailableError(_REPLACED)
     return replace(part, staged=staged)
-
-
-def count_needed(layout: Layout, partition: Partition, part: Part) -> int:
-    """Returns how many shards of a body must be durable (I4). One of a former code needs those of its own."""
-    code = layout.code_of(part.set_id)
-    if code.n != part.k + part.m or code.k < part.k:
-        code = Code(part.k, part.m)
-    return needed_shards(part.k, code.k, code.n, partition.count_lost(code))
 
 
 def _fits(layout: Layout, partition: Partition, part: Part) -> bool:
