@@ -2,6 +2,7 @@
 
 import functools
 import importlib
+import sys
 from collections.abc import Iterator, Mapping
 
 import click
@@ -54,6 +55,17 @@ _GROUPS = {
     "website": ("cli.commands.data.website", "website"),
     "whoami": ("cli.commands.remote", "whoami"),
 }
+# The sections of the help. Commands that other packages add are listed last.
+_SECTIONS = {
+    "Start here": ("node", "cluster", "bucket", "user", "key"),
+    "Drives and health": ("drive", "layout", "heal", "scrub", "object", "salvage", "chaos"),
+    "Access": ("account", "group", "role", "policy", "token", "oidc", "ldap", "encryption-key"),
+    "Buckets and their data": (
+        "share", "uploads", "website", "access-log", "target", "remote", "replication", "tier", "migrate",
+    ),
+    "Monitoring": ("doctor", "top", "trace", "watch"),
+    "Configuration": ("config", "apply", "export", "profile", "whoami", "completion", "server"),
+}  # fmt: skip
 _NODE_COMMANDS = {
     "accept-clock": ("cli.commands.nodes", "node_accept_clock"),
     "list": ("cli.commands.nodes", "node_list"),
@@ -95,6 +107,7 @@ class _Commands(Mapping[str, click.Command]):
             return _broken_command(
                 word, f"The extension's module {module} cannot be loaded: {error!r}"
             )
+        _keep_summaries_whole(command)
         return command
 
     def __iter__(self) -> Iterator[str]:
@@ -102,6 +115,30 @@ class _Commands(Mapping[str, click.Command]):
 
     def __len__(self) -> int:
         return len(self._all)
+
+
+def _keep_summaries_whole(command: click.Command) -> None:
+    """Lets lists of commands wrap the first sentence of each help text, which click would cut off."""
+    command.short_help = command.get_short_help_str(limit=sys.maxsize)
+    if isinstance(command, click.Group) and not isinstance(command.commands, _Commands):
+        for one in command.commands.values():
+            _keep_summaries_whole(one)
+
+
+class _Sections(click.Group):
+    """A group whose help lists its commands by task."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """See click.Group."""
+        added = [name for name in self.list_commands(ctx) if name not in _GROUPS]
+        width = max(map(len, self.commands))
+        for title, names in (*_SECTIONS.items(), ("Other commands", added)):
+            commands = ((name.ljust(width), self.commands[name]) for name in names)
+            if rows := [
+                (name, one.get_short_help_str()) for name, one in commands if not one.hidden
+            ]:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
 
 
 def _broken_command(word: str, problem: str) -> click.Command:
@@ -115,6 +152,7 @@ def node() -> None:
 
 
 @click.group(
+    cls=_Sections,
     commands=_Commands(_GROUPS, "storectl.commands"),
     context_settings={"help_option_names": ["-h", "--help"]},
 )
@@ -122,6 +160,8 @@ def node() -> None:
 @click.version_option(__version__)
 def main() -> None:
     """An S3-compatible object store that runs as a cluster of equal peers.
+
+    To try it, run `storectl node start DIR`.
 
     A command addresses the node of --state on this machine, or any node of a cluster by --endpoint or --profile. An
     endpoint takes its credential from STORECTL_TOKEN, or from STORECTL_ACCESS_KEY and STORECTL_SECRET_KEY, or from the
