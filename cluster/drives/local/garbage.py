@@ -10,6 +10,9 @@ from cluster.drives.local.settings import DriveSettings
 from cluster.drives.rows.shards import ShardKey, ShardRows
 from cluster.drives.throttle import Priority, Throttle
 
+# The polling interval during a change of the code, when the originals of the copies would soon fill a small drive.
+_RECODING_SECONDS = 0.2
+
 
 class GarbageCollector:
     """The throttled garbage collector of one drive. Call `run` periodically."""
@@ -26,7 +29,13 @@ class GarbageCollector:
         self._space, self._settings = space, settings
 
     async def run(self) -> None:
-        """Removes all garbage that is due. Raises DriveError or OSError."""
+        """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError."""
+        await self._collect_due()
+        while self._rows.is_recoding:
+            await trio.sleep(_RECODING_SECONDS)
+            await self._collect_due()
+
+    async def _collect_due(self) -> None:
         begun = trio.current_time()
         while (late := await self.collect()) is not None:
             await self._throttle.pause(Priority.CLEANUP, begun, late_seconds=late)

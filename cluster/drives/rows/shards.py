@@ -55,6 +55,12 @@ class ShardRows:
         self.cleanup = PartitionCleanup(registers, commits, reads)
         self._deferred_seq = 0  # the last batch with a deferred row
 
+    @property
+    def is_recoding(self) -> bool:
+        """Whether the drive works, and its layout has a change of the code."""
+        layout = self._registers.holdings.layout
+        return not self._commits.failed and layout is not None and layout.code_change is not None
+
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:
         """Runs a read on the index. Raises DriveError."""
         return await self._reads.run(work)

@@ -20,7 +20,7 @@ from cluster.register.tiering import final_below
 ReadBodyOf = Callable[[RowKey, Row, BodyId, Callable[[bytes | None], None]], None]
 PARTS_AT_ONCE = 250  # part rows deleted per step; an upload may have 10,000
 # A download continues with the copy of a recoded body, so the original need not take its space for long.
-_RECODED_GRACE_MS = 10_000
+_RECODED_GRACE_MS = 200
 
 
 class SupersededData:
