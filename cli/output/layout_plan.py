@@ -40,7 +40,7 @@ def print_code_plan(plan: CodePlan) -> None:
     if plan.new_drives:
         paragraph(f"The store begins to use {plural(plan.new_drives, 'new drive')}.")
     paragraph(
-        f"About {format_size(plan.rewritten_bytes)} will be rewritten, while clients continue to work."
+        f"Up to {format_size(plan.rewritten_bytes)} will be rewritten, while clients continue to work."
     )
 
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 from cluster.admin.api.layout_plan import CodePlan
 from cluster.admin.layout_plan import judge_store
 from cluster.base.errors import ConfigError
+from cluster.drives.drive import FULL
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import FULL_FRACTION
 from cluster.layout.document import Code
@@ -15,7 +16,7 @@ from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner import forecast
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Disk, KeySpace, PlannedTolerance, ShortageError
-from cluster.topology.planning import disks_of, key_spaces
+from cluster.topology.planning import disks_of, key_spaces, weakest_spaces, with_code
 
 _FORCE = "To accept that, repeat the request with --force."
 
@@ -31,27 +32,23 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     with suppress(WrongStepError):
         layout = list_drives(layout, inventory.entries())
     disks, refusal = disks_of(layout), f"the code cannot be changed to {target}."
-    before = key_spaces(inventory.layout, inventory.set_bytes)
+    before = weakest_spaces(inventory.layout, inventory.set_bytes)
     try:
         # A narrower code first fills the drives of the first positions, and is spread over the others only afterwards.
         wide = assign(disks, key_spaces(begin_code_change(layout, target), inventory.set_bytes))
-        on_the_way = [_narrowed(space, target) for space in wide]
+        on_the_way = [with_code(space, target) for space in wide]
         after = assign(disks, on_the_way)
     except ShortageError as error:
         raise ConfigError(f"{refusal} {error}") from error
-    needed = round(_count_user_bytes(inventory, target) / FULL_FRACTION)
-    if lack := forecast.shortage(disks, after, needed, None):
-        raise ConfigError(f"{refusal} {lack.describe()}")
-    if lack := forecast.shortage(disks, on_the_way, needed, None):
-        raise ConfigError(
-            f"{refusal} While the data is rewritten, only {target.n} of the drives that hold an object can take its new "
-            f"shards. {lack.describe()} A code between the two may fit as a first step."
-        )
+    # Going back must always be possible, because it is the way out of a change that has filled a drive.
+    is_reversal = layout.code_change is not None and target in layout.code_change.former
+    if not is_reversal and (lack := _describe_lack(inventory, disks, on_the_way, after)):
+        raise ConfigError(f"{refusal} {lack}")
     listed = disks_of(layout, layout.drives)
     if not force and (loss := _describe_loss(disks, after, forecast.tolerance(listed, before))):
         raise ConfigError(f"{refusal} {loss} {_FORCE}")
     return CodePlan(
-        code_before=", ".join(dict.fromkeys(str(layout.code_of(one)) for one in layout.by_set)),
+        code_before=", ".join(dict.fromkeys(f"{space.k}+{space.m}" for space in before)),
         code=str(target),
         before=judge_store(inventory, listed, before),
         on_the_way=judge_store(inventory, disks, on_the_way),
@@ -61,8 +58,28 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     )
 
 
-def _narrowed(space: KeySpace, code: Code) -> KeySpace:
-    return KeySpace(code.k, code.m, space.weight, tuple(row[: code.n] for row in space.partitions))
+def _describe_lack(
+    inventory: Inventory,
+    disks: Sequence[Disk],
+    on_the_way: Sequence[KeySpace],
+    after: Sequence[KeySpace],
+) -> str | None:
+    """Says which space is lacking, at the end or before."""
+    target = Code(after[0].k, after[0].m)
+    needed = round(_count_user_bytes(inventory, target) / FULL_FRACTION)
+    if lack := forecast.shortage(disks, after, needed, None):
+        return lack.describe()
+    if lack := forecast.shortage(disks, on_the_way, needed, None):
+        return (
+            f"While the data is rewritten, only {target.n} of the drives that hold an object can take its new shards. "
+            f"{lack.describe()} A code between the two may fit as a first step."
+        )
+    if any(inventory.state_of(ref.drive) in FULL for ref in inventory.layout.holders):
+        return (
+            "A drive is full, and must take the new shard of an object before it can free the old one. Delete objects, "
+            "or add drives and let `storectl layout apply` move data to them first."
+        )
+    return None
 
 
 def _count_user_bytes(inventory: Inventory, target: Code) -> float:

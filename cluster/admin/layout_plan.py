@@ -14,7 +14,7 @@ from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner import forecast
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Disk, KeySpace, ShortageError
-from cluster.topology.planning import disks_of, key_spaces
+from cluster.topology.planning import disks_of, key_spaces, weakest_spaces
 
 
 def plan_layout(
@@ -47,7 +47,9 @@ def plan_layout(
         host = next((name for name, site in sites.items() if site[0] == best.machine), None)
         advice = api.Advice(best.capacity, host, best.zone, best.gain_bytes)
     return api.LayoutPlan(
-        before=judge_store(inventory, disks_of(layout, layout.drives), before),
+        before=judge_store(
+            inventory, disks_of(layout, layout.drives), weakest_spaces(layout, inventory.set_bytes)
+        ),
         after=outlook,
         drives=[
             api.PlannedDrive(

@@ -50,7 +50,12 @@ async def check_retirement(
         )
     check = partial(find_shortage, inventory, drives, keeps_tolerance=not force)
     if (shortage := await core.runtime.offload(check)) is not None:
-        raise ConfigError(f"{what} cannot be retired. {shortage.describe()}")
+        later = (
+            " That may be different when the change of the code has ended."
+            if node.layout.code_change
+            else ""
+        )
+        raise ConfigError(f"{what} cannot be retired. {shortage.describe()}{later}")
 
 
 async def retire_drive(node: Node, drive: DriveId) -> None:

@@ -58,6 +58,20 @@ def key_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> list[KeySpace]:
     ]
 
 
+def weakest_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> list[KeySpace]:
+    """Like `key_spaces`, but while the code changes, each set has the stored code with the least parity."""
+    codes = (layout.stored_codes(partitions[0]) for partitions in layout.by_set.values())
+    return [
+        with_code(space, min(stored, key=lambda code: (code.m, -code.k)))
+        for space, stored in zip(key_spaces(layout, set_bytes), codes, strict=True)
+    ]
+
+
+def with_code(space: KeySpace, code: Code) -> KeySpace:
+    """Returns where the bodies with a code are, which is at the first positions of each partition."""
+    return KeySpace(code.k, code.m, space.weight, tuple(row[: code.n] for row in space.partitions))
+
+
 def _planned_code(layout: Layout, partitions: Sequence[Partition]) -> Code:
     """Returns the target code, or a wider one for as long as partitions have positions beyond it."""
     change, target = layout.code_change, layout.target_code(partitions[0].id)

@@ -32,7 +32,7 @@ export function changeCode(suggested = "") {
           ["On the way", plan.on_the_way],
           [`Afterwards (${plan.code})`, plan.after],
         ]),
-        h("p", `About ${formatBytes(plan.rewritten_bytes)} will be rewritten while clients work.`),
+        h("p", `Up to ${formatBytes(plan.rewritten_bytes)} will be rewritten while clients work.`),
       ];
     },
     submit: "Change the code",
