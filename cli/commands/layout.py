@@ -13,7 +13,7 @@ from cli.exits import fail
 from cli.output import topology as output
 from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show
 from cli.output.layout_plan import print_code_plan, print_layout_plan
-from cli.output.status import describe_code_change
+from cli.output.status import format_code_change
 from cli.output.text import parse_size
 from cluster.admin.api import layout as api
 from cluster.admin.api.layout_plan import ChangeCode, ImaginedDrive, PlanCode, PlanLayout
@@ -131,7 +131,7 @@ def _poll_code_change(state: Path | None, code: str) -> WorkLeft | None:
         fail(f"another command has changed the code to {target} meanwhile", exits.FAILED)
     if change is None:
         return None
-    return WorkLeft(describe_code_change(change), change.progress.left_bytes)
+    return WorkLeft(format_code_change(change), change.progress.left_bytes)
 
 
 @layout.command("history")

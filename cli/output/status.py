@@ -19,7 +19,7 @@ from cluster.layout.forks import OUTBOUND_WORK
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
 _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive
 _CODE_STEPS = {
-    "widening": "copying the metadata to more drives",
+    "widening": "preparing the drives",
     "verifying": "checking that no object has the old code",
     "narrowing": "removing the metadata from the drives that no longer need it",
 }
@@ -28,6 +28,8 @@ _CODE_STEPS = {
 def print_cluster_status(status: ClusterStatus) -> None:
     """Prints the output of `cluster status`."""
     code = status.code if status.has_parity else f"{status.code} (no parity)"
+    if (change := status.code_change) is not None:
+        code = f"{', '.join(change.former)} to {change.code}".removeprefix(" to ")
     paragraph(f"cluster {status.cluster}   layout epoch {status.epoch}   code {code}")
     if status.fork is not None:
         paragraph(_format_fork(status.fork))
@@ -57,8 +59,8 @@ def print_cluster_status(status: ClusterStatus) -> None:
     paragraph(f"repair queue: {_describe_repairs(status.missing_shards)}")
     if status.moves is not None:
         paragraph(f"moving data: {_describe_moves(status.moves)}")
-    if (change := status.code_change) is not None:
-        paragraph(f"changing the code to {change.code}: {describe_code_change(change)}")
+    if change is not None:
+        paragraph(f"changing the code to {change.code}: {format_code_change(change)}")
     if status.catching_up:
         paragraph(
             f"catching up: about {plural(status.catching_up, 'recent write')} on the way to a slow drive, with less "
@@ -177,8 +179,14 @@ def _describe_tolerance(
     return f"; can tolerate the loss of {directories}{or_nodes}, but not of a shared disk"
 
 
-def describe_code_change(change: CodeChangeInfo) -> str:
+def format_code_change(change: CodeChangeInfo) -> str:
     """Returns the step and the progress of a change of the erasure code."""
+    if (
+        change.step == "recoding"
+        and change.progress.left_bytes == 0
+        and not change.progress.waits_because
+    ):
+        return "waiting for uploads that began with the old code"
     if change.step == "recoding":
         return f"rewriting objects, {_describe_moves(change.progress)}"
     text, obstacle = _CODE_STEPS[change.step], change.progress.waits_because

@@ -5,7 +5,7 @@ from functools import lru_cache, partial
 from statistics import median_low
 
 from cluster.admin.api.status import CodeAdvice, CodeChangeInfo, MoveInfo
-from cluster.drives.drive import FULL, STAGING, DriveStatus
+from cluster.drives.drive import FULL, STAGING, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import RecodingProgress
 from cluster.layout.document import Code, DriveEntry, Layout
 from cluster.layout.levels import SECOND_LEVEL
@@ -43,9 +43,13 @@ def describe_code_change(
     )
 
 
+def _find_states(layout: Layout, drives: Sequence[DriveStatus]) -> list[DriveState]:
+    placed = {ref.drive for ref in layout.holders}
+    return [one.state for one in drives if one.drive in placed]
+
+
 def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: RecodingProgress) -> str:
-    layout, placed = core.layout, {ref.drive for ref in core.layout.holders}
-    states = [one.state for one in drives if one.drive in placed]
+    layout, states = core.layout, _find_states(core.layout, drives)
     if core.rebalancer.is_paused:
         return "background work is paused"
     if layout.is_gc_paused:
@@ -56,16 +60,18 @@ def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: Recoding
         return "a drive is full: delete objects, or add a drive"
     if any(state not in STAGING for state in states):
         return "a drive is out of service"
-    if measured.unreadable and measured.since == layout.code_since:
-        return "some objects cannot be read: bring their drives back, or delete the objects that the log names in RecodingFailed"
+    if measured.stuck and measured.since == layout.code_since:
+        return "some objects are unreadable, or their new shards do not fit: see RecodingFailed in the log"
     return ""
 
 
-async def find_code_advice(core: Core) -> CodeAdvice | None:
+async def find_code_advice(core: Core, drives: Sequence[DriveStatus]) -> CodeAdvice | None:
     """Returns a code that would be safer or cheaper on the present drives. Those that are not in use yet count."""
     layout = core.layout
     if layout.feature_level < SECOND_LEVEL or layout.code_change is not None or not layout.drives:
         return None
+    if any(state not in STAGING for state in _find_states(layout, drives)):
+        return None  # the change could only wait
     size = median_low(one.capacity for one in layout.drives)
     new = [
         DriveEntry(ref.drive, ref.node, size)

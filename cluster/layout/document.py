@@ -486,12 +486,15 @@ class Layout(_Document, frozen=True, dict=True):
             code = body
         return needed_shards(body.k, code.k, code.n, partition.count_lost(code))
 
-    def widest_body(self, partition: Partition) -> int:
-        """Returns the most shards that a body may have for the drives of a partition to accept it (I33)."""
-        change = self.code_change
-        if change is not None and change.step in {"verifying", "narrowing"}:
-            return change.target.n
-        return partition.width
+    def admits(self, partition: Partition, body: Code) -> bool:
+        """Returns whether the drives of a partition accept a state that brings a body with this code (I33).
+
+        From the end of the recoding on, that must be the present code, or one that an outage has made of it.
+        """
+        change, code = self.code_change, self.code_of(partition.id)
+        if self.code_since == 1 or (change is not None and change.step in {"widening", "recoding"}):
+            return body.n <= partition.width
+        return body.n == code.n and body.k <= code.k
 
     def partitions_with(self, *changed: Partition) -> tuple[Partition, ...]:
         """Returns the partitions, with each of `changed` replacing the one that has its id."""

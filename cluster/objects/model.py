@@ -202,6 +202,7 @@ class PutRequest(msgspec.Struct, frozen=True, kw_only=True):
     seal: Callable[[int], Seal]
     expect: tuple[Precondition, ...] = ()
     is_repeatable: bool = False
+    needs_all_drives: bool = False  # True if it is better to fail than to use fewer data shards
     is_shareable: bool = True  # False if the body must not be deduplicated
     # A reference whose body is to be shared instead of reading `source`. The write may raise NotShareableError.
     same_as: Part | None = None

@@ -63,7 +63,7 @@ PROMISED_BYTES = 8 << 20
 CORRUPT_KEPT = 1024
 REBUILDING = NotVoting("the drive is rebuilding")
 _NOT_HELD = NotVoting("the drive does not hold the partition")
-_TOO_WIDE = NotVoting("the state refers to a body with more shards than the code has now")
+_FORMER_CODE = NotVoting("the state refers to a body with a former erasure code")
 _NOTHING: frozenset[BodyId] = frozenset()
 CORRUPT = object()  # what a drive passes as `held` for a row that failed its checksum
 
@@ -285,8 +285,8 @@ class Acceptor:
         missed = is_repair or message.base != held.ballot
         parts = _new_parts(message, held, bodies_held, missed=missed) if stored.names_data else ()
         outdated = tuple(filter(self.holdings.is_outdated, parts)) if parts else ()
-        if outdated and self._is_too_wide(message.row, outdated):
-            return _TOO_WIDE
+        if outdated and self._has_former_code(message.row, outdated):
+            return _FORMER_CODE
         if promised != ballot:
             self._promise(message.row, ballot)
         self._corrupt.pop(message.row, None)
@@ -305,8 +305,8 @@ class Acceptor:
             brings_outdated=bool(outdated),
         )
 
-    def _is_too_wide(self, row: RowKey, outdated: Iterable[Part]) -> bool:
-        return any(self.holdings.is_too_wide(row, part) for part in outdated)
+    def _has_former_code(self, row: RowKey, outdated: Iterable[Part]) -> bool:
+        return not all(self.holdings.admits(row, part) for part in outdated)
 
     def corrupt_bound(self, row: RowKey) -> Ballot:
         """Returns the highest ballot that a corrupt row can have held.
@@ -357,8 +357,8 @@ class Acceptor:
             return NeedBodies()
         parts = (*all_parts(state), *_parts_in_new_lists(message, bodies_held))
         outdated = tuple(filter(self.holdings.is_outdated, parts))
-        if self._is_too_wide(message.row, outdated):
-            return _TOO_WIDE
+        if self._has_former_code(message.row, outdated):
+            return _FORMER_CODE
         return WriteRow(
             message=message,
             holding=holding,

@@ -244,7 +244,7 @@ class HoldingsReport(msgspec.Struct, frozen=True):
     is_recoded: bool = False  # none of its states refers to a body with an outdated code
     # The size of the outdated bodies that the drive's node has yet to recode for it, or -1 if it is still counting.
     outdated_bytes: int = -1
-    unreadable: int = 0  # the rows in which it has found such a body that cannot be read
+    stuck: int = 0  # the rows in which it has found such a body that is unreadable or does not fit
 
 
 class HeldBallots(msgspec.Struct, frozen=True):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import DriveId, PartitionId, RowKey
-from cluster.layout.document import SET_BITS, SYSTEM, Layout, Partition, set_of
+from cluster.layout.document import SET_BITS, SYSTEM, Code, Layout, Partition, set_of
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.partitions import family_of, partition_of
@@ -182,11 +182,11 @@ class Holdings:
         code = self._codes.get(part.set_id)
         return code is not None and (part.k != code.k or part.m != code.m)
 
-    def is_too_wide(self, row: RowKey, part: Part) -> bool:
-        """Returns whether an outdated body of a row has shards at positions that are, or may soon be, dropped (I33)."""
+    def admits(self, row: RowKey, part: Part) -> bool:
+        """See Layout.admits. It needs a layout."""
         assert self.layout is not None
         partition = self.layout.partition(self.locate(part.set_id, row))
-        return part.k + part.m > self.layout.widest_body(partition)
+        return self.layout.admits(partition, Code(part.k, part.m))
 
     def sets_for_shard(self, owner: RowKey, position: int) -> list[int]:
         """Returns the sets in which the layout puts this position of a key's bodies on the drive, now or soon."""

@@ -147,7 +147,7 @@ async def test_the_walk_finds_the_body_of_a_deleted_old_version(autojump_clock, 
     async with world() as w:
         made = await put_spilled(w, 4)
         gone, part = made.pop(1)
-        monkeypatch.setattr(SupersededData, "discard", lambda *_: None)
+        monkeypatch.setattr(SupersededData, "discard", lambda *_, **__: None)
         await delete(w, gone)
         await trio.sleep(DAY)
         assert places_of(w, part) == ALL

@@ -27,7 +27,7 @@ def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():
     drives = [SimpleNamespace(layout=SimpleNamespace(data=copy)) for copy in copies]
     slots = SimpleNamespace(drives=[SimpleNamespace(layout=None), *drives])
     plan = Plan(cluster=old.cluster, node=1, code="4+2", slots=(), forming=False, directories=())
-    assert _find_layout(plan, slots, None, "name") == new
+    assert _find_layout(plan, slots, None, Config()) == new
 
 
 @pytest.mark.parametrize("address", ["node7", "node7:port", "a..b:1", "a" * 200 + ":1"])

@@ -23,6 +23,7 @@ from cluster.drives.drive import Drive
 from cluster.erasure.shard_format import block_crc, block_offset
 from cluster.objects.buckets import catalog
 from cluster.objects.model import Bucket, Versioning, VersionPosition
+from cluster.objects.read.get import PartsReader, cut_piece
 from cluster.objects.settings import ObjectSettings
 from cluster.register.messages import Body, Query, ReadBody
 from tests.objects.faulty_drive import FaultyDrive, Mode
@@ -363,6 +364,8 @@ async def test_a_reader_does_not_list_all_chunks_in_advance(tmp_path: Path) -> N
         await store.put(faulty.bucket, b"key", put_request(data))
         found = await store.get(faulty.bucket, b"key")
         huge = replace(found.version.parts[0], size=5 << 30)
-        reader = await found._make_reader([(huge, 0, huge.size)])
+        reader = PartsReader(
+            store.context, found._ref, [cut_piece(store.context, huge, 0, huge.size)], {}
+        )
         assert len(reader._pieces) == 1
         assert await read_range(found, MI + 1, 9 * MI - 1) == data[MI + 1 : -1]

@@ -13,6 +13,7 @@ from tests.s3.test_accounts import Store, allow, policy
 ROOT = Path(__file__).parents[2]
 # Caches that count entries although their arguments are not numbers, each with the reason why that is enough.
 BOUNDED_OTHERWISE = {
+    "_advise": "one list of the drives of the layout",
     "decode_layout": "two layouts of at most 4 MiB",
     "_decoder_for": "its arguments are the classes of queries",
     "_load": "it keeps only the kinds of drives that are installed",

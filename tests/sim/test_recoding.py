@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
+from cluster.drives.drive import DriveFullError
 from cluster.healing.anti_entropy import scan
 from cluster.healing.rebalance import code_changes
 from cluster.healing.recoding.recoder import Recoder
@@ -15,6 +16,7 @@ from cluster.layout.document import Code, Layout
 from cluster.objects.model import PartChoice, Seal, Versioning
 from cluster.objects.sharing.spaces import set_dedup
 from cluster.topology.changes import code as code_steps, resize
+from tests.drives.memory.drive import MemoryDrive
 from tests.objects.local_store import read_all
 from tests.sim import recoding
 from tests.sim.checkers import ViolationError
@@ -148,7 +150,7 @@ async def body_that_cannot_be_read(rng, trace):
         world.oracle.look = lambda: None  # it would report the loss
         del drive.disk.shards[version.parts[0].data_id, 0]
         await world.begin_change(2, 1)
-        await world.until(lambda: sum(one.outdated_rows.unreadable for one in world.hosted) == 1)
+        await world.until(lambda: sum(one.outdated_rows.stuck for one in world.hosted) == 1)
         await world.until(lambda: world.oracle.codes() == {(1, 0), (2, 1)})
         assert world.follow().code_change.step == "recoding"
         await world.store.delete(bucket, b"lost")
@@ -157,6 +159,52 @@ async def body_that_cannot_be_read(rng, trace):
 
 def test_an_unreadable_body_holds_up_only_the_end_of_a_change_until_it_is_deleted():
     simulate(body_that_cannot_be_read, seed=1)
+
+
+async def upload_that_outlasts_the_change(rng, trace):
+    async with changing(rng, trace, 1, 0) as (world, bucket):
+
+        class Slow(Bytes):
+            async def readinto(self, buffer):
+                if self.at == len(self.data):
+                    await world.until(lambda: world.follow().m and not world.follow().code_change)
+                return await super().readinto(buffer)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(world.begin_change, 2, 1)
+            request = put_request(LARGE, rng, source=Slow(content(LARGE), rng))
+            (part,) = (await world.store.put(bucket, b"key", request)).parts
+        assert (part.k, part.m) == (2, 1)
+        assert await read_all(world.store, bucket, b"key") == content(LARGE)
+        await world.until(lambda: not world.oracle.unreferenced())
+
+
+def test_an_upload_that_outlasts_a_change_is_acknowledged_with_the_new_code():
+    simulate(upload_that_outlasts_the_change, seed=1)
+
+
+async def shard_that_does_not_fit(rng, trace):
+    async with changing(rng, trace, 1, 0) as (world, bucket):
+        await world.store.put(bucket, b"key", put_request(LARGE, rng))
+
+        def with_little_room(usual):
+            def open_stage(self, *arguments, **options):
+                if self.drive_id == world.hosted[0].drive_id:
+                    raise DriveFullError("the object does not fit")
+                return usual(self, *arguments, **options)
+
+            return open_stage
+
+        with replaced(MemoryDrive, "open_stage", with_little_room):
+            await world.begin_change(2, 1)
+            await world.until(lambda: sum(one.outdated_rows.stuck for one in world.hosted) == 1)
+            await trio.sleep(10)
+            assert not any(drive.disk.shards for drive in world.hosted[1:])
+        await world.until_changed()
+
+
+def test_a_body_whose_new_shard_does_not_fit_is_reported_and_leaves_no_copies():
+    simulate(shard_that_does_not_fit, seed=1)
 
 
 # -- the safeguards
@@ -297,7 +345,7 @@ MUTANTS = {
     ),
     "drives accept a wide body after their last report": (
         upload_that_outlasts_the_recoding,
-        lambda: edited(Layout.widest_body, "return change.target.n", "pass"),
+        lambda: edited(Layout.admits, '{"widening", "recoding"}', '{"widening", "recoding", "narrowing"}'),
         "I33",
     ),
 }  # fmt: skip

@@ -115,7 +115,7 @@ async def find_nothing(*_):
 
 def test_data_that_nobody_discards(monkeypatch):
     simulate(garbage, seed=1)
-    monkeypatch.setattr(SupersededData, "discard", lambda self, data: None)
+    monkeypatch.setattr(SupersededData, "discard", lambda *_, **__: None)
     simulate(garbage, seed=1)  # the walk finds it
     monkeypatch.setattr(ReferenceChecks, "add_unreferenced", find_nothing)
     find_violation(garbage, [1], "space, or equality")

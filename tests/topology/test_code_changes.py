@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from cluster.admin.code_plan import plan_code
 from cluster.base.errors import ConfigError
+from cluster.drives.drive import DriveState
 from cluster.layout.document import Code, DriveEntry, decode_layout, encode_layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.votes import voters_of
@@ -42,12 +43,12 @@ def resized(layout, count):
     everyone = [one.drive for one in layout.drives]
     for number in resize.list_receivers(layout.partitions[0]):
         with pytest.raises(NotSyncedError):
-            resize.switched(layout.partitions[0], layout.epoch + 1)
+            resize.reading_new(layout.partitions[0], layout.epoch + 1)
         target = PositionRef(0, number)
         copied = resize.copied(layout, target, epoch, everyone)
         yield (layout := change_positions(layout, {target: lambda *_, one=copied: one}))
     yield (
-        layout := with_partition(layout, resize.switched(layout.partitions[0], layout.epoch + 1))
+        layout := with_partition(layout, resize.reading_new(layout.partitions[0], layout.epoch + 1))
     )
     with pytest.raises(WrongStepError):
         resize.finish_resizes(layout, layout.epoch, {})
@@ -90,6 +91,10 @@ def reports(layout, *, is_recoded=True):
     return dict.fromkeys(code.list_witnesses(layout), is_recoded)
 
 
+def admitted(*layouts, body):
+    return [one.admits(one.partitions[0], Code(*body)) for one in layouts]
+
+
 def test_a_wider_code_is_used_when_the_positions_exist_and_counts_when_all_is_recoded():
     begun = code.begin_code_change(store(3, 1, 1, 0), Code(2, 1))
     *during, wide = resized(begun, 3)
@@ -102,13 +107,17 @@ def test_a_wider_code_is_used_when_the_positions_exist_and_counts_when_all_is_re
     for incomplete in (dict(others), reports(recoding, is_recoded=False)):
         with pytest.raises(WrongStepError):
             code.follow_reports(recoding, incomplete)
-    assert code.follow_reports(recoding, reports(recoding)).code_change is None
+    verifying = code.follow_reports(recoding, reports(recoding))
+    ended = code.follow_reports(verifying, reports(verifying))
+    assert ended.code_change is None
+    assert admitted(recoding, verifying, ended, body=(1, 0)) == [True, False, False]
+    assert admitted(ended, body=(1, 2)) == [True]  # of an outage
 
 
 def test_a_narrower_code_needs_a_second_report_before_positions_go():
     recoding = code.begin_recoding(code.begin_code_change(store(3, 2, 4, 2), Code(2, 1)))
     verifying = code.follow_reports(recoding, reports(recoding))
-    assert [one.widest_body(one.partitions[0]) for one in (recoding, verifying)] == [6, 3]
+    assert admitted(recoding, verifying, body=(4, 2)) == [True, False]
     again = code.follow_reports(verifying, reports(verifying, is_recoded=False))
     assert again.code_change == recoding.code_change
     narrowing = code.follow_reports(verifying, reports(verifying))
@@ -160,3 +169,21 @@ def test_the_plan_of_a_narrower_code_shows_the_space_on_the_way():
     outlooks = plan.before, plan.on_the_way, plan.after
     assert [round(one.usable_bytes / TB) for one in outlooks] == [4, 2, 4]
     assert [one.tolerates_drives for one in outlooks] == [2, 1, 1]
+
+
+def test_a_full_drive_must_get_room_first_but_going_back_is_never_refused_for_space():
+    def with_full_drives(layout):
+        found = inventory(layout, used=0.97)
+        for ref in layout.holders:
+            found.statuses[ref.drive] = replace(
+                found.statuses[ref.drive], state=DriveState.READONLY
+            )
+        return found
+
+    layout = store(3, 2, 2, 1)
+    with pytest.raises(ConfigError, match=r"A drive is full.*layout apply"):
+        plan_code(with_full_drives(layout), Code(4, 2), force=False)
+    begun = code.begin_code_change(layout, Code(4, 2))
+    for changing in (begun, code.begin_recoding([*resized(begun, 6)][-1])):
+        plan = plan_code(with_full_drives(changing), Code(2, 1), force=False)
+        assert (plan.code_before, plan.before.tolerates_drives) == ("2+1", 1)

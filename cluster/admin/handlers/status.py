@@ -89,7 +89,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         tiers=tiers,
         moves=describe_moves(node.core, moves),
         code_change=describe_code_change(node.core, statuses, moves.recoding),
-        code_advice=await find_code_advice(node.core),
+        code_advice=await find_code_advice(node.core, statuses),
         has_parity=has_parity(layout),
     )
 

@@ -147,7 +147,7 @@ class RowComparison:
             holdings.has_old_tags,
             is_recoded=outdated.is_recoded,
             outdated_bytes=-1 if outdated.left_bytes is None else outdated.left_bytes,
-            unreadable=outdated.unreadable,
+            stuck=outdated.stuck,
         )
 
         def on_read(by_tag: dict[int, tuple[int, int]] | None, error: str) -> None:

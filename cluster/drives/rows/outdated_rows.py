@@ -48,7 +48,7 @@ class OutdatedRows:
 
     Attributes:
         left_bytes: What the drive's node has yet to recode for it, or None if that was not counted for this code.
-        unreadable: In how many rows the last attempt to recode found a body that cannot be read.
+        stuck: In how many rows the last attempt to recode found a body that is unreadable or does not fit.
     """
 
     def __init__(self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead) -> None:
@@ -57,7 +57,7 @@ class OutdatedRows:
         self._recoded_since: int | None = None
         self._arrivals = 0  # of states with outdated bodies
         self._counted_in = 0  # the epoch in which the last census began
-        self._left_bytes = self.unreadable = 0
+        self._left_bytes = self.stuck = 0
 
     @property
     def is_recoded(self) -> bool:
@@ -106,7 +106,7 @@ class OutdatedRows:
         """Records the result of a scan of all pages. `own_bytes` is what the drive's node is to recode for it."""
         self._counted_in, self._left_bytes = census.epoch, own_bytes
         if not has_found:
-            self.unreadable = 0
+            self.stuck = 0
             if census.arrivals == self._arrivals:
                 self._store(census.epoch)
 

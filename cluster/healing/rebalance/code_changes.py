@@ -20,7 +20,12 @@ from cluster.layout.document import SYSTEM, Layout, Partition
 from cluster.layout.votes import voters_of
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.changes import resize
-from cluster.topology.changes.code import begin_recoding, end_narrowing, follow_reports
+from cluster.topology.changes.code import (
+    begin_recoding,
+    end_narrowing,
+    follow_reports,
+    has_extra_positions,
+)
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.growth import find_system_size
@@ -29,6 +34,7 @@ from cluster.topology.planner.model import KeySpace
 from cluster.topology.planning import disks_of, key_spaces, with_more_positions, with_plan
 
 States = Mapping[DriveId, DriveState]
+_COMMIT_SECONDS = 1.0  # for the bodies that were complete when the code changed
 
 
 def plan_resize_steps(layout: Layout, states: States, dead: Collection[DriveId]) -> Layout | None:
@@ -45,9 +51,9 @@ def plan_resize_steps(layout: Layout, states: States, dead: Collection[DriveId])
             drive in dead for drive in drives[: begun.new]
         )
         if not (is_wanted and has_drives and _can_accept(layout, partition, states)):
-            changed.append(resize.cancelled(partition))
+            changed.append(resize.as_before(partition))
         elif not resize.list_receivers(partition):
-            changed.append(resize.switched(partition, layout.epoch + 1))
+            changed.append(resize.reading_new(partition, layout.epoch + 1))
     return next_epoch(layout, partitions=layout.partitions_with(*changed)) if changed else None
 
 
@@ -114,7 +120,11 @@ class CodeChanger:
         if self._code_seen[0] != layout.code_since:
             self._code_seen = layout.code_since, trio.current_time()
         changed = follow_reports(layout, {key: one.is_recoded for key, one in reports.items()})
-        is_early = trio.current_time() < self._code_seen[1] + self._settings.narrow_after_seconds
+        # An upload with the former code is stored again at its end, which needs the positions of that code.
+        seconds = (
+            self._settings.narrow_after_seconds if has_extra_positions(layout) else _COMMIT_SECONDS
+        )
+        is_early = trio.current_time() < self._code_seen[1] + seconds
         is_verifying = changed.code_change is not None and changed.code_change.step == "verifying"
         return None if is_verifying and is_early else changed
 

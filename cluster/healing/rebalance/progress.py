@@ -41,7 +41,7 @@ class RecodingProgress(msgspec.Struct, frozen=True, array_like=True):
     total_bytes: int = 0
     left_bytes: int = 0
     bytes_per_second: int = 0  # 0 if it is not known
-    unreadable: int = 0  # rows with a body that cannot be read
+    stuck: int = 0  # rows with a body that is unreadable or does not fit
 
 
 class MoveProgress(msgspec.Struct, frozen=True, array_like=True):
@@ -110,8 +110,8 @@ def measure_recoding(before: RecodingProgress, inventory: Inventory) -> Recoding
         before = RecodingProgress()
     if len(counted) < len(reports):
         return before
-    left, unreadable = sum(r.outdated_bytes for r in counted), sum(r.unreadable for r in counted)
-    return RecodingProgress(layout.code_since, max(before.total_bytes, left), left, 0, unreadable)
+    left, stuck = sum(r.outdated_bytes for r in counted), sum(r.stuck for r in counted)
+    return RecodingProgress(layout.code_since, max(before.total_bytes, left), left, 0, stuck)
 
 
 def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obstacle:

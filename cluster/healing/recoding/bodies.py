@@ -19,9 +19,9 @@ from cluster.drives.throttle import Priority, Throttle
 from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import PutRequest, Reader, Seal
-from cluster.objects.read.get import ReadyBytes, StoredObject, cut_piece, open_pieces
-from cluster.objects.read.source import ObjectSource
+from cluster.objects.model import PutRequest, Seal
+from cluster.objects.read.get import StoredObject
+from cluster.objects.read.source import ObjectSource, body_source
 from cluster.objects.spill.registers import change_version
 from cluster.objects.write.moved_shards import require_in_place
 from cluster.objects.write.refused import CommitWatch, give_up_body
@@ -72,7 +72,8 @@ class BodyRecoder:
 
         Raises:
             UnreadableBodyError: A part cannot be read.
-            ClusterError: A drive cannot take its shard, or the register has no quorum.
+            StorageFullError: A shard does not fit on its drive.
+            ClusterError: A drive is out of service, or the register has no quorum.
         """
         context = self._context
         parts = await StoredObject(context, self._ref, version, {}).parts()
@@ -147,28 +148,23 @@ class BodyRecoder:
         )
 
     async def _copy(self, part: Part) -> Part:
-        context, reader = self._context, await self._open(part)
-        async with aclosing(ObjectSource(part.size, reader)) as stored:
+        context = self._context
+        with _reading():
+            stored = await body_source(context, self._ref, part)
+        async with aclosing(stored):
             source = _Original(part.size, stored, self._throttle, part.k, context.layout().chunk)
             seal = Seal(etag=part.etag, attributes=part.attributes)
-            request = PutRequest(source=source, seal=lambda _: seal)
+            request = PutRequest(source=source, seal=lambda _: seal, needs_all_drives=True)
             copy, _ = await store_shards(context, self._ref, request, bytearray(), part.number)
         assert copy.size == part.size
         await source.pause()
         return copy
 
-    async def _open(self, part: Part) -> Reader:
-        if not part.size:
-            return ReadyBytes(b"")
-        with _reading():
-            pieces = [cut_piece(self._context, part, 0, part.size)]
-            return await open_pieces(self._context, self._ref, pieces, {})
-
     async def _require_whole(self, copy: Part) -> Part:
         """Returns a copy with all shards marked as durable. Raises UnavailableError if it has less redundancy."""
         context, lacking = self._context, all_positions(copy) & ~copy.staged
         if is_outdated(context.layout(), copy):
-            raise UnavailableError("a drive could not take its shard, or the code has changed")
+            raise UnavailableError("the code has changed again")
         if lacking:
             await trio.sleep(_LATE_SHARD_SECONDS)  # a write does not wait for the slowest drives
         for position, drive in enumerate(context.drives_for(copy.set_id, self._ref.row)):

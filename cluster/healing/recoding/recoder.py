@@ -16,6 +16,7 @@ import msgspec
 import trio
 import xxhash
 
+from cluster.base.errors import StorageFullError
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.hosted_drive import HostedDrive
@@ -41,7 +42,7 @@ _REPORTED_KEPT = 1000
 
 
 class RecodingFailed(msgspec.Struct, frozen=True):
-    """The event that a body cannot be recoded, because too few of its shards are readable. It will be retried."""
+    """The event that a body cannot be recoded, because it is unreadable or a new shard does not fit. It will be retried."""
 
     owner: RowKey
     reason: str
@@ -63,7 +64,7 @@ class _Scan:
     rows: OutdatedRows
     found: int = 0  # outdated rows
     own_bytes: int = 0  # of this drive's share, without what the pass has recoded
-    unreadable: set[RowKey] = attrs.field(factory=set)
+    stuck: set[RowKey] = attrs.field(factory=set)
     others: list[OutdatedRow] = attrs.field(factory=list)  # a sample of the other drives' shares
 
 
@@ -104,9 +105,9 @@ class Recoder:
         """Goes once through the drives that may have outdated bodies. All count theirs first, for the progress."""
         for is_counting in (True, False):
             for drive in list(self._own().values()):
-                rows = drive.outdated_rows
-                if rows is not None and (rows.left_bytes is None) == is_counting:
-                    with suppress(DriveError, trio.TooSlowError):
+                with suppress(DriveError, trio.TooSlowError):
+                    rows = drive.outdated_rows
+                    if rows is not None and (rows.left_bytes is None) == is_counting:
                         await self._scan(_Scan(drive, rows), is_counting=is_counting)
 
     def _may_work(self) -> bool:
@@ -139,7 +140,7 @@ class Recoder:
                 await self._recode_rows(scan, share)
         rows.end_census(census, own_bytes=max(0, scan.own_bytes), has_found=scan.found > 0)
         if not is_counting:
-            rows.unreadable = len(scan.unreadable)
+            rows.stuck = len(scan.stuck)
             if self.count.bodies == before:
                 await for_each(scan.others, self._settings.at_once, partial(self._reconcile, scan))
 
@@ -201,7 +202,7 @@ class Recoder:
         for version in (await context.table.read(ref)).state.versions:
             try:
                 is_current |= await recoder.recode(version)
-            except UnreadableBodyError as error:
+            except (UnreadableBodyError, StorageFullError) as error:
                 is_current = True
                 self._report(scan, row, str(error))
         if not is_current:
@@ -209,8 +210,8 @@ class Recoder:
         return True
 
     def _report(self, scan: _Scan, row: RowKey, reason: str) -> None:
-        if len(scan.unreadable) < _REPORTED_KEPT:
-            scan.unreadable.add(row)
+        if len(scan.stuck) < _REPORTED_KEPT:
+            scan.stuck.add(row)
         if row not in self._reported and len(self._reported) < _REPORTED_KEPT:
             self._reported.add(row)
             self._context.runtime.emit(RecodingFailed(owner_row(row), reason))

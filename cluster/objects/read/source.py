@@ -1,8 +1,12 @@
-"""Reads an object as the source of a PUT, for server-side copies."""
+"""Reads an object or a body as the source of a PUT, for server-side copies and for recoding."""
 
 import msgspec
 
+from cluster.metadata.table import RegisterRef
+from cluster.objects.context import StoreContext
 from cluster.objects.model import Object, Reader
+from cluster.objects.read.get import ReadyBytes, cut_piece, open_pieces
+from cluster.register.records import Part
 
 
 class ObjectSource(msgspec.Struct, frozen=True):
@@ -34,3 +38,11 @@ async def object_source(source: Object, start: int = 0, stop: int | None = None)
     """Opens a Source over the bytes [start, stop) of an object."""
     end = source.version.size if stop is None else stop
     return ObjectSource(end - start, await source.open(start, end))
+
+
+async def body_source(context: StoreContext, ref: RegisterRef, part: Part) -> ObjectSource:
+    """Opens a Source over the stored bytes of a part that has shards. Raises UnavailableError or CorruptError."""
+    if not part.size:
+        return ObjectSource(0, ReadyBytes(b""))
+    pieces = [cut_piece(context, part, 0, part.size)]
+    return ObjectSource(part.size, await open_pieces(context, ref, pieces, {}))

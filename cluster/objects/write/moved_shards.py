@@ -23,7 +23,7 @@ from cluster.register.partitions import partition_of
 from cluster.register.records import Part
 
 _REPLACED = "drives were replaced during the write"
-_NARROWED = "the erasure code of the store changed during the write"
+_RECODED = "the erasure code of the store changed during the write"
 
 
 async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, target: Target) -> Part:
@@ -36,9 +36,6 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
     needed = needed_shards(part.k, target.code.k, target.code.n, target.lost)
     while (partition := _partition_in(context.layout(), part, owner)) is not before:
         now = context.drives_for(part.set_id, owner)
-        if not _fits(context.layout(), partition, part):
-            give_up_body(context, ref, part)
-            raise UnavailableError(_NARROWED)
         pairs = _pair_positions(part, before, partition)
         moved = [p for p, (old, new) in pairs if not _has_stayed(old, new)]
         staged = part.staged & ~sum(1 << position for position in moved)
@@ -103,8 +100,8 @@ def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -
     if part.shared is not None:
         return part
     before, now = (_partition_in(one, part, owner) for one in (begun, layout))
-    if not _fits(layout, now, part):
-        raise UnavailableError(_NARROWED)
+    if not layout.admits(now, Code(part.k, part.m)):
+        raise UnavailableError(_RECODED)
     pairs = _pair_positions(part, before, now)
     same = sum(
         1 << p for p, (old, new) in pairs if _has_stayed(old, new) or _is_handing_over(old, new)
@@ -113,11 +110,6 @@ def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -
     if staged.bit_count() < layout.count_needed(before, Code(part.k, part.m)):
         raise UnavailableError(_REPLACED)
     return replace(part, staged=staged)
-
-
-def _fits(layout: Layout, partition: Partition, part: Part) -> bool:
-    """Returns False if the drives would refuse a body, because the code has become narrower (I33)."""
-    return part.k + part.m <= layout.widest_body(partition)
 
 
 def _pair_positions(

@@ -7,6 +7,7 @@ repaired.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
 from functools import partial
 
 import trio
@@ -18,14 +19,16 @@ from cluster.drives.drive import Blob
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import block_bytes
 from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
-from cluster.layout.document import Layout
+from cluster.layout.document import Code, Layout
 from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import ClientWindow, Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Digest, PutRequest, Seal
+from cluster.objects.read.source import body_source
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.write.intake import Intake, Received
 from cluster.objects.write.moved_shards import follow_moves
+from cluster.objects.write.refused import give_up_body
 from cluster.objects.write.staging import Staging
 from cluster.objects.write.target_choice import Target, TargetChoice
 from cluster.register.keys import owner_row
@@ -59,10 +62,34 @@ async def store_shards(
     ticket, lacks_shards = context.stop_notices.begin_upload(), False
     try:
         part, seal = await _store(context, ref, request, head, number, on_closing, on_received)
+        while not _is_admitted(context, ref, part):
+            part = await _store_again(context, ref, part, on_closing)
         lacks_shards = part.staged.bit_count() < part.k + part.m
         return part, seal
     finally:
         context.stop_notices.end_upload(ticket, trio.current_time(), lacks_shards=lacks_shards)
+
+
+def _is_admitted(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
+    layout = context.layout()
+    partition = layout.partition(context.partition_for(part.set_id, ref.row))
+    return layout.admits(partition, Code(part.k, part.m))
+
+
+async def _store_again(
+    context: StoreContext, ref: RegisterRef, part: Part, on_closing: Callable[[], None]
+) -> Part:
+    """Recodes a body whose upload has outlasted a change of the code, so that its client need not send it again."""
+    seal = Seal(etag=part.etag, attributes=part.attributes)
+    try:
+        async with aclosing(await body_source(context, ref, part)) as source:
+            request = PutRequest(source=source, seal=lambda _: seal)
+            copy, _ = await _store(
+                context, ref, request, bytearray(), part.number, on_closing, None
+            )
+    finally:
+        give_up_body(context, ref, part)
+    return copy
 
 
 def body_set(_context: StoreContext, ref: RegisterRef) -> int:
@@ -80,9 +107,11 @@ async def _store(
     on_received: _OnReceived,
 ) -> tuple[Part, Seal]:
     layout = context.layout()
-    choice = TargetChoice(
-        context, context.partition_for(body_set(context, ref), ref.row), request.source.size_hint
+    partition, size = (
+        context.partition_for(body_set(context, ref), ref.row),
+        request.source.size_hint,
     )
+    choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
     hasher = _BodyHasher(request.digests)
     target = choice.first()
     client_seconds = context.settings.client_seconds

@@ -32,8 +32,16 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 class TargetChoice:
     """The choice of a target for each successive attempt to store one body."""
 
-    def __init__(self, context: StoreContext, partition: PartitionId, size: int | None = 0) -> None:
-        """Prepares the choice for a body of `size` bytes (None if unknown)."""
+    def __init__(
+        self,
+        context: StoreContext,
+        partition: PartitionId,
+        size: int | None = 0,
+        *,
+        needs_all_drives: bool = False,
+    ) -> None:
+        """Prepares the choice for a body of `size` bytes (None if unknown). See PutRequest.needs_all_drives."""
+        self._needs_all_drives = needs_all_drives
         self._context, self._code = context, context.layout().code_of(partition)
         self._drives = context.drives_of(partition)[: self._code.n]
         self._partition, self._size = context.layout().partition(partition), size
@@ -91,6 +99,8 @@ class TargetChoice:
             avoid |= leaving
         k = count_k(live=code.n - avoid.bit_count())
         if k is None or (failed is not None and k >= failed.k):
+            return None
+        if self._needs_all_drives and avoid:
             return None
         return Target(
             partition=partition, drives=drives, code=code, k=k, avoid=avoid, full=full, lost=lost

@@ -5,12 +5,12 @@ A change takes up to four steps. Another change may replace it in any of them, a
     step       new bodies get  what happens                                      it ends when
     widening   the old code    partitions get the positions that the code needs  all have them
     recoding   the new code    stored bodies are recoded                         no drive knows of another code
-    verifying  the new code    drives refuse states with a wider body            they confirm that they hold none
+    verifying  the new code    drives refuse states with a former code           they confirm that they hold none
     narrowing  the new code    partitions drop the positions beyond the code     all have done so
 
-The last two are needed only if a partition has more positions than the new code has shards. The reports that end the
-recoding are not enough for that, because a slow upload or an undecided state may reach a drive after its report. Once
-the drives refuse these, a second report is final (I33).
+The reports that end the recoding are not final, because a slow upload or an undecided state may reach a drive after its
+report. Once the drives refuse these, a second report is (I33). The last step is needed only if a partition has more
+positions than the new code has shards.
 """
 
 from collections.abc import Mapping
@@ -86,10 +86,10 @@ def follow_reports(layout: Layout, is_recoded: Mapping[DriveId, bool]) -> Layout
         return next_epoch(layout, code_change=replace(change, step="recoding"))
     if not all(reports):
         raise WrongStepError("some drives have yet to report that all bodies are recoded")
-    if not has_extra_positions(layout):
-        return next_epoch(layout, code_change=None)
     if change.step == "recoding":
         return next_epoch(layout, code_change=replace(change, step="verifying"))
+    if not has_extra_positions(layout):
+        return next_epoch(layout, code_change=None)
     return next_epoch(layout, code_change=CodeChange(change.target, (), "narrowing"))
 
 

@@ -223,7 +223,7 @@ def _end_resize(partition: Partition) -> Partition:
         return partition
     if partition.resize.switched_since:
         return resize.ended(partition, len(partition.positions))
-    return resize.cancelled(partition)
+    return resize.as_before(partition)
 
 
 def _end_handover(position: Position, survivors: Survivors, recovery: Recovery) -> Position:

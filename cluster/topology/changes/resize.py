@@ -5,7 +5,7 @@ reports its copy:
 
     epoch  an ACCEPT needs  a read uses  step              allowed when
     e+1    O and N          O            widened, narrowed the partition is settled
-    e+2    O and N          N            switched          every receiver has the rows of Qr of O, at e+1 or later
+    e+2    O and N          N            reading_new       every receiver has the rows of Qr of O, at e+1 or later
     e+3    N                N            finish_resizes    Qw of O hold e+2, and have reported their floors
 
 The argument is that of cluster.topology.changes.system_set. The *receivers* are the drives that must copy rows. A value
@@ -72,7 +72,7 @@ def copied(
     return replace(position, has_copied=True)
 
 
-def switched(partition: Partition, epoch: int) -> Partition:
+def reading_new(partition: Partition, epoch: int) -> Partition:
     """Returns a partition as it is in `epoch`, from which reads use N. Raises NotSyncedError if that is too early."""
     assert partition.resize is not None
     if list_receivers(partition):
@@ -80,7 +80,7 @@ def switched(partition: Partition, epoch: int) -> Partition:
     return replace(partition, resize=replace(partition.resize, switched_since=epoch))
 
 
-def cancelled(partition: Partition) -> Partition:
+def as_before(partition: Partition) -> Partition:
     """Returns a partition with the positions O. That is safe at any time, because every ACCEPT has needed O.
 
     Once reads have used N, however, the promises of N must pass to O, as they do in a forced recovery.

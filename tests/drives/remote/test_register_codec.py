@@ -196,7 +196,7 @@ REPLIES = [
     Lacking([DataId(b"d" * 16)]),
     CheckPage([CHECK], DataId(b"d" * 16)),
     DriveCounts([Counts(1, 2, 3, 4, 5, 6)], [0b100]),
-    HoldingsReport(9, [1 << 16], True, [0], [1000], 3),
+    HoldingsReport(9, [1 << 16], True, [0], [1000], 3, True, 500, 1),
     Done(),
     NotVoting("why"),
     StaleEpoch(4),
@@ -229,7 +229,7 @@ def test_every_message_has_a_number_and_its_bytes_are_pinned():
     assert {type(m) for m in REPLIES} == set(messages.Reply.__args__)
     stream = b"".join(request_codec.encode(pack_request(m)) for m in REQUESTS)
     stream += b"".join(reply_codec.encode(pack_reply(m)) for m in REPLIES)
-    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "98df4a01c751248f"
+    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "19b77cf9df798c09"
 
 
 def damaged_ballots():
