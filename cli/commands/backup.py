@@ -123,7 +123,7 @@ def new_authority(drive: str, state: Path | None) -> None:
     `restore` instead: that also keeps the master key, and with it the access keys and the encrypted objects.
     """
     from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
-    from cluster.drives.slots.start_plan import inspect_directories  # noqa: PLC0415 - slow to load
+    from cluster.drive_lifecycle.start_plan import inspect_directories  # noqa: PLC0415 - slow to load
     from cluster.state.backup import create_authority  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)

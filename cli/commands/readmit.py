@@ -100,7 +100,7 @@ def _select(state: Path, names: Sequence[str]) -> list[str]:
 def _verify_stopped(state: Path, drives: Sequence[str]) -> list[ReadmittedDrive]:
     import trio  # noqa: PLC0415 - other commands do not wait for the imports of a node
 
-    from cluster.drives.slots.readmission import readmit_stopped  # noqa: PLC0415
+    from cluster.drive_lifecycle.readmission import readmit_stopped  # noqa: PLC0415
 
     if (owner := state.stat().st_uid) != os.geteuid():
         raise ConfigError(

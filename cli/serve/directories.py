@@ -16,8 +16,8 @@ import attrs
 
 from cli.serve.launch import ADMIN_PORT, Launch, free_address
 from cluster.base.errors import ConfigError
-from cluster.drives.local.directory_calls import call_for_directories
-from cluster.drives.local.format import COPIES
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.format import COPIES
 from cluster.state.config import Config, expand_range
 from cluster.state.directory import DEFAULT_STATE, NODE_FILE
 from cluster.state.durable_files import create_directory

@@ -4,7 +4,7 @@ from cli.serve.machine import Machine
 from cluster.admin.api.faults import InjectClockError, InjectDriveFault, InjectPartition
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
-from cluster.drives.running import InjectedDiskFault
+from cluster.engine.running_calls import InjectedDiskFault
 
 
 async def _break_drive(context: AdminContext, request: InjectDriveFault) -> None:

@@ -17,9 +17,9 @@ from pathlib import Path
 import msgspec
 
 from cluster.base.errors import ConfigError
-from cluster.drives.local.directory_calls import call_for_directories
-from cluster.drives.local.file_ops import make_private
-from cluster.drives.local.format import COPIES
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_ops import make_private
+from cluster.engine.local.format import COPIES
 from cluster.state.directory import NODE_FILE, SECRET_FILES
 from cluster.state.durable_files import create_directory, write_private
 from cluster.state.secrets import describe_exposure

@@ -32,8 +32,8 @@ from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.supervisor import describe_exit, supervise
 from cluster.base.errors import ConfigError
-from cluster.drives.local.format import DirectoryContent
-from cluster.drives.slots.start_plan import NO_ANSWER, inspect_directories
+from cluster.drive_lifecycle.start_plan import NO_ANSWER, inspect_directories
+from cluster.engine.local.format import DirectoryContent
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
 from cluster.node.join.cluster_secret import ClusterSecret

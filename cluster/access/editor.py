@@ -26,10 +26,10 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.base.runtime import Runtime
-from cluster.drives.remote.errors import CALL_ERRORS
-from cluster.drives.remote.node import RemoteNode
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.metadata.table import Table
+from cluster.rpc.errors import CALL_ERRORS
+from cluster.rpc.node import RemoteNode
 from cluster.state.secrets import Vault
 
 _MAX_TRIES = 8

@@ -28,11 +28,11 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Emit, TaskFailed
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.errors import CALL_ERRORS
 from cluster.layout.names import find_node, name_of, node_names
 from cluster.node.gateways.messages import ExecuteAdmin, StorageReply
 from cluster.node.running import Node
+from cluster.rpc import messages as rpc
+from cluster.rpc.errors import CALL_ERRORS
 
 _Q = TypeVar("_Q", bound=AdminRequest[Any])
 _R = TypeVar("_R")

@@ -1,1 +1,1 @@
-"""The drive interface and its two implementations, for local directories and for the drives of other nodes."""
+"""The interface of a drive, and the policies that apply to local and remote drives alike."""

@@ -17,7 +17,7 @@ from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError
 from cluster.base.ids import PartitionId, RowKey
 from cluster.drives.drive import DriveError
-from cluster.drives.rows.queues.outbox import Outbox
+from cluster.engine.rows.queues.outbox import Outbox
 from cluster.feed.model import FeedSettings
 from cluster.feed.outboxes import OUTBOX_PAGE_ROWS, ChosenChanges, queue_changes, read_changes
 from cluster.metadata.table import Table

@@ -11,8 +11,8 @@ import trio
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import Emit, keep_running
 from cluster.drives.drive import VOTING, DriveStatus
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.rows.queues.outbox import Outbox
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.rows.queues.outbox import Outbox
 from cluster.feed.collector import ChangeCollector
 from cluster.feed.delivery import FeedConsumer, SetDelivery
 from cluster.feed.limit import QueueLimiter, QueueOwner, queue_limits

@@ -15,9 +15,8 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId, RowKey
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import VOTING, Drive, DriveError
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.throttle import Priority, Throttle
+from cluster.engine.hosted_drive import HostedDrive
 from cluster.healing.anti_entropy.missing_rows import deliver_hints, fill_missing_rows
 from cluster.healing.anti_entropy.scan import AntiEntropyScan
 from cluster.healing.gc.fences import (
@@ -39,6 +38,7 @@ from cluster.metadata.table import Table
 from cluster.objects.buckets.records import recorded_buckets
 from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
 from cluster.topology.changes.positions import find_positions
+from cluster.topology.layout_drives import LayoutDrives
 
 _MIN_DELAY_SECONDS = 0.01
 _PEERS_PER_ROUND = 16  # that are asked for hints; a drive of a large cluster has a hundred

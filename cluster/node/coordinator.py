@@ -24,13 +24,8 @@ from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background
 from cluster.drives.drive import ANSWERING
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.layout_drives import LayoutDrives
-from cluster.drives.remote.drive import RemoteDrive
-from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
-from cluster.drives.remote.peers import Peers
-from cluster.drives.remote.server import ServingSettings
-from cluster.drives.rows.layout_copy import LayoutCopy
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.rows.layout_copy import LayoutCopy
 from cluster.feed.model import FeedSettings
 from cluster.feed.subscribers import SubscriberQueues
 from cluster.healing.settings import HealingSettings
@@ -46,8 +41,13 @@ from cluster.node.queries import QueryAnswers
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
+from cluster.rpc.drive import RemoteDrive
+from cluster.rpc.node import CallerIdentity, PeerSettings, RemoteNode
+from cluster.rpc.peers import Peers
+from cluster.rpc.server import ServingSettings
 from cluster.state.secrets import Vault
 from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.layout_drives import LayoutDrives
 from cluster.transport.base import Transport
 
 _FAULTS_SHOWN = 4

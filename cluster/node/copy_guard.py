@@ -14,11 +14,11 @@ import trio
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.meters import CounterMeter
 from cluster.base.runtime import Runtime
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.remote.messages import Watermarks
+from cluster.engine.hosted_drive import HostedDrive
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
+from cluster.rpc.messages import Watermarks
 from cluster.transport.claims import A_COPY, AskNode, Claim, Claimant, CopyError, MakeClaim
 
 WARNING_SECONDS = 600.0  # how long the status shows a copy after its last attempt

@@ -13,7 +13,8 @@ import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId
-from cluster.drives.local.whereabouts import (
+from cluster.drive_lifecycle.slots import DriveSlots
+from cluster.engine.local.whereabouts import (
     Whereabouts,
     find_move,
     list_hardware_addresses,
@@ -21,7 +22,6 @@ from cluster.drives.local.whereabouts import (
     read_whereabouts,
     write_whereabouts,
 )
-from cluster.drives.slots.slots import DriveSlots
 from cluster.node.core import Core
 from cluster.state.key_shares import on_all_drives
 from cluster.state.locations import DriveLocation

@@ -16,10 +16,8 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running, run_together
 from cluster.drives.drive import Drive, DriveState, DriveStatus
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.remote.node import RemoteNode
-from cluster.drives.remote.server import DriveServer
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.engine.hosted_drive import HostedDrive
 from cluster.feed.service import ChangeFeed
 from cluster.healing.background_settings import BackgroundControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
@@ -40,6 +38,8 @@ from cluster.node.maintenance import Maintenance
 from cluster.node.queries import ProcessQuery
 from cluster.node.stop_gate import StopGate
 from cluster.objects.write_counts import WriteCounts
+from cluster.rpc.node import RemoteNode
+from cluster.rpc.server import DriveServer
 from cluster.topology.changes.history import LayoutAdopted, describe_change
 from cluster.transport.base import Transport
 

@@ -4,9 +4,9 @@ from collections.abc import Callable, Collection, Sequence
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
+from cluster.drive_lifecycle.absent_drive import AbsentDrive
+from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drives.drive import DriveState
-from cluster.drives.slots.absent_drive import AbsentDrive
-from cluster.drives.slots.slots import DriveSlots
 from cluster.layout.document import Layout
 from cluster.topology.changes.positions import find_positions
 from cluster.topology.tolerance import partition_tolerates, tolerates

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.drives.remote.messages import StopIntent
 from cluster.node.stop_gate import Obstacle, Outlooks, StopGate
 from cluster.objects.context import StoreContext
 from cluster.objects.stop_notices import NOTICE_SECONDS
+from cluster.rpc.messages import StopIntent
 
 _RENEW_SECONDS = NOTICE_SECONDS / 4
 _PREPARED_SECONDS = 4.0  # how long an announcement is kept for the next attempt

@@ -14,17 +14,8 @@ from pathlib import Path
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
 from cluster.base.runtime import Runtime
-from cluster.drives.drive import DriveState
-from cluster.drives.local.directory_calls import call_for_directories
-from cluster.drives.local.file_ops import FileOps, make_private
-from cluster.drives.local.format import (
-    SYSTEM_ENTRIES,
-    DirectoryContent,
-    FoundDirectory,
-    repair_format_copies,
-)
-from cluster.drives.slots.drive_list import store_list
-from cluster.drives.slots.start_plan import (
+from cluster.drive_lifecycle.drive_list import store_list
+from cluster.drive_lifecycle.start_plan import (
     AssignedNames,
     Plan,
     format_drives,
@@ -32,6 +23,15 @@ from cluster.drives.slots.start_plan import (
     plan_drives,
     refuse_unusable_urls,
     refuse_used_directories,
+)
+from cluster.drives.drive import DriveState
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_ops import FileOps, make_private
+from cluster.engine.local.format import (
+    SYSTEM_ENTRIES,
+    DirectoryContent,
+    FoundDirectory,
+    repair_format_copies,
 )
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import FORK_FILE, NodeRecord, StateDirectory

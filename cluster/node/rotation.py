@@ -18,14 +18,14 @@ from cluster.access.rotation import Rotation, RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, ExistsError, UnavailableError
 from cluster.base.ids import NodeId
 from cluster.base.meters import GaugeMeter
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.errors import CALL_ERRORS
-from cluster.drives.remote.node import RemoteNode
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.core import Core
 from cluster.node.join.authority import AuthorityKeeper
 from cluster.node.join.member import ClusterMember
+from cluster.rpc import messages as rpc
+from cluster.rpc.errors import CALL_ERRORS
+from cluster.rpc.node import RemoteNode
 from cluster.state.backup import is_backed_up
 from cluster.transport.tls.identity import Authority
 

@@ -20,14 +20,13 @@ from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
+from cluster.drive_lifecycle.slots import DriveSlots, open_slots
+from cluster.drive_lifecycle.start_plan import Plan, mark_formed
 from cluster.drives.drive import Drive
-from cluster.drives.local.ballast import ballast_bytes
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.settings import DriveSettings
-from cluster.drives.remote.node import PeerSettings
-from cluster.drives.slots.slots import DriveSlots, open_slots
-from cluster.drives.slots.start_plan import Plan, mark_formed
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.engine.local.ballast import ballast_bytes
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.settings import DriveSettings
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.profile import parse_profile
 from cluster.feed.model import FeedSettings
@@ -60,6 +59,7 @@ from cluster.node.rotation import SecretRotation, fetch_master_keys
 from cluster.node.space_warnings import log_unequal_drives
 from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.objects.write_counts import WriteCounts
+from cluster.rpc.node import PeerSettings
 from cluster.state.config import BUFFERS_MIB, Config, expand_drives
 from cluster.state.directory import CLOCK_JUMP_FILE, DEFAULT_STATE, StateDirectory
 from cluster.state.key_shares import KeyShares

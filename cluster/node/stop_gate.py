@@ -9,13 +9,7 @@ import trio
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId, NodeId, RowKey
 from cluster.drives.drive import ANSWERING, FULL, DriveError
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.layout_drives import LayoutDrives
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.errors import CALL_ERRORS
-from cluster.drives.remote.messages import StopIntent
-from cluster.drives.remote.node import RemoteNode
-from cluster.drives.remote.peers import Peers
+from cluster.engine.hosted_drive import HostedDrive
 from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
@@ -25,6 +19,12 @@ from cluster.node.gateways.group import GatewayGroup
 from cluster.objects.context import StoreContext
 from cluster.register.partitions import partition_of
 from cluster.register.remote_bodies import ReferenceCheck
+from cluster.rpc import messages as rpc
+from cluster.rpc.errors import CALL_ERRORS
+from cluster.rpc.messages import StopIntent
+from cluster.rpc.node import RemoteNode
+from cluster.rpc.peers import Peers
+from cluster.topology.layout_drives import LayoutDrives
 from cluster.topology.stopping import describe_shortfall, drives_on, partitions_with
 
 _REPLY_SECONDS = 3.0  # a peer that takes longer counts as down

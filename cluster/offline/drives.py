@@ -10,9 +10,9 @@ import attrs
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
-from cluster.drives.local.directory_lock import LOCK_FILE
-from cluster.drives.local.format import DirectoryContent
-from cluster.drives.slots.start_plan import inspect_directories
+from cluster.drive_lifecycle.start_plan import inspect_directories
+from cluster.engine.local.directory_lock import LOCK_FILE
+from cluster.engine.local.format import DirectoryContent
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.topology.agreement import read_copy

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
-from cluster.drives.index.sqlite import INDEX_FILE
-from cluster.drives.local.directory_lock import DriveLock
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import Format, NodeDrive, write_format
-from cluster.drives.local.whereabouts import WHEREABOUTS_FILE
-from cluster.drives.slots.fault_marks import MARKS_FILE
-from cluster.drives.slots.start_plan import inspect_directories
+from cluster.drive_lifecycle.fault_marks import MARKS_FILE
+from cluster.drive_lifecycle.start_plan import inspect_directories
+from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.directory_lock import DriveLock
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import Format, NodeDrive, write_format
+from cluster.engine.local.whereabouts import WHEREABOUTS_FILE
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.state.backup import Backup

@@ -17,10 +17,10 @@ import apsw
 
 from cluster.base.clock import BALLOT_BYTES, Ballot
 from cluster.base.ids import DataId, RowKey
-from cluster.drives.index.rows import HeadRow, body_crc
-from cluster.drives.index.schema import SCHEMA_VERSION
-from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, load_checksums
-from cluster.drives.index.wal_link import find_log
+from cluster.engine.index.rows import HeadRow, body_crc
+from cluster.engine.index.schema import SCHEMA_VERSION
+from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, load_checksums
+from cluster.engine.index.wal_link import find_log
 
 _BISECTED_BYTES = 128  # key bytes to bisect, beyond the length of the last key that was read
 _LONGEST_ROW = 1200  # upper bound on the bytes of a row key

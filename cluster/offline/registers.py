@@ -15,8 +15,8 @@ import xxhash
 
 from cluster.base.clock import BALLOT_BYTES, BALLOT_ZERO, Ballot
 from cluster.base.ids import DriveId, PartitionId, RowKey
-from cluster.drives.index.group_commit import ROLLBACK
-from cluster.drives.index.rows import HeadRow, unpack_bodies
+from cluster.engine.index.group_commit import ROLLBACK
+from cluster.engine.index.rows import HeadRow, unpack_bodies
 from cluster.layout.document import SYSTEM, Layout, Partition
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.votes import Voters, voters_of

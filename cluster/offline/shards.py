@@ -7,9 +7,9 @@ from itertools import combinations, islice
 from cluster.base.errors import CorruptError
 from cluster.base.ids import RowKey
 from cluster.drives.drive import DriveError
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.files import read_blocks, read_footer
-from cluster.drives.local.shards.stage import is_row_shard
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.files import read_blocks, read_footer
+from cluster.engine.local.shards.stage import is_row_shard
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import digest_root
 from cluster.layout.document import Layout

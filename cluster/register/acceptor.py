@@ -77,7 +77,7 @@ class Control:
     holdings: bytes = b""  # the encoded HoldingsRecord of that layout; empty below level 2
     ceiling_ms: int = 0  # no promise was ever given for a ballot above this hybrid time
     gc_floor: Ballot = BALLOT_ZERO
-    clock_ms: int = 0  # the last stored time of the drive's clock (cluster.drives.rows.drive_clock)
+    clock_ms: int = 0  # the last stored time of the drive's clock (cluster.engine.rows.drive_clock)
     fences: dict[BucketId, int] = attrs.field(factory=dict)  # bucket -> lowest epoch that is served
     dead: set[BucketId] = attrs.field(factory=set)  # deleted buckets
 

@@ -19,7 +19,7 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.drives.drive import DriveError
-from cluster.drives.rows.layout_copy import LayoutCopy
+from cluster.engine.rows.layout_copy import LayoutCopy
 from cluster.layout.document import Layout, LayoutError, decode_layout, encode_layout
 from cluster.layout.forks import inherit_layout
 from cluster.layout.levels import FeatureLevelError

@@ -9,7 +9,7 @@ from cluster.admin.api.providers import SignInWithProvider
 from cluster.admin.service import AdminCall
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import TaskFailed
-from cluster.drives.local.health import DriveTakenOut
+from cluster.engine.local.health import DriveTakenOut
 from cluster.membership.monitor import PeerChanged
 from ext.metrics.requests import result_of
 from s3.buckets.expirer import ObjectsExpired

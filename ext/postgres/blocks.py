@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from cluster.base.ids import DataId
 from cluster.drives.drive import ShardCorruptError, ShardMissingError
-from cluster.drives.rows.shards import ShardKey
+from cluster.engine.rows.shards import ShardKey
 from cluster.erasure.shard_format import CRC_BYTES, block_crc
 from ext.postgres.connections import SessionPool
 from ext.postgres.dialect import render_literal

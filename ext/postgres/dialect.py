@@ -1,6 +1,6 @@
 """Translates the tables, writes and reads of a drive's index from SQLite's dialect to PostgreSQL's. Pure.
 
-The index is defined once, in cluster.drives.index, so a new table or queue needs no code here as long as its SQL keeps
+The index is defined once, in cluster.engine.index, so a new table or queue needs no code here as long as its SQL keeps
 to the forms below. A test applies random batches to both databases and compares all reads.
 """
 
@@ -13,9 +13,9 @@ from typing import Any
 import apsw
 from psycopg import sql
 
-from cluster.drives.index.rows import Batch
-from cluster.drives.index.schema import INDEX_SCHEMA
-from cluster.drives.index.writes import CHANGE_STATEMENTS, list_changes
+from cluster.engine.index.rows import Batch
+from cluster.engine.index.schema import INDEX_SCHEMA
+from cluster.engine.index.writes import CHANGE_STATEMENTS, list_changes
 
 _TYPES = {"BLOB": "bytea", "INTEGER": "bigint", "TEXT": 'text COLLATE "C"', "WITHOUT ROWID": ""}
 _INSERT_OR = re.compile(r"INSERT OR (REPLACE|IGNORE) INTO (\w+) (.*)", re.DOTALL)

@@ -10,15 +10,15 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import SYSTEM_BUCKET, DataId, RowKey
 from cluster.drives.drive import FULL, DriveError, DriveState, ShardCorruptError, Stage
-from cluster.drives.index.rows import ShardRow
-from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.kinds.indexed_drive import IndexedDrive
-from cluster.drives.local.kinds.periodic import Job
-from cluster.drives.local.kinds.storage import DriveOpening
-from cluster.drives.local.scrubbing import ShardCheck
-from cluster.drives.os_errors import ErrorClass, classify_error
-from cluster.drives.rows.shards import ShardKey
 from cluster.drives.throttle import Priority
+from cluster.engine.index.rows import ShardRow
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.kinds.indexed_drive import IndexedDrive
+from cluster.engine.local.kinds.periodic import Job
+from cluster.engine.local.kinds.storage import DriveOpening
+from cluster.engine.local.scrubbing import ShardCheck
+from cluster.engine.os_errors import ErrorClass, classify_error
+from cluster.engine.rows.shards import ShardKey
 from cluster.erasure.shard_format import ShardHeader
 from ext.postgres import blocks
 from ext.postgres.stage import PostgresStage

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from cluster.base.ids import BucketId
-from cluster.drives.index.check import SqlChecks
-from cluster.drives.index.totals import total_suffix
+from cluster.engine.index.check import SqlChecks
+from cluster.engine.index.totals import total_suffix
 from cluster.register.counts import NO_COUNTS, Counts, add_counts
 from ext.postgres.connections import PgSession, SessionPool, fetch_rows, translating_errors
 from ext.postgres.dialect import translate_query

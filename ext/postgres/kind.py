@@ -9,9 +9,9 @@ import psycopg
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
-from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.kinds.lifetime import run_drive
-from cluster.drives.local.kinds.storage import DriveOpening
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.kinds.lifetime import run_drive
+from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.state.locations import DriveUrl
 from ext.postgres.address import parse_schema_address
 from ext.postgres.connections import PgSession, connect_session, translating_errors

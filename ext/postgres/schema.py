@@ -5,9 +5,9 @@ Everything here blocks, and raises psycopg.Error.
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
-from cluster.drives.index.group_commit import COMMIT_SEQ
-from cluster.drives.index.schema import SCHEMA_VERSION
-from cluster.drives.index.totals import total_statements
+from cluster.engine.index.group_commit import COMMIT_SEQ
+from cluster.engine.index.schema import SCHEMA_VERSION
+from cluster.engine.index.totals import total_statements
 from ext.postgres.connections import PgSession
 from ext.postgres.dialect import translate_tables
 

@@ -8,11 +8,11 @@ from functools import partial
 import trio
 
 from cluster.drives.drive import FULL, Blob, DriveError, DriveFullError, DriveState
-from cluster.drives.index.group_commit import GroupCommit
-from cluster.drives.index.rows import ShardRow
-from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.health import DriveHealth
-from cluster.drives.rows.shards import ShardKey, ShardRows
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.rows import ShardRow
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.health import DriveHealth
+from cluster.engine.rows.shards import ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader
 from ext.postgres.blocks import BLOCK_ROW_BYTES, DIGESTS_ROW, write_block_rows
 from ext.postgres.connections import SessionPool

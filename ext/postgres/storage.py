@@ -14,11 +14,11 @@ import attrs
 import psycopg
 
 from cluster.base.errors import ConfigError
-from cluster.drives.index.group_commit import COMMIT_SEQ
-from cluster.drives.index.incarnations import INCARNATIONS
-from cluster.drives.index.rows import Batch
-from cluster.drives.local.kinds.storage import SCRUB, DriveOpening, resume_commits
-from cluster.drives.os_errors import ErrorClass, classify_error
+from cluster.engine.index.group_commit import COMMIT_SEQ
+from cluster.engine.index.incarnations import INCARNATIONS
+from cluster.engine.index.rows import Batch
+from cluster.engine.local.kinds.storage import SCRUB, DriveOpening, resume_commits
+from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.state.locations import DriveUrl
 from ext.postgres.address import parse_schema_address
 from ext.postgres.connections import (

@@ -6,7 +6,7 @@ import os
 import random
 import time
 
-from cluster.drives.index.check import IndexCheck
+from cluster.engine.index.check import IndexCheck
 from tests.bench.cases import delete_request
 from tests.bench.core import ALL, DRIVES, GIB, KIB, MIB
 from tests.bench.fill import key_of

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from cli.serve.machine import Machine
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import OpId, new_data_id
-from cluster.drives.index.rows import Batch, HeadRow, ShardRow, pack_bodies
-from cluster.drives.index.sqlite import Index
+from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
+from cluster.engine.index.sqlite import Index
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import block_bytes
 from cluster.erasure.shard_format import digest_root, stripe_digest

@@ -20,14 +20,14 @@ import trio
 from cli.serve.machine import Machine, tune_garbage_collector
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.supervision import TaskFailed
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.node import PeerSettings
 from cluster.erasure.profile import Profile
 from cluster.layout.document import NodeEntry, encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
 from cluster.node.join.server import BootstrapNode
+from cluster.rpc import messages as rpc
+from cluster.rpc.node import PeerSettings
 from cluster.topology.changes.members import set_node_state
 from cluster.topology.formation import first_layout
 from cluster.topology.remaining import remaining_tolerance

@@ -16,7 +16,7 @@ from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.healing import StartScrub
 from cluster.admin.api.status import GetClusterStatus
 from cluster.admin.api.traffic import GetMetrics
-from cluster.drives.index.sqlite import INDEX_FILE, Index
+from cluster.engine.index.sqlite import INDEX_FILE, Index
 from tests.bench.core import ALL, KIB, MIB
 from tests.bench.fill import SHARDED_EVERY, body_of, key_of
 from tests.bench.heavy import FILLED_BYTES, PAGE_KEYS, fill_stopped, page_query

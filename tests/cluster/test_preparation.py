@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from cluster.base.errors import ConfigError
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.slots.start_plan import mark_formed
+from cluster.drive_lifecycle.start_plan import mark_formed
+from cluster.engine.local.file_ops import FileOps
 from cluster.node.preparation import prepare_drives, write_node_record
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import NODE_FILE, StateDirectory

@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.health import DriveSpaceChanged
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.health import DriveSpaceChanged
 from cluster.node.space_warnings import UnequalDrives
 from tests.cluster.test_drive_changes import Machine
 from tests.objects.local_store import ThreadRuntime

@@ -16,16 +16,16 @@ import trio
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, DataId, DriveId, OpId, RowKey, UploadId
 from cluster.base.runtime import Runtime
+from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.drive import Drive, DriveState
-from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE
-from cluster.drives.local.drive import LocalDrive, open_local_drive
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_directory
-from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shards.files import shard_path
-from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE
+from cluster.engine.local.drive import LocalDrive, open_local_drive
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import inspect_directory
+from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.shard_format import SHARD_HEADER_BYTES, ShardHeader
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.register.age_rule import Limits

@@ -7,9 +7,9 @@ from functools import partial
 
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import DriveState
-from cluster.drives.local.kinds.storage import DriveOpening
-from cluster.drives.local.settings import DriveSettings
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.engine.local.kinds.storage import DriveOpening
+from cluster.engine.local.settings import DriveSettings
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.register.age_rule import Limits

@@ -9,9 +9,9 @@ import trio
 
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, NodeId
-from cluster.drives.remote.drive import RemoteDrive
-from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
-from cluster.drives.remote.server import DriveServer
+from cluster.rpc.drive import RemoteDrive
+from cluster.rpc.node import CallerIdentity, PeerSettings, RemoteNode
+from cluster.rpc.server import DriveServer
 from cluster.transport.base import Transport
 from tests.contracts.benches import MemoryBench
 from tests.sim.network import LinkSettings, SimNetwork

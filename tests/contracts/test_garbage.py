@@ -5,7 +5,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import BucketId, RowKey, UploadId
-from cluster.drives.rows.queues import undecided_rows
+from cluster.engine.rows.queues import undecided_rows
 from cluster.register.anti_entropy import (
     DropUnneeded,
     ListHints,

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import DataId
 from cluster.drives.drive import DriveError
-from cluster.drives.index.rows import CheckKind
+from cluster.engine.index.rows import CheckKind
 from cluster.register.anti_entropy import (
     FIRST_ROW,
     CheckPage,

@@ -1,13 +1,13 @@
 """Plans and formats the directories of a node as a start does."""
 
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.files import FANOUT, list_directory
-from cluster.drives.slots.start_plan import (
+from cluster.drive_lifecycle.start_plan import (
     format_drives,
     inspect_directories,
     mark_formed,
     plan_drives,
 )
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.files import FANOUT, list_directory
 
 FILES = FileOps()
 

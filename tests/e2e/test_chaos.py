@@ -13,7 +13,7 @@ from typing import Self
 
 import pytest
 
-from cluster.drives.index.sqlite import INDEX_FILE
+from cluster.engine.index.sqlite import INDEX_FILE
 from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess, lose_directory, running_node
 

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from cli import exits
-from cluster.drives.local.whereabouts import WHEREABOUTS_FILE
+from cluster.engine.local.whereabouts import WHEREABOUTS_FILE
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, running_node
 from tests.e2e.test_fork import DATA, connect_to_others

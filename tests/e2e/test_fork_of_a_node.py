@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from cli import exits
-from cluster.drives.local.format import COPIES
+from cluster.engine.local.format import COPIES
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from cluster.state.directory import AUTHORITY_FILE, FORK_FILE, NODE_FILE
 from tests.e2e.node import NodeProcess, running_node

@@ -17,9 +17,9 @@ import pytest
 from awscrt.checksums import crc64nvme
 
 from cli import exits
-from cluster.drives.index.sqlite import INDEX_FILE
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_directory, store_fault
+from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import inspect_directory, store_fault
 from tests.e2e.client import Client
 from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import NodeProcess, running_node

@@ -104,8 +104,8 @@ def test_a_start_that_was_cut_off_is_finished_by_the_next(tmp_path):
         assert node.stop() == 0
     # As if the power had gone when two of six drives were formatted.
 
-    from cluster.drives.local.file_ops import FileOps
-    from cluster.drives.local.format import inspect_directory, write_format
+    from cluster.engine.local.file_ops import FileOps
+    from cluster.engine.local.format import inspect_directory, write_format
 
     for number in range(1, 7):
         root = node.drive(number)

@@ -20,9 +20,9 @@ from tests.fuzz.harness import BASE_BYTES, BASE_SECONDS, run_with_repetitions, r
 
 # Instrumenting a module is slow, so of the cluster only those are named that decode the bytes of peers.
 INSTRUMENTED = [
-    "s3", "h11", "multipart", "cluster.base.wire", "cluster.drives.remote.register_codec", "cluster.node.join.messages",
+    "s3", "h11", "multipart", "cluster.base.wire", "cluster.rpc.register_codec", "cluster.node.join.messages",
     "cluster.node.join.tokens", "cluster.transport.greeting", "cluster.transport.mux.frames",
-    "cluster.transport.quic.listener", "cluster.transport.quic.path", "cluster.transport.rpc.framing",
+    "cluster.transport.quic.listener", "cluster.transport.quic.path", "cluster.rpc.framing",
     "aioquic.quic.packet", "cli.migrate.minio.identities", "ext.minio.translation", "zipfile",
 ]  # fmt: skip
 with atheris.instrument_imports(include=INSTRUMENTED):

@@ -8,25 +8,25 @@ from types import SimpleNamespace
 import trio
 
 from cluster.base.wire import WireError
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.register_codec import (
+from cluster.node.join import messages as join
+from cluster.node.join.tokens import Token, TokenError, decode_token, encode_token
+from cluster.rpc import messages as rpc
+from cluster.rpc.framing import FrameReader, FramingError, frame_message
+from cluster.rpc.register_codec import (
     pack_reply,
     pack_request,
     unpack_reply,
     unpack_request,
 )
-from cluster.node.join import messages as join
-from cluster.node.join.tokens import Token, TokenError, decode_token, encode_token
 from cluster.transport.base import Traffic
 from cluster.transport.greeting import GreetingError, Hello, unpack_hello
 from cluster.transport.mux.frames import Kind, Mux, MuxError
 from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.listener import QuicListener
 from cluster.transport.quic.path import MIN_DATAGRAM
-from cluster.transport.rpc.framing import FrameReader, FramingError, frame_message
 from cluster.transport.tls.identity import PeerName, make_authority
-from tests.drives.remote.test_register_codec import HEADER, REPLIES, REQUESTS
-from tests.drives.remote.test_server_fuzz import requests
+from tests.rpc.test_register_codec import HEADER, REPLIES, REQUESTS
+from tests.rpc.test_server_fuzz import requests
 from tests.transport.networks import CLUSTER, NOW_MS, issue
 
 ID = b"i" * 16

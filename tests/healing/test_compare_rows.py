@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import RowKey
-from cluster.drives.rows.queues.undecided_rows import UNDECIDED_SECONDS
+from cluster.engine.rows.queues.undecided_rows import UNDECIDED_SECONDS
 from cluster.healing.anti_entropy.missing_rows import FilledRows, deliver_hints, fill_missing_rows
 from cluster.healing.anti_entropy.scan import ScannedPage, compare_rows
 from cluster.layout.document import SYSTEM

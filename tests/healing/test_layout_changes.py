@@ -8,8 +8,7 @@ import trio
 from cluster.base.clock import HybridClock
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
-from cluster.drives.layout_drives import LayoutDrives
-from cluster.drives.rows.sync_checkpoints import SyncCheckpoint
+from cluster.engine.rows.sync_checkpoints import SyncCheckpoint
 from cluster.healing.rebalance.layout_changes import PAGES, LayoutChanger
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
@@ -25,6 +24,7 @@ from cluster.topology.changes.positions import (
     replace_drive,
 )
 from cluster.topology.changes.system_set import begin_system_change
+from cluster.topology.layout_drives import LayoutDrives
 from tests.drives.memory.drive import MemoryDrive
 from tests.healing.world import BUCKET
 from tests.sim.run import SimRuntime

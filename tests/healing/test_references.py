@@ -5,8 +5,8 @@ import trio
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import OutcomeUnknownError
-from cluster.drives.index.rows import CheckKind
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.engine.index.rows import CheckKind
 from cluster.healing.gc.homeless_bodies import find_garbage
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.metadata.table import Table

@@ -5,8 +5,8 @@ import trio
 import xxhash
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.drives.index.rows import CheckKind
-from cluster.drives.rows.superseded import SupersededData
+from cluster.engine.index.rows import CheckKind
+from cluster.engine.rows.superseded import SupersededData
 from cluster.metadata.table import Table
 from cluster.objects.spill.registers import change_version, finish_move
 from cluster.objects.write.imported import commit_version, committed_version

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
-from cluster.drives.slots.start_plan import Plan
+from cluster.drive_lifecycle.start_plan import Plan
 from cluster.layout.document import encode_layout
 from cluster.node.join.address import check_address
 from cluster.node.join.messages import JoinError

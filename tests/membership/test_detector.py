@@ -5,13 +5,13 @@ from contextlib import suppress
 import pytest
 import trio
 
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.errors import CALL_ERRORS
-from cluster.drives.remote.node import PeerSettings
-from cluster.drives.remote.server import ServingSettings
 from cluster.membership.detector import DetectorSettings, FailureDetector
 from cluster.membership.monitor import PeerChanged, PeerMonitor
 from cluster.node.running import core_settings
+from cluster.rpc import messages as rpc
+from cluster.rpc.errors import CALL_ERRORS
+from cluster.rpc.node import PeerSettings
+from cluster.rpc.server import ServingSettings
 from cluster.state.config import Config
 from cluster.transport.base import PeerDownError
 from tests.transport.pair import HERE, THERE, between_two_nodes

@@ -15,12 +15,12 @@ import trio
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.supervision import Background, TaskFailed
+from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.drive import Drive
-from cluster.drives.local.drive import LocalDrive, open_local_drive
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_directory
-from cluster.drives.local.settings import DriveSettings
-from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
+from cluster.engine.local.drive import LocalDrive, open_local_drive
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import inspect_directory
+from cluster.engine.local.settings import DriveSettings
 from cluster.erasure.codec import CODEC
 from cluster.layout.document import Layout, Partition, Position
 from cluster.metadata.table import Table

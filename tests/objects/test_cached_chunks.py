@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveError, ShardMissingError
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.page_cache import CachedFileOps
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.page_cache import CachedFileOps
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive
 from tests.objects.local_store import noise, open_store, put_request, read_all, read_range

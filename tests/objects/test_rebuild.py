@@ -7,9 +7,9 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.files import shard_path
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.files import shard_path
 from cluster.healing.repair.reconstruction import Rebuilder
 from tests.objects.local_store import noise, put_request
 from tests.objects.test_cached_chunks import MI, open_cached

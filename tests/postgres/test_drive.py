@@ -14,10 +14,10 @@ from cli.commands.cluster import config_show
 from cluster.base.errors import ConfigError
 from cluster.base.ids import BucketId, DataId, DriveId, RowKey
 from cluster.drives.drive import DriveError, DriveFullError, DriveState, ShardCorruptError
-from cluster.drives.index.check import IndexCheck
-from cluster.drives.index.rows import IndexReads
-from cluster.drives.index.sqlite import Index
-from cluster.drives.local.format import DirectoryContent, inspect_directory
+from cluster.engine.index.check import IndexCheck
+from cluster.engine.index.rows import IndexReads
+from cluster.engine.index.sqlite import Index
+from cluster.engine.local.format import DirectoryContent, inspect_directory
 from cluster.register.keys import object_row
 from cluster.register.messages import Accepted, Done, Failed, Skip
 from cluster.state.config import expand_drives, load_config

@@ -14,14 +14,14 @@ import trio
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, new_data_id
+from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.drive import DriveError
-from cluster.drives.local import format as drive_format, reconciler
-from cluster.drives.local.drive import open_local_drive
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shards.files import FANOUT
-from cluster.drives.rows import register_rows
-from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
+from cluster.engine.local import format as drive_format, reconciler
+from cluster.engine.local.drive import open_local_drive
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.shards.files import FANOUT
+from cluster.engine.rows import register_rows
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.keys import object_row

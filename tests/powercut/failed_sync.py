@@ -16,9 +16,9 @@ import attrs
 import trio
 
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
-from cluster.drives.local.drive import open_local_drive
-from cluster.drives.local.kinds import storage
-from cluster.drives.local.shards.files import verify_unknown_shard
+from cluster.engine.local.drive import open_local_drive
+from cluster.engine.local.kinds import storage
+from cluster.engine.local.shards.files import verify_unknown_shard
 from tests.powercut.engine import SETTINGS, Runtime, format_drive, verify, workload
 from tests.powercut.recorder import Log, RecordingFiles, RecordingVFS, SyncFault, materialise
 

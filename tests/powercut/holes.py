@@ -9,10 +9,10 @@ from pathlib import Path
 from random import Random
 
 from cluster.base.ids import DriveId
-from cluster.drives.index.check import IndexCheck
-from cluster.drives.index.rows import Batch
-from cluster.drives.index.sqlite import CHECKSUM_VFS, Index
-from cluster.drives.local.directory import DriveDirectory
+from cluster.engine.index.check import IndexCheck
+from cluster.engine.index.rows import Batch
+from cluster.engine.index.sqlite import CHECKSUM_VFS, Index
+from cluster.engine.local.directory import DriveDirectory
 from tests.powercut.engine import body_of
 from tests.powercut.recorder import Log, RecordingFiles, RecordingVFS, materialise
 

@@ -16,7 +16,7 @@ from random import Random
 import apsw
 import attrs
 
-from cluster.drives.local.file_ops import FileOps
+from cluster.engine.local.file_ops import FileOps
 
 # More than one, because the last may be of background work, which acknowledges nothing.
 FORGOTTEN_SYNCS = 4

@@ -6,7 +6,7 @@ from hypothesis import given, strategies as st
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, UploadId
-from cluster.drives.index.rows import pack_bodies, unpack_bodies
+from cluster.engine.index.rows import pack_bodies, unpack_bodies
 from cluster.register.keys import (
     bucket_of,
     is_object,

@@ -8,8 +8,8 @@ from contextlib import closing
 import pytest
 
 from cluster.base.clock import Ballot
-from cluster.drives.index.rows import Batch, HeadRow
-from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
+from cluster.engine.index.rows import Batch, HeadRow
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 
 ROWS = [b"b" * 16 + b"okey%05d" % number for number in range(2000)]

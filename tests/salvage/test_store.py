@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from cli.salvage.plaintext import describe_object, read_plaintext
 from cluster.base.clock import Ballot
 from cluster.base.errors import CorruptError, SealedError
-from cluster.drives.index.rows import Batch, HeadRow, ShardRow, pack_bodies
-from cluster.drives.index.sqlite import Index
+from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
+from cluster.engine.index.sqlite import Index
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import digest_root, stripe_digest
 from cluster.layout.document import DriveRef, Layout, Partition, Position, encode_layout

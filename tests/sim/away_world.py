@@ -8,7 +8,7 @@ import trio
 
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.drives.drive import DriveError
-from cluster.drives.index.rows import CheckKind
+from cluster.engine.index.rows import CheckKind
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.metadata.commit import TableSettings

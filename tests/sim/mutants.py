@@ -7,7 +7,7 @@ import textwrap
 from contextlib import contextmanager
 from itertools import pairwise
 
-from cluster.drives.rows.register_rows import RegisterRows
+from cluster.engine.rows.register_rows import RegisterRows
 from cluster.objects.buckets import deletion as bucket_deletion
 from cluster.objects.write_counts import WriteCounts
 from cluster.register.messages import Accept, Accepted

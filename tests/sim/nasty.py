@@ -6,11 +6,8 @@ from types import ModuleType
 
 import attrs
 
-from cluster.drives.index import group_commit, group_read
-from cluster.drives.remote import messages
-from cluster.drives.remote.node import PeerSettings
-from cluster.drives.remote.server import ServingSettings
-from cluster.drives.rows import common_prefixes, deleted_buckets
+from cluster.engine.index import group_commit, group_read
+from cluster.engine.rows import common_prefixes, deleted_buckets
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
 from cluster.metadata import scan
@@ -18,6 +15,9 @@ from cluster.metadata.commit import TableSettings
 from cluster.node.coordinator import CoreSettings
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import MAX_PUT_MS, OP_TTL_MS, Limits
+from cluster.rpc import messages
+from cluster.rpc.node import PeerSettings
+from cluster.rpc.server import ServingSettings
 from tests.drives.memory import drive as memory_drive, index
 
 # Bounds that no settings object holds. Changed for one run at a time, in this process alone.

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import SYSTEM_BUCKET
 from cluster.drives.drive import ANSWERING, VOTING
-from cluster.drives.index.rows import unpack_bodies
+from cluster.engine.index.rows import unpack_bodies
 from cluster.erasure.shard_format import block_crc
 from cluster.layout.document import SYSTEM
 from cluster.layout.quorum import Quorum, durable_shards

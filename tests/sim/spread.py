@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
-from cluster.drives.remote.node import PeerSettings
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
@@ -20,6 +19,7 @@ from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
+from cluster.rpc.node import PeerSettings
 from cluster.topology.formation import first_layout
 from cluster.transport.base import PeerDownError, Traffic
 from tests.drives.memory.drive import MemoryDrive

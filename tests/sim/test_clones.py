@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveState
-from cluster.drives.index.incarnations import Incarnations
+from cluster.engine.index.incarnations import Incarnations
 from cluster.node import copy_guard
 from cluster.node.join.copy_refusal import find_refusal
 from tests.sim.checkers import ViolationError

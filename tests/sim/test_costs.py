@@ -11,13 +11,13 @@ import pytest
 import trio
 
 from cluster.base.errors import NotFoundError
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.drive_requests import Caller
-from cluster.drives.remote.node import RemoteNode
-from cluster.drives.remote.register_codec import unpack_reply, unpack_request
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.rounds import TICK_SECONDS
 from cluster.register.messages import Accepted
+from cluster.rpc import messages as rpc
+from cluster.rpc.drive_requests import Caller
+from cluster.rpc.node import RemoteNode
+from cluster.rpc.register_codec import unpack_reply, unpack_request
 from tests.sim.bucket_policies import LONG, send
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request

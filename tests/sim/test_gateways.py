@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from cluster.base.clock import MAX_SKEW_MS, Ballot
-from cluster.drives.remote.messages import Ping, Pong
+from cluster.rpc.messages import Ping, Pong
+from cluster.rpc.replay import WINDOW
 from cluster.transport.base import Traffic
-from cluster.transport.rpc.replay import WINDOW
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.gateways import GatewayWorld, gateway_scenario

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from cluster.admin.forced_recovery import force_recovery, prepare_recovery
 from cluster.base.errors import ClusterError, NotFoundError, StaleBucketError
 from cluster.drives.drive import ANSWERING
-from cluster.drives.rows import listing_pages
-from cluster.drives.rows.partition_cleanup import PartitionCleanup
-from cluster.drives.rows.queues.hints import HintedHandoff
+from cluster.engine.rows import listing_pages
+from cluster.engine.rows.partition_cleanup import PartitionCleanup
+from cluster.engine.rows.queues.hints import HintedHandoff
 from cluster.erasure.profile import Profile
 from cluster.healing import settings as healing_settings
 from cluster.healing.anti_entropy import full_sync, scan

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveState
-from cluster.drives.rows.registers import Registers
+from cluster.engine.rows.registers import Registers
 from cluster.healing.anti_entropy import scan
 from cluster.objects.buckets.records import record_ref
 from cluster.topology.changes.system_set import begin_system_change

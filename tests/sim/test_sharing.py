@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from cluster.base.errors import NotShareableError
-from cluster.drives.rows.queues.reference_checks import ReferenceChecks
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.erasure.profile import Profile
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.gc.lost_referrers import restore_referrers

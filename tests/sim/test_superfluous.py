@@ -9,9 +9,9 @@ import trio
 
 from cluster.base.errors import NotEmptyError, NotFoundError
 from cluster.drives.drive import DriveError
-from cluster.drives.index.rows import CheckKind
-from cluster.drives.rows.queues import reference_checks
-from cluster.drives.rows.queues.reference_checks import ReferenceChecks
+from cluster.engine.index.rows import CheckKind
+from cluster.engine.rows.queues import reference_checks
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.gc import reference_checks as healing_checks

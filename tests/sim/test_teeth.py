@@ -4,16 +4,16 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveState
-from cluster.drives.remote.operations import OpenOperations
-from cluster.drives.rows.queues.reference_checks import ReferenceChecks
-from cluster.drives.rows.register_rows import RegisterRows
-from cluster.drives.rows.superseded import SupersededData
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
+from cluster.engine.rows.register_rows import RegisterRows
+from cluster.engine.rows.superseded import SupersededData
 from cluster.healing.anti_entropy import scan as anti_entropy_scan
 from cluster.healing.anti_entropy.scan import ScannedPage
 from cluster.healing.row_repair import Copier
 from cluster.objects.write import moved_shards, staging
 from cluster.register import acceptor
 from cluster.register.anti_entropy import GetBallots, HeldBallots
+from cluster.rpc.operations import OpenOperations
 from tests.drives.memory import drive
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim import cluster, single_node

@@ -7,7 +7,7 @@ import trio
 
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
-from cluster.drives.index.rows import HeadRow
+from cluster.engine.index.rows import HeadRow
 from cluster.register.keys import is_part, owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state

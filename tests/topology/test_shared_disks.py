@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from cluster.admin.redundancy import warn_of_redundancy
 from cluster.drives.drive import DriveUsage
-from cluster.drives.remote.messages import pack_status, unpack_status
 from cluster.drives.shared_space import find_shared_disks
+from cluster.rpc.messages import pack_status, unpack_status
 from cluster.topology.remaining import remaining_tolerance
 from tests.topology.test_remaining import LAYOUT, MISSING, status
 

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from cluster.base.clock import HybridClock
 from cluster.base.ids import BucketId, ClusterId, DriveId, NodeId
-from cluster.drives.remote.drive import RemoteDrive
-from cluster.drives.remote.node import CallerIdentity, RemoteNode
-from cluster.drives.remote.server import DriveServer
 from cluster.register.keys import object_row
 from cluster.register.messages import (
     Query,
 )
+from cluster.rpc.drive import RemoteDrive
+from cluster.rpc.node import CallerIdentity, RemoteNode
+from cluster.rpc.server import DriveServer
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.network import SimNetwork
 from tests.sim.run import SimRuntime, simulate

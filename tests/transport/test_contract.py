@@ -7,9 +7,9 @@ import pytest
 import trio
 import trio.testing
 
+from cluster.rpc.calls import Call
 from cluster.transport.base import StreamBrokenError, Traffic
 from cluster.transport.mux.frames import REPLY_WINDOW, STREAM_WINDOW
-from cluster.transport.rpc.calls import Call
 from tests.transport.networks import ONE, TWO, over_all_transports
 
 

@@ -11,9 +11,9 @@ import trio
 from cluster.base.clock import HybridClock
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveError, DriveFullError, ShardMissingError
-from cluster.drives.remote.drive import RemoteDrive
-from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
-from cluster.drives.remote.server import DriveServer
+from cluster.rpc.drive import RemoteDrive
+from cluster.rpc.node import CallerIdentity, PeerSettings, RemoteNode
+from cluster.rpc.server import DriveServer
 from cluster.transport import acceptor, dialling, peer_transport
 from cluster.transport.base import Traffic
 from cluster.transport.dedicated import pool

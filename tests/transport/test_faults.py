@@ -11,10 +11,10 @@ import trio
 from cluster.base.clock import HybridClock
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
-from cluster.drives.remote.drive import RemoteDrive
-from cluster.drives.remote.node import CallerIdentity, RemoteNode
-from cluster.drives.remote.server import DriveServer
 from cluster.register.messages import Value
+from cluster.rpc.drive import RemoteDrive
+from cluster.rpc.node import CallerIdentity, RemoteNode
+from cluster.rpc.server import DriveServer
 from cluster.transport import acceptor, dialling, peer_transport
 from cluster.transport.base import Medium, Traffic
 from cluster.transport.quic import link, path

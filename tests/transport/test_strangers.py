@@ -12,8 +12,8 @@ import trio
 from hypothesis import example, given, strategies as st
 
 from cluster.base.clock import HybridClock
-from cluster.drives.remote.node import CallerIdentity, RemoteNode
 from cluster.layout.document import EXCLUDED
+from cluster.rpc.node import CallerIdentity, RemoteNode
 from cluster.transport import acceptor
 from cluster.transport.base import PeerDownError, StreamBrokenError, Traffic
 from cluster.transport.greeting import Hello, send_hello

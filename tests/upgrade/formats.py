@@ -14,10 +14,10 @@ import msgspec
 from msgspec import inspect
 
 from cluster.access.registries import EntryKind
-from cluster.drives.index.schema import INDEX_SCHEMA
+from cluster.engine.index.schema import INDEX_SCHEMA
 
 # These formats never leave the running processes of one node.
-_LOCAL = ("cluster.node.gateways", "cluster.drives.local.shards.page_cache")
+_LOCAL = ("cluster.node.gateways", "cluster.engine.local.shards.page_cache")
 _OPTIONAL = (
     "ext.identity.ldap.connection",
     "ext.otel",

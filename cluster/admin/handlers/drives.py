@@ -18,8 +18,8 @@ from cluster.admin.retirement import cancel_drive_retirement, check_retirement, 
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
+from cluster.drive_lifecycle.readmission import readmit_running
 from cluster.drives.drive import ANSWERING
-from cluster.drives.slots.readmission import readmit_running
 from cluster.layout.names import name_of
 from cluster.node.running import Node
 

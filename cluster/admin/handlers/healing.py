@@ -14,8 +14,8 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, list_lost_copies, read_tier_health
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.drives.drive import ANSWERING
-from cluster.drives.local.kinds.indexed_drive import IndexedDrive
 from cluster.drives.throttle import BackgroundSettings
+from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.healing.repair.lost_data import LostData, find_lost_data
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings

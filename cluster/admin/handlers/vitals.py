@@ -13,7 +13,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.trends import LatencyTrend, RepairTrend
 from cluster.base.ids import DriveId
 from cluster.drives.drive import Drive
-from cluster.drives.running import DRIVE_CALL_SECONDS
+from cluster.engine.running_calls import DRIVE_CALL_SECONDS
 from cluster.node.running import Node
 
 _STATUS_SECONDS = 1.0  # a slow drive must not keep back its own latency

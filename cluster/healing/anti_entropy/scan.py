@@ -23,7 +23,7 @@ from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import ANSWERING, VOTING, Drive, DriveError
-from cluster.drives.hosted_drive import HostedDrive
+from cluster.engine.hosted_drive import HostedDrive
 from cluster.healing.anti_entropy.schedule import ScanSchedule
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref, is_settled, span_of

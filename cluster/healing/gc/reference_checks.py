@@ -26,10 +26,10 @@ from cluster.base.ids import DataId, DriveId, PartitionId, RowKey
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import Drive, DriveError
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.index.rows import CheckKind
-from cluster.drives.rows.queues.reference_checks import CHECKS_AT_A_TIME, DueCheck, ReferenceChecks
 from cluster.drives.throttle import Priority, Throttle
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.index.rows import CheckKind
+from cluster.engine.rows.queues.reference_checks import CHECKS_AT_A_TIME, DueCheck, ReferenceChecks
 from cluster.healing.gc.homeless_bodies import find_garbage
 from cluster.healing.references import decide_bodies
 from cluster.healing.row_repair import for_each

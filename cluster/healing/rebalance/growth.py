@@ -13,7 +13,6 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import VOTING
-from cluster.drives.layout_drives import LayoutDrives
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM, DriveRef
@@ -24,6 +23,7 @@ from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.growth import FreeDrives, find_system_size
+from cluster.topology.layout_drives import LayoutDrives
 
 _CHECK_SECONDS = 2.0  # between two checks of the layout
 _ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # retries while a new layout propagates

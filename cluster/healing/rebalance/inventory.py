@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from cluster.base.ids import DriveId
 from cluster.base.supervision import run_together
 from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveState, DriveStatus, DriveUsage
-from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.shared_space import divide_shared_space
 from cluster.layout.document import DriveEntry, DriveRef, Layout, Partition
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import HoldingsReport, ReadHoldings
 from cluster.topology.changes.positions import find_positions
+from cluster.topology.layout_drives import LayoutDrives
 
 _STATUS_SECONDS = 5.0
 _TRIES = 3  # drives refuse to report if the epoch has changed meanwhile

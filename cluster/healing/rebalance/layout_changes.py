@@ -16,9 +16,8 @@ import trio
 from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING, Drive, DriveError
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.layout_drives import LayoutDrives
-from cluster.drives.rows.sync_checkpoints import SyncCheckpoint, SyncCheckpoints
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.rows.sync_checkpoints import SyncCheckpoint, SyncCheckpoints
 from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
 from cluster.healing.rebalance.inventory import ask_holdings
 from cluster.healing.row_repair import Copier, for_each
@@ -44,6 +43,7 @@ from cluster.topology.changes.positions import (
 from cluster.topology.changes.refilling import refill_sources
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.changes.system_set import finish_system_change, switch_system_set
+from cluster.topology.layout_drives import LayoutDrives
 
 PAGES = 8  # copied per drive and step; bounds how long other drives and newer layouts wait
 

@@ -19,7 +19,6 @@ from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import ANSWERING, DriveState
-from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.healing.rebalance.absences import Absences, find_dead, find_overdue
 from cluster.healing.rebalance.code_changes import CodeChanger
@@ -48,6 +47,7 @@ from cluster.topology.changes.positions import (
     list_moving,
 )
 from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.layout_drives import LayoutDrives
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import ShortageError
 from cluster.topology.planning import disks_of, key_spaces, with_plan

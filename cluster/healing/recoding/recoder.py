@@ -19,9 +19,9 @@ import xxhash
 from cluster.base.errors import StorageFullError
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import DriveError
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.rows.outdated_rows import OutdatedRow, OutdatedRows
 from cluster.drives.throttle import BackgroundSwitch, Priority
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.rows.outdated_rows import OutdatedRow, OutdatedRows
 from cluster.healing.anti_entropy.scan import drop_closed_parts
 from cluster.healing.recoding.bodies import BodyRecoder, UnreadableBodyError, has_all_drives
 from cluster.healing.repair.shards import RoundPacing

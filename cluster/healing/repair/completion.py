@@ -21,9 +21,8 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import ClusterError, StaleBucketError, UnavailableError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey, data_id_hlc
 from cluster.drives.drive import ANSWERING, SHARD_MISSING, Drive, DriveError
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.layout_drives import LayoutDrives
-from cluster.drives.rows.queues.reference_checks import CHECKS_AT_A_TIME
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.rows.queues.reference_checks import CHECKS_AT_A_TIME
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.anti_entropy.missing_rows import find_missed_rows
 from cluster.healing.references import find_queued_part, is_in_set
@@ -52,6 +51,7 @@ from cluster.topology.changes.positions import (
     position_at,
 )
 from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.layout_drives import LayoutDrives
 
 _Cursors: TypeAlias = dict[
     tuple[DriveId, int, DriveId], tuple[set[tuple[PositionRef, int]], DataId | None]

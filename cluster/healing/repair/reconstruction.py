@@ -17,10 +17,10 @@ import trio
 from cluster.base.ids import PartitionId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
-from cluster.drives.local.file_threads import THREADS, FileThreads
-from cluster.drives.local.shards.files import direct_io_buffer_size
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch, Throttle
+from cluster.engine.local.file_threads import THREADS, FileThreads
+from cluster.engine.local.shards.files import direct_io_buffer_size
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader, digest_root

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import BucketId, DataId, DriveId, PartitionId, RowKey
 from cluster.drives.drive import Drive
-from cluster.drives.layout_drives import LayoutDrives
 from cluster.healing.references import find_queued_part
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
@@ -34,6 +33,7 @@ from cluster.register.keys import is_part, owner_row
 from cluster.register.partitions import partition_of
 from cluster.register.records import BodyRef, Part, Version, decode_parts, decode_state
 from cluster.register.shared import is_shared
+from cluster.topology.layout_drives import LayoutDrives
 
 
 class Undecodable(msgspec.Struct, frozen=True):

@@ -15,12 +15,12 @@ import trio
 from cluster.base.ids import NO_DATA_ID, DataId, RowKey
 from cluster.base.meters import CounterMeter
 from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingError
-from cluster.drives.index.check import SqlChecks
-from cluster.drives.index.rows import ShardRow
-from cluster.drives.local.file_threads import low_priority
-from cluster.drives.local.kinds.storage import SCRUB
-from cluster.drives.local.scrubbing import ScrubTarget
 from cluster.drives.throttle import Priority
+from cluster.engine.index.check import SqlChecks
+from cluster.engine.index.rows import ShardRow
+from cluster.engine.local.file_threads import low_priority
+from cluster.engine.local.kinds.storage import SCRUB
+from cluster.engine.local.scrubbing import ScrubTarget
 from cluster.healing.scrubber.progress import (
     EARLY_SHARDS,
     LATE_SHARDS,

@@ -16,6 +16,7 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background, Emit
+from cluster.rpc.calls import Call
 from cluster.transport.base import (
     CallStream,
     PeerDownError,
@@ -26,7 +27,6 @@ from cluster.transport.base import (
 )
 from cluster.transport.mux.link import MuxLink
 from cluster.transport.mux.pipe import SocketPipe
-from cluster.transport.rpc.calls import Call
 
 SOCKETS_PER_GATEWAY = 3
 # A slow upload holds one stream per drive. The limit on client connections already bounds their number.

@@ -20,12 +20,10 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import ANSWERING, LocalShard
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.local_shard import LocalShardFile
-from cluster.drives.local.shards.page_cache import CachedFileOps
-from cluster.drives.remote.drive import RemoteDrive
-from cluster.drives.remote.node import PeerSettings, RemoteNode
-from cluster.drives.running import RunningCalls
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.local_shard import LocalShardFile
+from cluster.engine.local.shards.page_cache import CachedFileOps
+from cluster.engine.running_calls import RunningCalls
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import decode_layout
 from cluster.node.clock_watch import explain_doubt
@@ -35,6 +33,8 @@ from cluster.node.gateways.messages import (
     NodeState,
 )
 from cluster.objects.write_counts import WriteCounts
+from cluster.rpc.drive import RemoteDrive
+from cluster.rpc.node import PeerSettings, RemoteNode
 from cluster.transport.base import Transport
 
 # If the storage process exits, its sockets close at once. Silence therefore only means that the machine is busy.

@@ -13,9 +13,9 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.drives.remote.messages import StopOutlook
 from cluster.node.gateways.messages import GatewayReport, NodeState
 from cluster.node.queries import EncodedQuery, ProcessQuery
+from cluster.rpc.messages import StopOutlook
 from cluster.transport.base import TransportError
 
 HEARTBEAT_SECONDS = 0.5

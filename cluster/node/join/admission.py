@@ -12,7 +12,7 @@ import msgspec
 from cluster.access.key_server import KeyServer
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId
-from cluster.drives.slots.start_plan import AssignedNames
+from cluster.drive_lifecycle.start_plan import AssignedNames
 from cluster.layout.document import Layout, decode_layout
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.server import JoinServer

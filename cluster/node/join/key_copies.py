@@ -13,7 +13,7 @@ from pathlib import Path
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
-from cluster.drives.local.format import COPIES
+from cluster.engine.local.format import COPIES
 from cluster.layout.document import Layout
 from cluster.node.join.peer_identity import PeerIdentity, read_authority, read_identity
 from cluster.state.directory import (

@@ -9,8 +9,8 @@ import msgspec
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.drives.remote.messages import Watermarks
 from cluster.node.core import Core
+from cluster.rpc.messages import Watermarks
 from cluster.state.directory import PEER_WATERMARKS_FILE
 from cluster.state.durable_files import write_private
 

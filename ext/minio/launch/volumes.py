@@ -11,8 +11,8 @@ import attrs
 import msgspec
 
 from cluster.base.errors import ConfigError
-from cluster.drives.local.directory_calls import call_for_directories
-from cluster.drives.local.format import SYSTEM_ENTRIES
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.state.config import expand_range
 from s3.errors import S3Error
 from s3.protocol.names import check_bucket_name

@@ -5,7 +5,7 @@ import itertools
 import pytest
 import trio
 
-from cluster.drives.index.group_commit import GroupCommit
+from cluster.engine.index.group_commit import GroupCommit
 
 COMMIT_SECONDS = 0.004
 

@@ -7,9 +7,9 @@ from contextlib import closing, contextmanager
 import apsw
 import pytest
 
-from cluster.drives.index.rows import Batch
-from cluster.drives.index.sqlite import Index
-from cluster.drives.os_errors import ErrorClass, classify_error
+from cluster.engine.index.rows import Batch
+from cluster.engine.index.sqlite import Index
+from cluster.engine.os_errors import ErrorClass, classify_error
 
 
 @contextmanager

@@ -9,10 +9,10 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveError
-from cluster.drives.index.group_commit import COMMIT_SEQ, MAX_BATCH_OPERATIONS, GroupCommit
-from cluster.drives.index.group_read import GroupRead
-from cluster.drives.index.threads import ReaderThread, WriterThread
-from cluster.drives.running import RunningCalls
+from cluster.engine.index.group_commit import COMMIT_SEQ, MAX_BATCH_OPERATIONS, GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.threads import ReaderThread, WriterThread
+from cluster.engine.running_calls import RunningCalls
 from tests.waiting import until
 
 

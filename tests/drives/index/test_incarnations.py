@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.drives.index.incarnations import INCARNATIONS, MAX_INCARNATIONS
+from cluster.engine.index.incarnations import INCARNATIONS, MAX_INCARNATIONS
 from cluster.layout.document import encode_layout
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from tests.drives.memory.drive import MemoryDrive

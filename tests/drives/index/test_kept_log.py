@@ -7,8 +7,8 @@ import sys
 import apsw
 import pytest
 
-from cluster.drives.index.rows import Batch
-from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
+from cluster.engine.index.rows import Batch
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 
 BODIES = {number: bytes([number]) * 3000 for number in range(1, 100)}
 COUNT = "SELECT count(*) FROM body"

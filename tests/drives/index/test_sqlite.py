@@ -10,11 +10,11 @@ from functools import partial
 import apsw
 import pytest
 
-import cluster.drives.index.sqlite as sqlite_module
-import cluster.drives.rows.common_prefixes as roll_up_module
+import cluster.engine.index.sqlite as sqlite_module
+import cluster.engine.rows.common_prefixes as roll_up_module
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
-from cluster.drives.index.rows import (
+from cluster.engine.index.rows import (
     Batch,
     CheckRow,
     HeadRow,
@@ -22,16 +22,16 @@ from cluster.drives.index.rows import (
     pack_bodies,
     unpack_bodies,
 )
-from cluster.drives.index.scans import MAX_JOINED_BYTES
-from cluster.drives.index.schema import IndexVersionError
-from cluster.drives.index.sqlite import (
+from cluster.engine.index.scans import MAX_JOINED_BYTES
+from cluster.engine.index.schema import IndexVersionError
+from cluster.engine.index.sqlite import (
     CHECKSUM_VFS,
     INDEX_FILE,
     PAGE_BYTES,
     Index,
 )
-from cluster.drives.index.totals import QUEUED_REPAIRS
-from cluster.drives.rows.common_prefixes import roll_up
+from cluster.engine.index.totals import QUEUED_REPAIRS
+from cluster.engine.rows.common_prefixes import roll_up
 from cluster.register.counts import NO_COUNTS, Counts
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, LIVE, ScanRow, Skip

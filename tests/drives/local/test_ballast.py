@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from cluster.drives.local.ballast import ballast_bytes
+from cluster.engine.local.ballast import ballast_bytes
 
 
 def test_directories_that_share_a_file_system_set_little_aside(tmp_path):

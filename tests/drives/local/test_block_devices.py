@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from cluster.drives.local.block_devices import find_disk
+from cluster.engine.local.block_devices import find_disk
 
 # For each device: its minor number, and the devices that it is built on.
 DEVICES = {

@@ -6,12 +6,12 @@ import time
 
 import pytest
 
+from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.drives.drive import DriveState
-from cluster.drives.local import directory_calls
-from cluster.drives.local.directory_calls import call_for_directories
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_directory, store_fault
-from cluster.drives.slots.start_plan import mark_formed
+from cluster.engine.local import directory_calls
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import inspect_directory, store_fault
 from tests.drives.directories import plan_for
 
 

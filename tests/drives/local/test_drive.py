@@ -21,15 +21,15 @@ from cluster.drives.drive import (
     ShardCorruptError,
     ShardMissingError,
 )
-from cluster.drives.index import group_commit
-from cluster.drives.index.group_commit import MAX_BATCH_OPERATIONS
-from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.drives.local import reconciler
-from cluster.drives.local.directory import RECONCILED
-from cluster.drives.local.health import ShardDamaged
-from cluster.drives.local.shards.files import shard_path
-from cluster.drives.os_errors import ErrorClass, classify_error
-from cluster.drives.rows import chosen_flags, superseded
+from cluster.engine.index import group_commit
+from cluster.engine.index.group_commit import MAX_BATCH_OPERATIONS
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
+from cluster.engine.local import reconciler
+from cluster.engine.local.directory import RECONCILED
+from cluster.engine.local.health import ShardDamaged
+from cluster.engine.local.shards.files import shard_path
+from cluster.engine.os_errors import ErrorClass, classify_error
+from cluster.engine.rows import chosen_flags, superseded
 from cluster.register.anti_entropy import CheckPage, FindLacking, ListChecks
 from cluster.register.keys import object_row, part_row
 from cluster.register.messages import CHOSEN, Accepted, Done, Failed, Page, Promise, Scan, Value

@@ -7,17 +7,17 @@ import pytest
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
-from cluster.drives.index.sqlite import CHECKSUM_VFS
-from cluster.drives.local.directory import DriveDirectory
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_directory, store_fault
-from cluster.drives.slots.drive_list import (
+from cluster.drive_lifecycle.drive_list import (
     check_new_directory,
     drop_from_list,
     format_added_drive,
     store_list,
 )
-from cluster.drives.slots.start_plan import format_drives
+from cluster.drive_lifecycle.start_plan import format_drives
+from cluster.engine.index.sqlite import CHECKSUM_VFS
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import inspect_directory, store_fault
 from tests.drives.directories import FILES, form, plan_for
 
 NEW = DriveId(b"n" * 16)

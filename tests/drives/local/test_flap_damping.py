@@ -5,7 +5,11 @@ from itertools import accumulate
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.drives.slots.flap_damping import HALF_LIFE_SECONDS, LONGEST_HOLD_SECONDS, FlapDamping
+from cluster.drive_lifecycle.flap_damping import (
+    HALF_LIFE_SECONDS,
+    LONGEST_HOLD_SECONDS,
+    FlapDamping,
+)
 from cluster.node.drive_return import is_needed
 from tests.topology.layouts import make_layout
 

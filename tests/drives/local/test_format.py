@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.drives.drive import DriveState
-from cluster.drives.local.directory_lock import DirectoryGuard, DriveLock
-from cluster.drives.local.format import (  # fmt: skip
+from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
+from cluster.engine.local.format import (  # fmt: skip
     COPIES,
     DirectoryContent,
     FormatError,

@@ -10,12 +10,12 @@ import attrs
 import pytest
 
 from cluster.base.ids import DriveId
-from cluster.drives.index.free_list import find_first_trunk, offset_of
-from cluster.drives.index.rows import Batch
-from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES, Index
-from cluster.drives.local import free_pages
-from cluster.drives.local.directory import DriveDirectory
-from cluster.drives.local.file_ops import FileOps, allocated_bytes
+from cluster.engine.index.free_list import find_first_trunk, offset_of
+from cluster.engine.index.rows import Batch
+from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES, Index
+from cluster.engine.local import free_pages
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_ops import FileOps, allocated_bytes
 from tests.contracts.benches import LocalBench
 from tests.waiting import until
 

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.drives.drive import UNLIMITED, DriveState
-from cluster.drives.local.free_space import FreeSpace
+from cluster.engine.local.free_space import FreeSpace
 
 GIB = 1 << 30
 ACTIVE, READONLY, OUT_OF_SPACE = DriveState.ACTIVE, DriveState.READONLY, DriveState.OUT_OF_SPACE

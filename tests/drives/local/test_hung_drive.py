@@ -10,10 +10,10 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveError, DriveState
-from cluster.drives.local.file_threads import THREADS, FileThreads
-from cluster.drives.local.health import DriveHealth
-from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shards.stage import LocalStage
+from cluster.engine.local.file_threads import THREADS, FileThreads
+from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.shards.stage import LocalStage
 from cluster.register.messages import Failed
 from tests.contracts.benches import BLOCK, LocalBench, ask, header, query, stage
 from tests.drives.directories import list_shards

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.drives.local.shards.page_cache import CachedFileOps
+from cluster.engine.local.shards.page_cache import CachedFileOps
 
 
 def read(files, path):

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import FULL, DriveFullError, DriveState
-from cluster.drives.running import InjectedDiskFault
+from cluster.engine.running_calls import InjectedDiskFault
 from tests.contracts.benches import BLOCK, LocalBench, header, stage
 
 LARGE = [bytes(BLOCK), b"the rest"]

@@ -9,13 +9,13 @@ import trio
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import BucketId, DriveId
+from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
+from cluster.drive_lifecycle.keeper import DriveHeldOut
+from cluster.drive_lifecycle.readmission import readmit_running
 from cluster.drives.drive import DriveState
-from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.running import InjectedDiskFault
-from cluster.drives.slots.fault_marks import FaultKind, FaultMarks
-from cluster.drives.slots.keeper import DriveHeldOut
-from cluster.drives.slots.readmission import readmit_running
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.running_calls import InjectedDiskFault
 from cluster.register.messages import Failed, Fence
 from tests.contracts.benches import ask
 from tests.drives.local.test_slots import SETTINGS, Machine, until

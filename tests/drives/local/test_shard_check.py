@@ -1,9 +1,9 @@
 """The scrubber's check of a shard file."""
 
-from cluster.drives.index.rows import ShardRow
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.check import check_shard
-from cluster.drives.local.shards.files import ShardWriter, shard_path
+from cluster.engine.index.rows import ShardRow
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.check import check_shard
+from cluster.engine.local.shards.files import ShardWriter, shard_path
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import DIGEST_BYTES, ShardHeader
 

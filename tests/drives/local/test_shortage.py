@@ -12,8 +12,8 @@ import trio
 
 from cluster.base.supervision import TaskFailed
 from cluster.drives.drive import DriveError, DriveState
-from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.os_errors import ErrorClass, classify_error
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.os_errors import ErrorClass, classify_error
 from tests.contracts.benches import BLOCK, LocalBench, header, stage
 from tests.objects.local_store import ThreadRuntime
 

@@ -12,18 +12,18 @@ import trio
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import BucketId, DriveId
+from cluster.drive_lifecycle.keeper import DriveNotOpened, DriveReturned
+from cluster.drive_lifecycle.slots import DriveSlots, open_slots
+from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.drive import DriveState
-from cluster.drives.index.schema import SCHEMA_VERSION
-from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, Index
-from cluster.drives.local.directory_lock import DriveLock
-from cluster.drives.local.drive import LocalDrive
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_directory
-from cluster.drives.local.health import DriveTakenOut
-from cluster.drives.local.settings import DriveSettings
-from cluster.drives.slots.keeper import DriveNotOpened, DriveReturned
-from cluster.drives.slots.slots import DriveSlots, open_slots
-from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
+from cluster.engine.index.schema import SCHEMA_VERSION
+from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, Index
+from cluster.engine.local.directory_lock import DriveLock
+from cluster.engine.local.drive import LocalDrive
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import inspect_directory
+from cluster.engine.local.health import DriveTakenOut
+from cluster.engine.local.settings import DriveSettings
 from cluster.register.messages import Failed, Fence
 from tests.contracts.benches import ask
 from tests.objects.local_store import ThreadRuntime

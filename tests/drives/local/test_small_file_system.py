@@ -12,10 +12,10 @@ import apsw
 import pytest
 
 from cluster.base.ids import DriveId
-from cluster.drives.index.rows import Batch
-from cluster.drives.index.sqlite import CHECKSUM_VFS, Index
-from cluster.drives.local.directory import DriveDirectory
-from cluster.drives.local.file_ops import FileOps
+from cluster.engine.index.rows import Batch
+from cluster.engine.index.sqlite import CHECKSUM_VFS, Index
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_ops import FileOps
 from tests.programs import in_mount_namespace
 
 

@@ -10,16 +10,16 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
+from cluster.drive_lifecycle.start_plan import find_drive, format_drives, mark_formed
 from cluster.drives.drive import DriveState
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import (
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import (
     COPIES,
     DirectoryContent,
     inspect_directory,
     store_fault,
     write_format,
 )
-from cluster.drives.slots.start_plan import find_drive, format_drives, mark_formed
 from tests.drives.directories import FILES, form, plan_for
 
 

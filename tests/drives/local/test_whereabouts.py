@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cluster.drives.local.directory import OPENED_FILE
-from cluster.drives.local.whereabouts import (
+from cluster.engine.local.directory import OPENED_FILE
+from cluster.engine.local.whereabouts import (
     WHEREABOUTS_FILE,
     Whereabouts,
     find_move,

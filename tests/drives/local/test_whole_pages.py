@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.direct_io import DIRECT_WRITE_BYTES, DISK_PAGE, WholePages
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.direct_io import DIRECT_WRITE_BYTES, DISK_PAGE, WholePages
 
 SIZES = [
     [[5]],

@@ -5,7 +5,7 @@ from random import Random
 import attrs
 
 from cluster.base.ids import DataId
-from cluster.drives.index.rows import ShardRow
+from cluster.engine.index.rows import ShardRow
 from tests.drives.memory.index import MemoryIndex
 
 

@@ -29,24 +29,24 @@ from cluster.drives.drive import (
     ShardMissingError,
     Stage,
 )
-from cluster.drives.index.group_commit import (
+from cluster.engine.index.group_commit import (
     COMMIT_SEQ,
     GroupCommit,
     OnCommitted,
     describe_rollback,
 )
-from cluster.drives.index.group_read import Deliver, GroupRead, Read, Result
-from cluster.drives.index.incarnations import INCARNATIONS, Incarnations
-from cluster.drives.index.rows import Batch, ShardRow
-from cluster.drives.rows.layout_copy import LayoutCopy, state_by_vote
-from cluster.drives.rows.outdated_rows import OutdatedRows
-from cluster.drives.rows.queues.outbox import Outbox
-from cluster.drives.rows.queues.reference_checks import ReferenceChecks
-from cluster.drives.rows.queues.repair_queue import measure_backlog
-from cluster.drives.rows.registers import Registers
-from cluster.drives.rows.scan_cursors import ScanCursors
-from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
-from cluster.drives.rows.sync_checkpoints import SyncCheckpoints
+from cluster.engine.index.group_read import Deliver, GroupRead, Read, Result
+from cluster.engine.index.incarnations import INCARNATIONS, Incarnations
+from cluster.engine.index.rows import Batch, ShardRow
+from cluster.engine.rows.layout_copy import LayoutCopy, state_by_vote
+from cluster.engine.rows.outdated_rows import OutdatedRows
+from cluster.engine.rows.queues.outbox import Outbox
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
+from cluster.engine.rows.queues.repair_queue import measure_backlog
+from cluster.engine.rows.registers import Registers
+from cluster.engine.rows.scan_cursors import ScanCursors
+from cluster.engine.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
+from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
 from cluster.erasure.shard_format import ShardHeader, block_crc
 from cluster.register.acceptor import Acceptor
 from cluster.register.age_rule import Limits

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
 from cluster.drives.drive import Backlog
-from cluster.drives.index.rows import (
+from cluster.engine.index.rows import (
     NOT_STAGED,
     ROWS_PASSED,
     Batch,
@@ -32,7 +32,7 @@ MAX_POSITIONS = 32  # of a set
 
 @attrs.define
 class MemoryIndex:
-    """See cluster.drives.index.rows.IndexReads. `apply` writes a batch as a whole."""
+    """See cluster.engine.index.rows.IndexReads. `apply` writes a batch as a whole."""
 
     rows: dict[RowKey, HeadRow] = attrs.field(factory=dict)
     corrupt: set[RowKey] = attrs.field(factory=set)  # rows that fail their checksum

@@ -6,8 +6,8 @@ from hypothesis import example, given, strategies as st
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
-from cluster.drives.index.rows import Batch, HeadRow
-from cluster.drives.rows.known_gaps import KnownGaps
+from cluster.engine.index.rows import Batch, HeadRow
+from cluster.engine.rows.known_gaps import KnownGaps
 from tests.drives.memory.index import MemoryIndex
 
 KEYS = [RowKey(bytes([n])) for n in range(12)]

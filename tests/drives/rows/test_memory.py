@@ -4,9 +4,9 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.drives.index.rows import Batch, HeadRow
-from cluster.drives.rows.queues import undecided_rows
-from cluster.drives.rows.queues.undecided_rows import UNDECIDED_SECONDS
+from cluster.engine.index.rows import Batch, HeadRow
+from cluster.engine.rows.queues import undecided_rows
+from cluster.engine.rows.queues.undecided_rows import UNDECIDED_SECONDS
 from cluster.layout.document import Partition, Position, encode_layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.anti_entropy import GetBallots, HeldBallots, ListMissing, MissingRows, RowAt

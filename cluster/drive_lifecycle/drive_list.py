@@ -1,0 +1,178 @@
+"""Adds drives to and removes drives from a running node's drive list, which is stored on each of its drives.
+
+The list has a revision number, and the highest revision wins at startup. A new drive receives the new list first, so
+after an interruption the node sees either the old list or the new one with a fully formatted drive. All functions
+block.
+"""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from pathlib import Path
+from types import MappingProxyType
+
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.drive_lifecycle.start_plan import Plan, Slot, inspect_directories
+from cluster.drives.drive import DriveState
+from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.directory_lock import DriveLock
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import (
+    DirectoryContent,
+    Format,
+    FoundDirectory,
+    NodeDrive,
+    inspect_directory,
+    store_fault,
+    write_format,
+)
+from cluster.state.locations import DriveLocation, only_directories
+
+
+def check_new_directory(
+    plan: Plan, path: Path, damaged: Collection[DriveId] = ()
+) -> DriveId | None:
+    """Checks that a directory can become a new drive of the node, and raises ConfigError if it cannot.
+
+    The directory must be empty or hold one of the `damaged` drives, which are being replaced. Returns the id of that
+    drive, or None if the directory is empty.
+    """
+    for other in only_directories(slot.path for slot in plan.slots):
+        if path != other and (path.is_relative_to(other) or other.is_relative_to(path)):
+            raise ConfigError(
+                f"{path} and the drive {other} are nested: choose a separate directory"
+            )
+    (found,) = inspect_directories([path])
+    form = found.format
+    if (
+        form is not None
+        and form.drive in damaged
+        and (form.cluster, form.node) == (plan.cluster, plan.node)
+    ):
+        return form.drive
+    if found.content is not DirectoryContent.EMPTY:
+        raise ConfigError(f"{path} {_describe_use(plan, found)}")
+    return None
+
+
+def _describe_use(plan: Plan, found: FoundDirectory) -> str:
+    """Returns a message that says why a directory cannot become a drive, and what to do about it."""
+    form = found.format
+    if form is None:
+        if found.content is DirectoryContent.ABSENT:
+            return "does not exist: mount the new disk there, or create the directory"
+        return f"{found.detail}: only an empty directory can become a drive. Empty it, or choose another"
+    if (form.cluster, form.node) != (plan.cluster, plan.node):
+        whose = "another store" if form.cluster != plan.cluster else "another node"
+        return f"holds a drive of {whose}: only an empty directory can become a drive"
+    if form.drive in {slot.member.drive for slot in plan.slots}:
+        return f"holds drive {form.drive.hex()[:8]} of this node already"
+    return (
+        "holds a drive that has left this node: empty the directory if its data is no longer needed"
+    )
+
+
+def format_added_drive(
+    plan: Plan,
+    path: Path,
+    drive: DriveId,
+    others: Sequence[DriveLocation],
+    files: FileOps,
+    damaged: Mapping[DriveId, str] = MappingProxyType({}),
+) -> Plan:
+    """Formats a directory as a new drive, and returns the node's plan with that drive as the last slot.
+
+    `others` are the directories of the node's open drives, which receive the new list. `damaged` maps the drives that
+    are being replaced to their faults. If the directory holds one of them, the new drive keeps its shard files and
+    starts with an empty index.
+
+    Raises:
+        ConfigError: The directory is unsuitable, or the format or the list could not be written.
+    """
+    former = check_new_directory(plan, path, damaged)
+    # The layout assigns the real position later.
+    member = NodeDrive(drive=drive, path=str(path), set_id=0, position=0)
+    slot = Slot(member=member, path=path, state=DriveState.ACTIVE)
+    changed = replace(
+        plan,
+        slots=(*plan.slots, slot),
+        revision=plan.revision + 1,
+        directories=tuple(dict.fromkeys((*plan.directories, path))),
+        left_out=tuple(found for found in plan.left_out if found.path != path),
+    )
+    form = Format(
+        cluster=plan.cluster, node=plan.node, drive=drive, code=plan.code, forming=False,
+        members=_members(changed), revision=changed.revision, ancestors=plan.ancestors,
+    )  # fmt: skip
+    try:
+        if former is not None:
+            _drop_index(path, former, damaged[former], files)
+        write_format(path, form, files)
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be formatted: {error}") from error
+    _require_stored(changed, others, files)
+    return changed
+
+
+def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> None:
+    """Deletes the index of a drive that is permanently retired. Raises ConfigError or OSError.
+
+    The drive is first marked as faulty in its own directory. Otherwise a crash could let it reopen with an empty index
+    and vote as if it had made no promises.
+    """
+    lock = DriveLock(path)  # fails if the drive is still open
+    try:
+        if not store_fault([path], former, reason, files):
+            raise ConfigError(f"{path} cannot be written: its disk is broken, or hangs")
+        for file in path.glob(f"{INDEX_FILE}*"):
+            files.unlink(file)
+        files.sync_directory(path)
+    finally:
+        lock.release()
+
+
+def drop_from_list(
+    plan: Plan, drive: DriveId, others: Sequence[DriveLocation], files: FileOps
+) -> Plan:
+    """Removes a drive from the list permanently, leaving its directory untouched. Raises ConfigError."""
+    slots = tuple(slot for slot in plan.slots if slot.member.drive != drive)
+    changed = replace(plan, slots=slots, revision=plan.revision + 1)
+    _require_stored(changed, others, files)
+    return changed
+
+
+def _require_stored(plan: Plan, others: Sequence[DriveLocation], files: FileOps) -> None:
+    if others and not store_list(plan, others, files):
+        raise ConfigError(
+            "none of the node's drives could store the new list of drives: `cluster status` shows their state"
+        )
+
+
+def store_list(plan: Plan, roots: Iterable[DriveLocation], files: FileOps) -> bool:
+    """Writes the drive list to the drives that have an older revision. Returns whether any drive now has it."""
+    members = {member.drive: member for member in _members(plan)}
+
+    def work(root: DriveLocation) -> bool:
+        try:
+            form = inspect_directory(root).format
+            if form is None:
+                return False
+            if form.revision < plan.revision:
+                faults = {member.drive: member.faulty for member in form.members}
+                listed = tuple(
+                    replace(member, faulty=member.faulty or faults.get(drive, ""))
+                    for drive, member in members.items()
+                )
+                changed = replace(form, members=listed, revision=plan.revision)
+                write_format(root, changed, files)
+        except OSError:
+            return False  # this drive is failing, but another may store the list
+        return True
+
+    return any(call_for_directories(work, roots).values())
+
+
+def _members(plan: Plan) -> tuple[NodeDrive, ...]:
+    return tuple(slot.member for slot in plan.slots)

@@ -1,0 +1,148 @@
+"""Records why drives left service, so that they are verified before they return, even after a restart (ADR 18).
+
+The marks are kept in the state directory, because a failed drive cannot store anything and all drives of a node may
+fail together. Losing a mark is no less safe than a power failure, because every open reads the write-ahead log from the
+disk rather than from the page cache.
+
+The same file holds a recent commit number for every drive. This detects a snapshot that was restored while no peer was
+running.
+"""
+
+import enum
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.base.supervision import Emit
+from cluster.engine.os_errors import INDEX_DAMAGED
+from cluster.state.durable_files import write_private
+
+MARKS_FILE = "drive-faults.json"
+_WRITE_SECONDS = 2.0  # the state directory may be on the disk that hangs
+
+
+class FaultKind(enum.Enum):
+    """Why a drive left service."""
+
+    HANG = "hang"
+    IO_ERROR = "io-error"
+    CORRUPTION = "corruption"  # of the index
+    ROLLBACK = "rollback"  # acknowledged commits are lost; the drives themselves store this mark
+
+
+_ADVICE = {
+    FaultKind.HANG: "The drive returns by itself when its disk answers again",
+    FaultKind.IO_ERROR: (
+        "The drive is verified and returns by itself when its disk works again, which may need a remount; "
+        "`storectl drive readmit` tries at once, and `storectl drive replace` gives it up"
+    ),
+    FaultKind.CORRUPTION: (
+        "The drive is rebuilt from the others (`storectl drive replace`). If too few of them are left, `storectl drive "
+        "readmit` verifies it again; if the damage is lasting, copy the objects out with `storectl salvage`"
+    ),
+    FaultKind.ROLLBACK: (
+        "The drive must not vote again, and is rebuilt from the others (`storectl drive replace`). If too few of them "
+        "are left, the store needs forced recovery: `storectl cluster recover`"
+    ),
+}
+
+
+class FaultMark(msgspec.Struct, frozen=True):
+    """The fault of one drive."""
+
+    kind: FaultKind
+    reason: str
+    acknowledged: int = 0  # the number of the last commit that the drive has reported as durable
+
+    @property
+    def needs_index_check(self) -> bool:
+        """Whether the whole index must be verified before the drive returns. A hang cannot have corrupted it."""
+        return self.kind is not FaultKind.HANG
+
+    def explain(self, latest: str = "") -> str:
+        """Describes the fault and its remedy for operators. `latest` is why the last attempt to reopen failed."""
+        attempt = f" (now: {latest})" if latest and not latest.startswith(self.reason) else ""
+        return f"{self.reason}{attempt}. {_ADVICE[self.kind]}"
+
+
+def classify_failure(reason: str) -> FaultKind:
+    """Returns the kind of fault that an error message from a drive's files or index indicates."""
+    return FaultKind.CORRUPTION if reason.startswith(INDEX_DAMAGED) else FaultKind.IO_ERROR
+
+
+class FaultMarksNotStored(msgspec.Struct, frozen=True):
+    """Event: the fault marks could not be written, so they last only until the node stops."""
+
+    path: str
+    reason: str
+
+
+class _MarksFile(msgspec.Struct, frozen=True):
+    """The content of MARKS_FILE. The keys are drive ids in hex."""
+
+    faults: dict[str, FaultMark] = {}
+    watermarks: dict[str, int] = {}
+
+
+_decoder = msgspec.json.Decoder(_MarksFile)
+
+
+class FaultMarks:
+    """The fault marks and commit watermarks of one node's drives."""
+
+    def __init__(self, state: Path) -> None:
+        """Reads the marks from a state directory. This blocks, and raises ConfigError if the file is unreadable."""
+        self._path, self._writer = state / MARKS_FILE, trio.CapacityLimiter(1)
+        try:
+            self._stored = _decoder.decode(self._path.read_bytes())
+        except FileNotFoundError:
+            self._stored = _MarksFile()
+        except (OSError, msgspec.DecodeError) as error:
+            raise ConfigError(
+                f"{self._path} cannot be read ({error}): remove it, and the drives are opened as after a power cut"
+            ) from error
+
+    def get(self, drive: DriveId) -> FaultMark | None:
+        """Returns the mark of a drive, or None."""
+        return self._stored.faults.get(drive.hex())
+
+    def acknowledged(self, drive: DriveId) -> int:
+        """Returns the highest commit number that the drive is known to have reported as durable, or 0."""
+        mark = self.get(drive)
+        return max(mark.acknowledged if mark else 0, self._stored.watermarks.get(drive.hex(), 0))
+
+    async def put(self, drive: DriveId, mark: FaultMark | None, emit: Emit) -> None:
+        """Sets or clears a mark, and waits up to two seconds for it to be durable. Errors are emitted as events."""
+        if mark == self.get(drive):
+            return
+        others = {name: one for name, one in self._stored.faults.items() if name != drive.hex()}
+        faults = others if mark is None else others | {drive.hex(): mark}
+        await self._store(replace(self._stored, faults=faults), emit)
+
+    async def put_watermarks(self, commits: Mapping[DriveId, int], emit: Emit) -> None:
+        """Stores the last durable commit number of each drive, with the same guarantees as `put`."""
+        watermarks = {drive.hex(): number for drive, number in commits.items()}
+        if watermarks != self._stored.watermarks:
+            await self._store(replace(self._stored, watermarks=watermarks), emit)
+
+    async def _store(self, content: _MarksFile, emit: Emit) -> None:
+        self._stored = content
+        problem = "its disk does not answer"
+        with trio.move_on_after(_WRITE_SECONDS) as scope:
+            scope.shield = True  # the mark must survive a shutdown
+            try:
+                await trio.to_thread.run_sync(
+                    self._write, limiter=self._writer, abandon_on_cancel=True
+                )
+                return
+            except (OSError, RuntimeError, MemoryError) as error:
+                problem = str(error)
+        emit(FaultMarksNotStored(str(self._path), problem))
+
+    def _write(self) -> None:
+        write_private(self._path, msgspec.json.format(msgspec.json.encode(self._stored)) + b"\n")

@@ -1,0 +1,427 @@
+"""Supervises one drive: opens it, and reopens it after a fault has cleared.
+
+A drive may return after any length of time, provided that it still has every commit that it acknowledged. Its votes
+then remain valid, and the other drives know what it has missed. DriveDirectory checks this on every open, and ADR 18
+gives the safety argument. When a drive is reopened depends on its fault:
+
+    missing, wrong   when its directory is back
+    hung             when all its system calls have returned
+    I/O error        when its whole index has been read back from the disk and verified
+    corruption       as after an I/O error, but only at a restart or on request
+    rollback         never; it is quarantined until it is replaced or a forced recovery readmits it
+"""
+
+import errno
+import math
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
+from typing import Protocol, TypeVar
+
+import apsw
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime, lacks_thread_or_memory
+from cluster.base.supervision import TaskFailed
+from cluster.drive_lifecycle.absent_drive import AbsentDrive
+from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
+from cluster.drive_lifecycle.flap_damping import FlapDamping
+from cluster.drive_lifecycle.quarantine import QuarantinedDrive
+from cluster.drive_lifecycle.start_plan import Plan, Slot, find_drive
+from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
+from cluster.engine.index.schema import IndexVersionError
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.drive import open_local_drive
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import repair_format_copies, store_fault
+from cluster.engine.local.kinds.indexed_drive import IndexedDrive
+from cluster.engine.local.kinds.lookup import find_drive_kind
+from cluster.engine.local.kinds.storage import NO_SPACE_FOR_DELETES, DriveOpening
+from cluster.engine.local.settings import DriveSettings
+from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
+from cluster.engine.running_calls import DiskFaultInjector
+from cluster.state.locations import DriveLocation, DriveUrl
+
+_T = TypeVar("_T")
+_NO_ACCESS = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
+OPENING_ERRORS = (OSError, apsw.Error, IndexVersionError, DriveError)
+_SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
+_LONGEST_RETRY_SECONDS = 60.0  # longest delay after a slow, failed verification
+
+
+class DriveNotOpened(msgspec.Struct, frozen=True):
+    """Event: a drive could not be opened at startup, or failed its verification."""
+
+    path: str
+    state: DriveState
+    reason: str
+
+
+class DriveReturned(msgspec.Struct, frozen=True):
+    """Event: a drive has entered service while the node is running."""
+
+    drive: DriveId
+    path: str
+
+
+class DriveHeldOut(msgspec.Struct, frozen=True):
+    """Event: a drive has failed repeatedly, and stays out for a while even if its disk works."""
+
+    drive: DriveId
+    path: str
+    seconds: int
+
+
+class SlotOwner(Protocol):
+    """The interface of DriveSlots that a SlotKeeper uses."""
+
+    plan: Plan
+    runtime: Runtime
+    settings: DriveSettings
+    files: FileOps
+    marks: FaultMarks
+    search_seconds: float
+    is_needed: Callable[[DriveId], bool]
+
+    def publish(self, drive: IndexedDrive | AbsentDrive) -> None:
+        """Routes all further requests for the drive to this object."""
+        ...
+
+    def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
+        """Returns the other drives, on which a rollback of this drive can be recorded."""
+        ...
+
+    async def forget_rollback(self, drive: DriveId) -> None:
+        """Clears the drive's rollback mark from the drive lists stored on the node's drives."""
+        ...
+
+
+class SlotKeeper:
+    """The supervisor of one drive. `known` is set once the drive has opened or has failed to open."""
+
+    def __init__(self, slot: Slot, owner: SlotOwner) -> None:
+        self._slot, self._owner, self._emit = slot, owner, owner.runtime.emit
+        self.drive_id, self.known = slot.member.drive, trio.Event()
+        # Injected faults persist across reopens, as real ones do.
+        self.injector = DiskFaultInjector()
+        self.mark = owner.marks.get(self.drive_id)
+        if slot.state is DriveState.FAULTY:
+            self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
+        self._acknowledged = owner.marks.acknowledged(self.drive_id)
+        self._damping = FlapDamping(owner.settings.hung_seconds)
+        self._hold_seconds = self._retry_seconds = 0.0
+        self._requested, self._attempted = trio.Event(), trio.Event()
+        self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
+        self._is_serving = False
+
+    @property
+    def location(self) -> DriveLocation:
+        """Where the drive was last found."""
+        return self._slot.path
+
+    @property
+    def fault(self) -> FaultKind | None:
+        """The drive's fault, or None if it is in service or merely missing."""
+        return self.mark.kind if self.mark is not None else None
+
+    @property
+    def acknowledged(self) -> int:
+        """The commit number that the drive had reached when it last left service, or before the node started."""
+        return self._acknowledged
+
+    async def run(self) -> None:
+        """Supervises the drive until cancelled. It can raise ConfigError, but only before `known` is set."""
+        try:
+            while True:
+                if self._slot.state is DriveState.ACTIVE:
+                    await self._attempt()
+                self.show()
+                if self.fault is FaultKind.ROLLBACK:
+                    await self._wait_until_taken_back()
+                else:
+                    self._stay_out()
+                    await self._wait_for_next_attempt()
+        finally:
+            self.injector.set(0.0)
+
+    async def readmit(self) -> None:
+        """Resets the flap penalty, tries to open the drive now, and waits for the result without a timeout."""
+        self._damping.reset()
+        self._hold_seconds = 0.0
+        if not self._is_serving and self.fault is not FaultKind.ROLLBACK:
+            self._requested.set()
+            await self._attempted.wait()
+
+    def _stay_out(self) -> None:
+        """Notifies the waiting tasks that the drive was not opened."""
+        if not self.known.is_set():
+            self._report_not_opened()
+            self.known.set()
+        self._end_attempt()
+
+    def _end_attempt(self) -> None:
+        if self._is_serving or not self._requested.is_set() or self.fault is FaultKind.ROLLBACK:
+            attempted, self._attempted = self._attempted, trio.Event()
+            attempted.set()
+
+    # -- reporting
+
+    def describe(self) -> AbsentDrive:
+        """Returns a placeholder for the drive whose reason explains the fault and its remedy."""
+        slot, mark = self._slot, self.mark
+        state, reason = slot.state, slot.reason
+        if mark is not None and (mark.kind is not FaultKind.HANG or reason == mark.reason):
+            state = DriveState.HUNG if mark.kind is FaultKind.HANG else DriveState.FAULTY
+            reason = mark.explain(reason)
+        if self._hold_seconds:
+            reason += (
+                f". It has failed repeatedly, and is first held out for {math.ceil(self._hold_seconds)} seconds, "
+                "unless its set needs it or you run `storectl drive readmit`"
+            )
+        return describe_absent(replace(slot, state=state, reason=reason))
+
+    def show(self) -> None:
+        """Publishes the drive as out of service."""
+        self._owner.publish(self.describe())
+
+    def _report_not_opened(self) -> None:
+        absent = self.describe()
+        self._emit(DriveNotOpened(str(absent.root), absent.state, absent.reason))
+
+    # -- in service
+
+    async def _attempt(self) -> None:
+        """Opens the drive, and runs it until it has left service and is closed."""
+        self._requested = trio.Event()
+        try:
+            await self._serve()
+        except Exception as error:
+            if not self.known.is_set():
+                raise
+            if isinstance(error, ConfigError):
+                self._slot = replace(self._slot, state=DriveState.WRONG, reason=str(error))
+            else:
+                self._emit(TaskFailed(task=f"the drive {self._slot.path}", error=error))
+                reason = f"internal error: {error!r}"
+                self._slot = replace(self._slot, state=DriveState.MISSING, reason=reason)
+
+    async def _serve(self) -> None:
+        """Does the work of `_attempt`. Raises ConfigError if the drive is locked, or too new for this version."""
+        begun = trio.current_time()
+        drive, self._retry_seconds = None, 0.0
+        try:
+            async with self._open(self._slot) as drive:
+                if drive.state in ANSWERING:
+                    await self._enter_service(drive)
+                await drive.health.out_of_service.wait()
+                await self._leave_service(drive)
+        except OPENING_ERRORS as error:
+            if self._slot.state is DriveState.ACTIVE:
+                self._retry_seconds = min(4 * (trio.current_time() - begun), _LONGEST_RETRY_SECONDS)
+                await self._note_opening_error(error)
+        finally:
+            self._is_serving = False
+        if drive is not None:
+            # No write from this open may reach the disk after one from the next. Waiting also bounds the number of
+            # threads.
+            await drive.wait_closed()
+            if self.fault is FaultKind.HANG and drive.write_error:  # the hung write failed
+                await self._set_mark(classify_failure(drive.write_error), drive.write_error)
+
+    def _open(
+        self, slot: Slot, *, quarantine: bool = False
+    ) -> AbstractAsyncContextManager[IndexedDrive]:
+        owner, member = self._owner, slot.member
+        acknowledged = 0 if quarantine else self._acknowledged
+        if isinstance(slot.path, DriveUrl):
+            opening = DriveOpening(
+                drive=member.drive,
+                set_id=member.set_id,
+                position=member.position,
+                runtime=owner.runtime,
+                settings=owner.settings,
+                injector=self.injector,
+                acknowledged=acknowledged,
+                quarantine=quarantine,
+            )
+            return find_drive_kind(slot.path).open_drive(slot.path, opening)
+        return open_local_drive(
+            slot.path,
+            owner.plan.origin,
+            member,
+            owner.runtime,
+            settings=owner.settings,
+            files=owner.files,
+            injector=self.injector,
+            acknowledged=acknowledged,
+            check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
+            quarantine=quarantine,
+        )
+
+    async def _enter_service(self, drive: IndexedDrive) -> None:
+        self._is_serving, self._hold_seconds, self.mark = True, 0.0, None
+        self._owner.publish(drive)
+        if self.known.is_set():
+            self._emit(DriveReturned(drive.drive_id, str(drive.root)))
+        self.known.set()
+        self._end_attempt()
+        await self._owner.marks.put(self.drive_id, None, self._emit)
+
+    async def _leave_service(self, drive: IndexedDrive) -> None:
+        self._is_serving, self._acknowledged = False, drive.watermark.durable
+        self._requested = trio.Event()
+        self._slot = replace(self._slot, state=drive.state, reason=drive.reason)
+        if drive.storage.rollback:
+            await self._set_mark(FaultKind.ROLLBACK, drive.storage.rollback)
+        elif drive.state in {DriveState.HUNG, DriveState.FAULTY}:
+            is_hung = drive.state is DriveState.HUNG
+            kind = FaultKind.HANG if is_hung else classify_failure(drive.reason)
+            if kind is not FaultKind.CORRUPTION:
+                self._hold_seconds = self._damping.record_failure(trio.current_time())
+            await self._set_mark(kind, drive.reason)
+        else:
+            self.show()
+
+    async def _note_opening_error(self, error: Exception) -> None:
+        self._slot = slot = explain_opening_error(self._slot, error)
+        kind = classify_failure(slot.reason)
+        if slot.state is DriveState.FAULTY and kind is not self.fault:
+            await self._set_mark(kind, slot.reason)
+            if self.known.is_set():
+                self._report_not_opened()
+
+    async def _set_mark(self, kind: FaultKind, reason: str) -> None:
+        self.mark = FaultMark(kind, reason, self._acknowledged)
+        self._slot = replace(self._slot, reason=reason)
+        self.show()
+        stored = None if kind is FaultKind.ROLLBACK else self.mark
+        await self._owner.marks.put(self.drive_id, stored, self._emit)
+
+    # -- rolled back
+
+    async def _wait_until_taken_back(self) -> None:
+        """Keeps the drive in quarantine whenever it can be opened, until a forced recovery readmits it."""
+        owner, cleared = self._owner, replace(self._slot.member, faulty="")
+        await self._store_rollback()
+        while True:
+            slot = await self._offload(
+                partial(find_drive, replace(self._slot, member=cleared), owner.plan)
+            )
+            with suppress(*OPENING_ERRORS, ConfigError):  # the drive just stays out of service
+                if slot.state is DriveState.ACTIVE and await self._quarantine(slot):
+                    break
+            self.show()
+            self._stay_out()
+            await trio.sleep(owner.search_seconds)
+        self._slot, self.mark, self._acknowledged = slot, None, 0
+
+    async def _quarantine(self, slot: Slot) -> bool:
+        """Exposes the drive to forced recovery. Returns True once it is readmitted, or False if its disk fails."""
+        owner = self._owner
+        async with self._open(slot, quarantine=True) as drive:
+            owner.publish(QuarantinedDrive(drive, await self.describe().status()))
+            self._stay_out()
+            while drive.state in ANSWERING and not drive.is_readmitted:
+                await trio.sleep(owner.search_seconds)
+                await drive.check_location()
+            is_readmitted = drive.is_readmitted
+            if is_readmitted:
+                await owner.forget_rollback(self.drive_id)
+            self.show()
+        await drive.wait_closed()
+        return is_readmitted
+
+    async def _store_rollback(self) -> None:
+        """Records the rollback on the other drives, in case this drive also loses its own record of it."""
+        owner = self._owner
+        assert self.mark is not None
+        while not self._slot.member.faulty and (others := owner.find_witnesses(self.drive_id)):
+            roots = [drive.root for drive in others]
+            note = partial(store_fault, roots, self.drive_id, self.mark.reason, owner.files)
+            with trio.CancelScope(shield=True):  # the mark must survive a shutdown
+                if await self._offload(note):
+                    return
+            await trio.sleep(owner.search_seconds)
+
+    # -- out of service
+
+    async def _wait_for_next_attempt(self) -> None:
+        """Waits until the drive may be reopened and its directory is present."""
+        owner = self._owner
+        if self.fault is FaultKind.CORRUPTION:
+            await self._requested.wait()
+        await self._hold_out()
+        while self._slot.state is not DriveState.ACTIVE:
+            with trio.move_on_after(max(owner.search_seconds, self._retry_seconds)):
+                await self._requested.wait()
+            self._requested, self._retry_seconds = trio.Event(), 0.0
+            self._slot = await self._offload(partial(find_drive, self._slot, owner.plan))
+            if self._slot.state is not DriveState.ACTIVE:
+                self.show()
+                self._end_attempt()
+        with suppress(OSError):  # the opening will report the error
+            heal = partial(repair_format_copies, files=owner.files)
+            await self._offload(partial(call_for_directories, heal, [self._slot.path]))
+
+    async def _hold_out(self) -> None:
+        """Keeps a flapping drive out of service for the hold time, unless its set needs it."""
+        if not self._hold_seconds:
+            return
+        self._emit(DriveHeldOut(self.drive_id, str(self._slot.path), math.ceil(self._hold_seconds)))
+        with trio.move_on_after(self._hold_seconds):
+            while not self._requested.is_set() and not self._owner.is_needed(self.drive_id):
+                with trio.move_on_after(self._owner.search_seconds):
+                    await self._requested.wait()
+        self._hold_seconds = 0.0
+        self.show()
+
+    async def _offload(self, work: Callable[[], _T]) -> _T:
+        """Runs `work` in the slot's thread, retrying until a thread can be started."""
+        while True:
+            try:
+                return await trio.to_thread.run_sync(
+                    work, limiter=self._thread, abandon_on_cancel=True
+                )
+            except (RuntimeError, MemoryError) as error:
+                if not lacks_thread_or_memory(error):
+                    raise
+                await trio.sleep(_SHORTAGE_SECONDS)
+
+
+def describe_absent(slot: Slot) -> AbsentDrive:
+    """Returns the placeholder for the drive of a slot."""
+    member = slot.member
+    status = DriveStatus(
+        drive=member.drive, path=str(slot.path), set_id=member.set_id, position=member.position,
+        state=slot.state, reason=slot.reason, usage=None, missing_shards=None,
+    )  # fmt: skip
+    return AbsentDrive(status)
+
+
+def explain_opening_error(slot: Slot, error: Exception) -> Slot:
+    """Returns the slot with the state and reason that follow from a failed open.
+
+    The drive is FAULTY unless freeing space, mounting, fixing permissions or retrying could help.
+    """
+    reason = f"{slot.path} cannot be opened: {error}"
+    if isinstance(error, apsw.Error):
+        reason = describe_index_error(error, "opened")
+    if isinstance(error, IndexVersionError):
+        return replace(slot, state=DriveState.WRONG, reason=reason)
+    code = error.errno if isinstance(error, OSError) else None
+    if classify_error(error) is ErrorClass.FULL:
+        return replace(slot, state=DriveState.EXHAUSTED, reason=f"{NO_SPACE_FOR_DELETES}: {reason}")
+    if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
+        return replace(
+            slot,
+            state=DriveState.WRONG,
+            reason=f"{reason}: give storectl read and write access to it",
+        )
+    state = (
+        DriveState.MISSING if classify_error(error) is ErrorClass.TRANSIENT else DriveState.FAULTY
+    )
+    return replace(slot, state=state, reason=reason)

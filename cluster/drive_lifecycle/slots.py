@@ -1,0 +1,287 @@
+"""The drives of a running node, each in its own slot.
+
+Slots can be added and removed while the node runs. While a drive is unusable, an AbsentDrive occupies its slot, and the
+slot's SlotKeeper decides when to reopen it.
+"""
+
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError, OverloadedError
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime
+from cluster.drive_lifecycle.absent_drive import AbsentDrive
+from cluster.drive_lifecycle.drive_list import drop_from_list, format_added_drive
+from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
+from cluster.drive_lifecycle.keeper import DriveNotOpened, SlotKeeper, describe_absent
+from cluster.drive_lifecycle.start_plan import Plan, Slot
+from cluster.drives.drive import DriveState
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import store_fault
+from cluster.engine.local.kinds.indexed_drive import IndexedDrive
+from cluster.engine.local.settings import DriveSettings
+from cluster.engine.running_calls import InjectedDiskFault, inject_disk_fault
+from cluster.state.locations import DriveLocation, only_directories
+
+_T = TypeVar("_T")
+_SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
+OPEN_SECONDS = 10.0  # longest time that startup waits for a drive
+_WATERMARK_SECONDS = 30.0
+_SEARCH_SECONDS = 2.0  # polling interval for a missing directory
+
+
+class _RunningSlot(msgspec.Struct, frozen=True):
+    """A handle on the task that supervises a slot."""
+
+    scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
+    ended: trio.Event = msgspec.field(default_factory=trio.Event)
+
+
+class DriveSlots:
+    """The drives of a node. Use `open_slots` to create an instance."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        runtime: Runtime,
+        nursery: trio.Nursery,
+        *,
+        settings: DriveSettings,
+        files: FileOps,
+        marks: FaultMarks,
+        search_seconds: float,
+    ) -> None:
+        self.plan, self.runtime, self._nursery = plan, runtime, nursery
+        self.settings, self.files, self.marks = settings, files, marks
+        self.search_seconds = search_seconds
+        # Whether the drive's set cannot do without it, which overrides flap damping.
+        self.is_needed: Callable[[DriveId], bool] = lambda _: False
+        self.is_given_up: Callable[[DriveId], bool] = lambda _: False  # by a forced recovery
+        self.by_id: Mapping[DriveId, IndexedDrive | AbsentDrive] = {}
+        self.keepers: dict[DriveId, SlotKeeper] = {}
+        self._running: dict[DriveId, _RunningSlot] = {}
+        self._changed = trio.Event()
+        self._list_lock = trio.Lock()  # serializes changes to the drive list
+
+    @property
+    def drives(self) -> Sequence[IndexedDrive | AbsentDrive]:
+        """All drives of the node, in the order in which they were formatted."""
+        return list(self.by_id.values())
+
+    def publish(self, drive: IndexedDrive | AbsentDrive) -> None:
+        """See SlotOwner."""
+        self._use({**self.by_id, drive.drive_id: drive})
+
+    def _use(self, drives: Mapping[DriveId, IndexedDrive | AbsentDrive]) -> None:
+        self.by_id = drives  # copy on write; running requests keep the old mapping
+        changed, self._changed = self._changed, trio.Event()
+        changed.set()
+
+    async def wait_changed(self) -> None:
+        """Waits until a drive enters or leaves service, or the reason for its absence changes."""
+        await self._changed.wait()
+
+    async def store_watermarks(self) -> None:
+        """Saves each drive's last commit number in the state directory, so that the next start detects a rollback."""
+        commits = {drive: keeper.acknowledged for drive, keeper in self.keepers.items()}
+        for drive in self.drives:
+            if isinstance(drive, IndexedDrive) and drive.drive_id in commits:
+                commits[drive.drive_id] = max(commits[drive.drive_id], drive.watermark.durable)
+        await self.marks.put_watermarks(commits, self.runtime.emit)
+
+    async def keep_watermarks(self) -> None:
+        """Saves the watermarks periodically, in case the node is killed. Runs until cancelled."""
+        while True:
+            await trio.sleep(_WATERMARK_SECONDS)
+            await self.store_watermarks()
+
+    def find_open_roots(self, without: DriveId | None = None) -> list[DriveLocation]:
+        """Returns the locations of the open drives, which are known to belong to this node."""
+        return [
+            drive.root
+            for drive in self.by_id.values()
+            if isinstance(drive, IndexedDrive) and drive.drive_id != without
+        ]
+
+    def find_open_directories(self) -> list[Path]:
+        """Returns the open drives that are directories. Only these hold key shares and copies of the node's key."""
+        return only_directories(self.find_open_roots())
+
+    def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
+        """See SlotOwner."""
+        return [
+            one for one in self.drives if isinstance(one, IndexedDrive) and one.drive_id != drive
+        ]
+
+    async def forget_rollback(self, drive: DriveId) -> None:
+        """See SlotOwner."""
+        async with self._list_lock:  # concurrent readmissions rewrite the same files
+            opened = {one.drive_id for one in self.drives if one.layout is not None}
+            roots = [keeper.location for one, keeper in self.keepers.items() if one in opened]
+            await self._offload(partial(store_fault, roots, drive, "", self.files))
+            slots = (
+                replace(slot, member=replace(slot.member, faulty=""), state=DriveState.ACTIVE)
+                if slot.member.drive == drive
+                else slot
+                for slot in self.plan.slots
+            )
+            self.plan = replace(self.plan, slots=tuple(slots))
+
+    def find_damaged(self) -> list[DriveId]:
+        """Returns the drives that must be replaced because their index is corrupt or was rolled back."""
+        final = {FaultKind.CORRUPTION, FaultKind.ROLLBACK}
+        return [drive for drive, keeper in self.keepers.items() if keeper.fault in final]
+
+    def find_reusable(self, drive: DriveId | None) -> dict[DriveId, str]:
+        """Returns {drive: fault} if the drive is faulty or abandoned, so that its directory may be reused, else {}."""
+        keeper = self.keepers.get(drive) if drive is not None else None
+        if keeper is not None and keeper.mark is None and self.is_given_up(keeper.drive_id):
+            return {keeper.drive_id: "it was given up by a forced recovery"}
+        if keeper is None or keeper.mark is None or keeper.fault is FaultKind.HANG:
+            return {}
+        return {keeper.drive_id: keeper.mark.reason}
+
+    def pretend(self, drive: DriveId, fault: InjectedDiskFault) -> None:
+        """Injects a fault into a drive, whether or not it is in service."""
+        found = self.by_id[drive]
+        if isinstance(found, IndexedDrive):
+            found.pretend(fault)
+        else:
+            inject_disk_fault(self.keepers[drive].injector, fault)
+
+    # -- adding and removing drives
+
+    async def add(self, path: Path, drive_id: DriveId, replacing: DriveId | None = None) -> None:
+        """Formats a directory as a new drive and opens it. Raises ConfigError.
+
+        The directory must be empty or hold the faulty drive `replacing`, whose index is then deleted.
+        """
+        async with self._list_lock:
+            faulty = self.find_reusable(replacing)
+            roots = self.find_open_roots(without=replacing if faulty else None)
+            if path in roots:
+                raise ConfigError(f"{path} is a drive that is open")
+            take_in = partial(
+                format_added_drive, self.plan, path, drive_id, roots, self.files, faulty
+            )
+            with trio.CancelScope(shield=True):  # `plan` must match what the drives store
+                for former in faulty:
+                    await self._stop(former)  # it must not reopen while its index is deleted
+                    self.keepers[former].show()
+                try:
+                    self.plan = await self._offload(take_in)
+                except ConfigError:
+                    for former in faulty:
+                        self._run(self.keepers[former])
+                    raise
+            keeper = self.start(self.plan.slots[-1])
+            keeper.known.set()  # an error from this drive must not stop the node
+            being_opened = self.by_id[drive_id]
+        with trio.move_on_after(OPEN_SECONDS):
+            while self.by_id[drive_id] is being_opened:
+                await self._changed.wait()
+
+    async def remove(self, drive_id: DriveId) -> None:
+        """Closes a drive and removes it from the node, leaving its directory untouched. Raises ConfigError."""
+        async with self._list_lock:
+            if drive_id not in self.by_id:
+                return
+            others = self.find_open_roots(without=drive_id)
+            drop = partial(drop_from_list, self.plan, drive_id, others, self.files)
+            with trio.CancelScope(shield=True):
+                self.plan = await self._offload(drop)
+                await self._stop(drive_id)
+            del self.keepers[drive_id]
+            self._use({i: drive for i, drive in self.by_id.items() if i != drive_id})
+            await self.marks.put(drive_id, None, self.runtime.emit)
+
+    # -- one slot
+
+    def start(self, slot: Slot) -> SlotKeeper:
+        """Starts opening the drive of a slot in the background."""
+        keeper = self.keepers[slot.member.drive] = SlotKeeper(slot, self)
+        self.publish(describe_absent(slot))
+        self._run(keeper)
+        return keeper
+
+    def start_without(self, slot: Slot) -> None:
+        """Reports a drive that is still opening as missing, so that startup can continue without it."""
+        reason = (
+            f"{slot.path} is still being opened: its disk is slow or hangs, or it is being verified"
+        )
+        self.publish(describe_absent(replace(slot, state=DriveState.MISSING, reason=reason)))
+        self.runtime.emit(DriveNotOpened(str(slot.path), DriveState.MISSING, reason))
+
+    def _run(self, keeper: SlotKeeper) -> None:
+        running = self._running[keeper.drive_id] = _RunningSlot()
+
+        async def run() -> None:
+            try:
+                with running.scope:
+                    await keeper.run()
+            finally:
+                running.ended.set()
+
+        self._nursery.start_soon(run)
+
+    async def _stop(self, drive: DriveId) -> None:
+        running = self._running.pop(drive, None)
+        if running is not None:
+            running.scope.cancel()
+            await running.ended.wait()
+
+    async def _offload(self, work: Callable[[], _T]) -> _T:
+        """Runs `work` in a thread, retrying until one can be started."""
+        while True:
+            try:
+                return await self.runtime.offload(work)
+            except OverloadedError:
+                await trio.sleep(_SHORTAGE_SECONDS)
+
+
+@asynccontextmanager
+async def open_slots(
+    plan: Plan,
+    runtime: Runtime,
+    *,
+    settings: DriveSettings,
+    files: FileOps,
+    state: Path,
+    search_seconds: float = _SEARCH_SECONDS,
+    open_seconds: float = OPEN_SECONDS,
+) -> AsyncIterator[DriveSlots]:
+    """Opens the node's drives and supervises them for the duration of the block.
+
+    `state` is the state directory, which holds the fault marks. If another process has locked a drive, this raises
+    ConfigError inside an exception group.
+    """
+    marks = await runtime.offload(partial(FaultMarks, state))
+    async with trio.open_nursery() as nursery:
+        slots = DriveSlots(
+            plan,
+            runtime,
+            nursery,
+            settings=settings,
+            files=files,
+            marks=marks,
+            search_seconds=search_seconds,
+        )
+        starting = [(slot, slots.start(slot).known) for slot in plan.slots]
+        with trio.move_on_after(open_seconds):
+            for _, known in starting:
+                await known.wait()
+        for slot, known in starting:
+            if not known.is_set():
+                slots.start_without(slot)
+                known.set()
+        nursery.start_soon(slots.keep_watermarks)
+        yield slots
+        await slots.store_watermarks()
+        nursery.cancel_scope.cancel()

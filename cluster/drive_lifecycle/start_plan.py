@@ -1,0 +1,451 @@
+"""Decides at startup which directories to open as drives, which to format, and which to leave alone.
+
+A directory is formatted only if none of the node's directories holds a drive yet, or if the other drives are marked
+`forming`, which means that the first start was interrupted. Drives are recognized by id rather than by path. A drive
+whose directory is empty is MISSING, because an unmounted disk looks exactly like an empty directory. A directory with
+foreign files, another node's drive or a copy of a drive is WRONG. The node never writes to it and runs without it.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.drives.drive import DriveState
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import (
+    DirectoryContent,
+    Format,
+    FoundDirectory,
+    NodeDrive,
+    describe_unreadable,
+    inspect_directory,
+    write_format,
+)
+from cluster.engine.local.shards.files import make_directories
+from cluster.erasure.profile import choose_code
+from cluster.state.durable_files import create_directory
+from cluster.state.locations import DriveLocation, parse_location
+
+Owner: TypeAlias = tuple[ClusterId, NodeId]
+NO_ANSWER = "does not answer (its disk may hang)"
+
+
+class Slot(msgspec.Struct, frozen=True, kw_only=True):
+    """One drive of the node and what to do with it at startup."""
+
+    member: NodeDrive
+    path: DriveLocation
+    state: DriveState  # ACTIVE means that the drive is to be opened
+    reason: str = ""
+    format_it: bool = False
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """The node's drives. `forming` is true during the first start, including one that resumes after an interruption."""
+
+    cluster: ClusterId
+    node: NodeId
+    code: str
+    slots: tuple[Slot, ...]
+    forming: bool
+    # The configured directories. A missing drive may reappear in any of them.
+    directories: tuple[DriveLocation, ...]
+    left_out: tuple[FoundDirectory, ...] = ()  # directories without a drive of this node
+    revision: int = 0  # revision of the drive list; see Format
+    # Directories that hold a copy of a drive.
+    copies: Mapping[DriveLocation, DriveId] = msgspec.field(default_factory=dict)
+    ancestors: tuple[ClusterId, ...] = ()  # see Layout
+
+    @property
+    def origin(self) -> ClusterId:
+        """The id in the headers of shards; see Layout."""
+        return (*self.ancestors, self.cluster)[0]
+
+    @property
+    def is_new(self) -> bool:
+        """Whether all drives are formatted at this start."""
+        return all(slot.format_it for slot in self.slots)
+
+
+class AssignedNames(msgspec.Struct, frozen=True, kw_only=True):
+    """The ids that a cluster gives to a new node and its drives."""
+
+    cluster: ClusterId
+    node: NodeId
+    code: str
+    drives: tuple[DriveId, ...]  # in the order of the directories
+    ancestors: tuple[ClusterId, ...] = ()  # see Layout
+
+
+def inspect_directories(paths: Sequence[DriveLocation]) -> list[FoundDirectory]:
+    """Inspects directories without modifying them. One that is unreadable or hangs is reported as DAMAGED."""
+
+    def work(path: DriveLocation) -> FoundDirectory:
+        try:
+            return inspect_directory(path)
+        except OSError as error:
+            return describe_unreadable(path, error)
+
+    answers = call_for_directories(work, paths)
+    return [
+        answers.get(path)
+        or FoundDirectory(path=path, content=DirectoryContent.DAMAGED, detail=NO_ANSWER)
+        for path in paths
+    ]
+
+
+def plan_drives(
+    founds: Sequence[FoundDirectory],
+    *,
+    code: str | None,
+    new_id: Callable[[], bytes],
+    owner: Owner | None = None,
+    last_paths: Mapping[DriveId, DriveLocation] | None = None,
+    names: AssignedNames | None = None,
+) -> Plan:
+    """Decides what to do with each directory.
+
+    Args:
+        founds: The result of `inspect_directories` for the configured directories.
+        code: The erasure code that the operator requested for a new store, if any.
+        new_id: Returns 16 random bytes.
+        owner: The cluster and node that the drives should belong to, according to the state directory.
+        last_paths: The last known path of each drive, according to the state directory.
+        names: The ids to give to new drives. If None, they are generated.
+
+    Raises:
+        ConfigError: The directories cannot be used. The message says what the operator can do.
+    """
+    if not any(found.format for found in founds):
+        refuse_used_directories(founds)
+        if names is None:
+            names = _generate_ids(choose_code(code, len(founds)), len(founds), new_id)
+        return _plan_first_start(founds, names)
+    return plan_known_drives(founds, owner=owner, last_paths=last_paths)
+
+
+def plan_known_drives(
+    founds: Sequence[FoundDirectory],
+    *,
+    owner: Owner | None,
+    last_paths: Mapping[DriveId, DriveLocation] | None,
+) -> Plan:
+    """Does the work of `plan_drives` when at least one directory already holds a drive."""
+    owner = find_owner(founds, owner)
+    founds = [_reject_foreign_drive(found, owner) for found in founds]
+    formats = [found.format for found in founds if found.format is not None]
+    # A format that is no longer `forming` is newer than one that is. Faults are merged from all drives below, because
+    # each may be recorded on a different one.
+    reference = max(formats, key=lambda form: (not form.forming, form.revision))
+    faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
+    members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
+    known_paths = {m.drive: parse_location(m.path) for m in members} | dict(last_paths or {})
+    copies = _find_copies(founds, known_paths)
+    founds = [_reject_copy(found, copies) for found in founds]
+    founds = [_reject_former_drive(found, members) for found in founds]
+    forming = all(form.forming for form in formats)
+    assigned = _assign_directories(members, founds, known_paths)
+    slots = tuple(
+        _make_slot(member, found, founds, forming=forming)
+        for member, found in zip(members, assigned, strict=True)
+    )
+    in_use = {slot.path for slot in slots}
+    left_out = tuple(_explain_unused(found) for found in founds if found.path not in in_use)
+    return Plan(
+        cluster=reference.cluster,
+        ancestors=reference.ancestors,
+        node=reference.node,
+        code=reference.code,
+        slots=slots,
+        forming=forming,
+        directories=tuple(found.path for found in founds),
+        left_out=left_out,
+        revision=reference.revision,
+        copies=copies,
+    )
+
+
+def _generate_ids(code: str, drives: int, new_id: Callable[[], bytes]) -> AssignedNames:
+    return AssignedNames(
+        code=code,
+        drives=tuple(DriveId(new_id()) for _ in range(drives)),
+        cluster=ClusterId(new_id()),
+        node=NodeId(int.from_bytes(new_id()[:4], "big")),
+    )
+
+
+def find_owner(founds: Sequence[FoundDirectory], owner: Owner | None) -> Owner:
+    """Returns `owner` if it has any of the drives or, if `owner` is None, the node that has the most.
+
+    Raises ConfigError if `owner` has none of them, or if there is a tie.
+    """
+    counts = Counter((f.format.cluster, f.format.node) for f in founds if f.format is not None)
+    if owner is not None and owner in counts:
+        return owner
+    (first, most), *others = counts.most_common()
+    if owner is None and all(count < most for _, count in others):
+        return first
+    if {cluster for cluster, _ in counts} == {(owner or first)[0]}:
+        raise ConfigError(_explain_other_nodes(founds, owner))
+    listed = ", ".join(f"{f.path} ({f.format.cluster.hex()[:8]})" for f in founds if f.format)
+    if owner is None:
+        raise ConfigError(
+            f"these directories belong to different clusters: {listed}. Use the directories of only one."
+        )
+    raise ConfigError(
+        f"the state directory belongs to cluster {owner[0].hex()[:8]}, and these drives do not: {listed}. "
+        "Mount that cluster's drives, or pass the state directory of these drives with --state."
+    )
+
+
+def _explain_other_nodes(founds: Sequence[FoundDirectory], owner: Owner | None) -> str:
+    """Returns advice for drives of the right cluster that belong to several nodes, or to a node other than `owner`."""
+    paths: dict[NodeId, list[str]] = {}
+    for found in founds:
+        if found.format is not None:
+            paths.setdefault(found.format.node, []).append(str(found.path))
+    listed = "; ".join(f"node {node} has {', '.join(own)}" for node, own in paths.items())
+    problem = (
+        "these drives belong to several nodes of one cluster"
+        if owner is None
+        else f"the state directory belongs to node {owner[1]}, and these drives do not"
+    )
+    return (
+        f"{problem}: {listed}. Start each node with its own drives, state directory and ports; they may run on one "
+        "machine. `storectl cluster restore FILE --state DIR` makes a state directory from the backup, and --seed "
+        "tells a node the new address of another. To copy the objects out instead, use `storectl salvage`."
+    )
+
+
+def _reject_foreign_drive(found: FoundDirectory, owner: Owner) -> FoundDirectory:
+    """Marks the directory as FOREIGN if it holds a drive of another node."""
+    form = found.format
+    if form is None or (form.cluster, form.node) == owner:
+        return found
+    whose = "another cluster" if form.cluster != owner[0] else "another node"
+    return FoundDirectory(
+        path=found.path, content=DirectoryContent.FOREIGN, detail=f"holds a drive of {whose}"
+    )
+
+
+def _find_copies(
+    founds: Sequence[FoundDirectory], known_paths: Mapping[DriveId, DriveLocation]
+) -> dict[DriveLocation, DriveId]:
+    """Finds directories that have the id of a drive that is still at its last known path.
+
+    If the drive is no longer at that path, a copy cannot be distinguished from the original.
+    """
+    drives = {found.path: found.format.drive for found in founds if found.format is not None}
+    return {
+        path: drive
+        for path, drive in drives.items()
+        if (known_path := known_paths.get(drive)) not in {None, path}
+        and drives.get(known_path) == drive
+    }
+
+
+def _reject_copy(found: FoundDirectory, copies: Mapping[DriveLocation, DriveId]) -> FoundDirectory:
+    if found.format is None or copies.get(found.path) != found.format.drive:
+        return found
+    return FoundDirectory(
+        path=found.path, content=DirectoryContent.FOREIGN, detail="holds a copy of another drive"
+    )
+
+
+def _reject_former_drive(found: FoundDirectory, members: Sequence[NodeDrive]) -> FoundDirectory:
+    """Marks the directory as FOREIGN if it holds a drive that was replaced or retired."""
+    if found.format is None or found.format.drive in {member.drive for member in members}:
+        return found
+    return FoundDirectory(
+        path=found.path,
+        content=DirectoryContent.FOREIGN,
+        detail="holds a drive that has left this node",
+    )
+
+
+def _explain_unused(found: FoundDirectory) -> FoundDirectory:
+    if found.content is not DirectoryContent.EMPTY:
+        return found
+    return replace(found, detail="is empty and not a drive yet: add it with `storectl drive add`")
+
+
+def _assign_directories(
+    members: Sequence[NodeDrive],
+    founds: Sequence[FoundDirectory],
+    known_paths: Mapping[DriveId, DriveLocation],
+) -> list[FoundDirectory]:
+    """Assigns each drive the directory with its id, or else the one at its last known path, or else any spare one."""
+    by_path = {found.path: found for found in founds}
+    assigned: dict[DriveId, FoundDirectory] = {}
+    for found in founds:
+        if found.format is not None:
+            assigned.setdefault(found.format.drive, found)
+    left = {found.path for found in founds} - {found.path for found in assigned.values()}
+    for member in members:
+        known_path = known_paths[member.drive]
+        if member.drive not in assigned and known_path in left:
+            assigned[member.drive] = by_path[known_path]
+            left.remove(known_path)
+    spare = [found for found in founds if found.path in left]
+    for member in members:
+        if member.drive not in assigned:
+            nowhere = FoundDirectory(
+                path=known_paths[member.drive],
+                content=DirectoryContent.UNNAMED,
+                detail="was not named",
+            )
+            assigned[member.drive] = spare.pop(0) if spare else nowhere
+    return [assigned[member.drive] for member in members]
+
+
+def refuse_unusable_urls(founds: Sequence[FoundDirectory]) -> None:
+    """Raises ConfigError if it is unknown what one of the URLs holds."""
+    for found in founds:
+        if found.content in {DirectoryContent.UNREACHABLE, DirectoryContent.REFUSED}:
+            raise ConfigError(f"{found.path} {found.detail}")
+
+
+def refuse_used_directories(founds: Sequence[FoundDirectory]) -> None:
+    """Raises ConfigError if any of the directories must not be formatted."""
+    refuse_unusable_urls(founds)
+    for found in founds:
+        if found.content is DirectoryContent.FOREIGN:
+            raise ConfigError(
+                f"{found.path} {found.detail}: storectl only formats empty directories. Empty it or choose another."
+            )
+        if found.content is DirectoryContent.DAMAGED:
+            raise ConfigError(
+                f"{found.path}: no copy of format.json is readable ({found.detail}), and no other drive of its node "
+                "was named. Name all drives of the node."
+            )
+
+
+def _plan_first_start(founds: Sequence[FoundDirectory], names: AssignedNames) -> Plan:
+    if len(founds) != len(names.drives):
+        raise ConfigError(
+            f"this node's first start began with {len(names.drives)} drives, and {len(founds)} are named now: "
+            "name the same ones. `storectl drive add` adds others later"
+        )
+    members = tuple(
+        NodeDrive(drive=drive, path=str(found.path), set_id=0, position=number)
+        for number, (found, drive) in enumerate(zip(founds, names.drives, strict=True))
+    )
+    return Plan(
+        cluster=names.cluster,
+        ancestors=names.ancestors,
+        node=names.node,
+        code=names.code,
+        slots=tuple(
+            Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
+            for member, found in zip(members, founds, strict=True)
+        ),
+        forming=True,
+        directories=tuple(found.path for found in founds),
+    )
+
+
+def _make_slot(
+    member: NodeDrive, found: FoundDirectory, founds: Sequence[FoundDirectory], *, forming: bool
+) -> Slot:
+    """Decides the state of a drive whose assigned directory is `found`."""
+
+    def unusable(state: DriveState, reason: str) -> Slot:
+        return Slot(member=member, path=found.path, state=state, reason=reason)
+
+    if member.faulty:
+        return unusable(DriveState.FAULTY, member.faulty)
+    here = [f.path for f in founds if f.format is not None and f.format.drive == member.drive]
+    if len(here) > 1:
+        listed = " and ".join(str(path) for path in here)
+        return unusable(DriveState.WRONG, f"{listed} carry the same identity: remove the copy")
+    if here:
+        return Slot(member=member, path=found.path, state=DriveState.ACTIVE)
+    if forming and found.content in {DirectoryContent.EMPTY, DirectoryContent.ABSENT}:
+        return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
+    return unusable(*_explain_absence(found))
+
+
+def _explain_absence(found: FoundDirectory) -> tuple[DriveState, str]:
+    """Returns the state of a drive that is not at its location, and the reason."""
+    if found.detail == NO_ANSWER:
+        return (
+            DriveState.HUNG,
+            f"{found.path} {NO_ANSWER}: the drive returns when the disk responds",
+        )
+    if found.content is DirectoryContent.UNREACHABLE:
+        reason = f"{found.path} {found.detail}. The drive returns when the server does"
+        return DriveState.MISSING, reason
+    if found.content is DirectoryContent.REFUSED:
+        return DriveState.WRONG, f"{found.path} {found.detail}"
+    if found.has_io_error:
+        return DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again"
+    if found.content in {DirectoryContent.FOREIGN, DirectoryContent.DAMAGED}:
+        reason = f"{found.path} {found.detail}: put the drive back"
+        return DriveState.WRONG, reason
+    if found.format is not None:
+        reason = f"{found.path} holds another drive of this node, and this drive was not found: put it back"
+        return DriveState.MISSING, reason
+    if found.content is DirectoryContent.UNNAMED:
+        return DriveState.MISSING, f"{found.path} {found.detail}: add it to --drives"
+    what = "is empty" if found.content is DirectoryContent.EMPTY else found.detail
+    remedy = "mount the drive" if isinstance(found.path, Path) else "restore it from a backup"
+    return DriveState.MISSING, f"{found.path} {what}: {remedy}"
+
+
+def find_drive(slot: Slot, plan: Plan) -> Slot:
+    """Searches the node's directories for a drive and returns its updated slot. This blocks, and formats nothing."""
+    owner = plan.cluster, plan.node
+    founds = [
+        _reject_foreign_drive(found, owner) for found in inspect_directories(plan.directories)
+    ]
+    copies = _find_copies(founds, {slot.member.drive: slot.path}) | dict(plan.copies)
+    founds = [_reject_copy(found, copies) for found in founds]
+    here = [f for f in founds if f.format is not None and f.format.drive == slot.member.drive]
+    at = next((found for found in (*here, *founds) if here or found.path == slot.path), None)
+    return slot if at is None else _make_slot(slot.member, at, founds, forming=False)
+
+
+def format_drives(plan: Plan, files: FileOps) -> None:
+    """Formats the new drives. They stay marked `forming` until `mark_formed`, so an interrupted start can resume."""
+    members = tuple(slot.member for slot in plan.slots)
+    for slot in plan.slots:
+        if not slot.format_it:
+            continue
+        if isinstance(slot.path, Path):
+            create_directory(slot.path, sync=files.sync_directory)
+        form = Format(
+            cluster=plan.cluster,
+            ancestors=plan.ancestors,
+            node=plan.node,
+            drive=slot.member.drive,
+            code=plan.code,
+            forming=True,
+            members=members,
+        )
+        write_format(slot.path, form, files)
+    for slot in plan.slots:
+        if plan.forming and slot.state is DriveState.ACTIVE and isinstance(slot.path, Path):
+            make_directories(slot.path, files)
+
+
+def mark_formed(plan: Plan, files: FileOps) -> None:
+    """Records on the drives that the first start has completed."""
+
+    def work(path: DriveLocation) -> None:
+        try:
+            form = inspect_directory(path).format
+        except OSError:
+            return  # the drive has failed since the node started, and the others suffice
+        if form is not None and form.forming:
+            write_format(path, replace(form, forming=False), files)
+
+    call_for_directories(
+        work, [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE]
+    )

@@ -1,0 +1,70 @@
+"""The additional interface of a drive that only its own node uses."""
+
+from collections.abc import Collection
+from typing import Protocol
+
+from cluster.base.ids import DataId
+from cluster.drives.drive import CommitWatermark, Drive
+from cluster.engine.index.incarnations import Incarnations
+from cluster.engine.rows.layout_copy import LayoutCopy
+from cluster.engine.rows.outdated_rows import OutdatedRows
+from cluster.engine.rows.queues.outbox import Outbox
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
+from cluster.engine.rows.scan_cursors import ScanCursors
+from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
+
+
+class HostedDrive(Drive, Protocol):
+    """A drive of this node. The properties are None or False while the drive is out of service."""
+
+    @property
+    def layout(self) -> LayoutCopy | None:
+        """The drive's copy of the layout."""
+        ...
+
+    @property
+    def reference_checks(self) -> ReferenceChecks | None:
+        """The drive's reference checks."""
+        ...
+
+    @property
+    def outbox(self) -> Outbox | None:
+        """The drive's rows that hold changes for subscribers."""
+        ...
+
+    @property
+    def sync_checkpoints(self) -> SyncCheckpoints | None:
+        """The saved progress of the drive's rebuild."""
+        ...
+
+    @property
+    def scan_cursors(self) -> ScanCursors | None:
+        """Where the background scans of the drive's rows go on."""
+        ...
+
+    @property
+    def outdated_rows(self) -> OutdatedRows | None:
+        """The drive's rows whose bodies are to be recoded."""
+        ...
+
+    @property
+    def is_in_sync(self) -> bool:
+        """Whether the drive has no missing rows, no undecided rows, and no hints for other drives."""
+        ...
+
+    @property
+    def incarnations(self) -> Incarnations | None:
+        """Which opening of the drive has made which commits. Peers store the last one, to detect an old copy."""
+        ...
+
+    def exclude_unreferenced(self, bodies: Collection[DataId]) -> None:
+        """Excludes these bodies from the status's count of missing shards, because no record references them."""
+        ...
+
+    def drop_caches(self) -> None:
+        """Frees the drive's in-memory caches. It is safe to call at any time."""
+        ...
+
+    def check_rollback(self, watermark: CommitWatermark) -> None:
+        """Compares the drive's commits with a peer's watermark, and makes the drive FAULTY if it was rolled back."""
+        ...

@@ -1,0 +1,159 @@
+"""Integrity checks of a drive's index, which find corrupt rows and shards that are referenced but missing."""
+
+from abc import abstractmethod
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Any, TypeVar
+
+import apsw
+import attrs
+import msgspec
+
+from cluster.base.ids import DataId, RowKey
+from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
+from cluster.engine.index.schema import SqlConnection
+from cluster.engine.index.sqlite import Index
+from cluster.register.holdings import DriveRole, Holdings
+from cluster.register.keys import owner_row
+from cluster.register.messages import CHOSEN
+from cluster.register.records import decode_state, named_parts
+
+_Db = TypeVar("_Db", bound=SqlConnection)
+_ROW_BYTES = 200  # approximate size of a head row without its state
+
+
+@attrs.define
+class CheckedHeads:
+    """The result of checking one page of registers."""
+
+    size: int = 0  # bytes read
+    next: RowKey | None = None  # start of the next page, or None after the last
+    bad_rows: list[RowKey] = attrs.field(factory=list)
+    bad_bodies: list[tuple[RowKey, int]] = attrs.field(factory=list)  # (row, body rowid)
+    # The missing shards, each with its owner's row and its position.
+    lacking: dict[DataId, tuple[RowKey, int]] = attrs.field(factory=dict)
+
+
+class SqlChecks(SqlIndex[_Db]):
+    """The reads of the scrubber. It has a separate connection, so that they do not delay clients.
+
+    All methods block and must run in a worker thread.
+    """
+
+    @abstractmethod
+    def file_bytes(self) -> int:
+        """Returns the size of the index in bytes."""
+
+    @abstractmethod
+    def _snapshot(self) -> AbstractContextManager[None]:
+        """Runs the block in one read transaction."""
+
+    def check_heads(
+        self, start: RowKey, limit: int, holdings: Holdings, old_ms: int
+    ) -> CheckedHeads:
+        """Verifies up to `limit` registers and their body rows, and finds referenced shards that the drive lacks.
+
+        Only the shards of partitions in which the drive votes are expected, and only for ballots up to the hybrid time
+        `old_ms`, because newer shards may still arrive.
+        """
+        page = CheckedHeads()
+        owners: dict[DataId, tuple[RowKey, int]] = {}
+        with self._snapshot():
+            heads = self.checked_heads(start, None, limit)
+            for row, head in heads:
+                if head is None:
+                    page.bad_rows.append(row)
+                    continue
+                bodies = self._check_bodies(head, page)
+                page.size += _ROW_BYTES + len(head.state) + sum(map(len, bodies.values()))
+                place = holdings.find(holdings.set_of(head.flags), row)
+                is_old = head.flags & CHOSEN and head.ballot.hlc <= old_ms
+                if is_old and place is not None and place.role is DriveRole.VOTER:
+                    named = _named_data(head, bodies, place.set_id)
+                    owners |= dict.fromkeys(named, (owner_row(row), place.position))
+            page.lacking = {data_id: owners[data_id] for data_id in self.lacking(list(owners))}
+        if len(heads) == limit:
+            page.next = RowKey(heads[-1][0] + b"\0")
+        return page
+
+    def _check_bodies(self, head: HeadRow, page: CheckedHeads) -> dict[bytes, bytes]:
+        bodies: dict[bytes, bytes] = {}
+        for body, rowid in unpack_bodies(head.bodies).items():
+            data = self.body(rowid)
+            if data is None:
+                page.bad_bodies.append((head.row, rowid))
+            else:
+                bodies[body] = data
+        return bodies
+
+    def check_shards(
+        self, after: DataId, before: DataId | None, limit: int
+    ) -> list[tuple[ShardRow, bool]]:
+        """Returns the shards of the next `limit` bodies in order, each with a flag that says whether it is intact.
+
+        Only small shards, which are stored in the index, are verified here. For shard files the flag is always True.
+        """
+        stop, values = (
+            ("", (after, limit)) if before is None else ("AND data_id < ? ", (after, before, limit))
+        )
+        found: list[Any] = self._db.execute(
+            "SELECT data_id, position, owner, bytes, digests, body, data, crc FROM shard LEFT JOIN body ON id = body "
+            f"WHERE data_id IN (SELECT DISTINCT data_id FROM shard WHERE data_id > ? {stop}ORDER BY data_id LIMIT ?) "
+            "ORDER BY data_id, position",
+            values,
+        ).fetchall()
+        return [
+            (
+                ShardRow(
+                    data_id=data_id, position=position, owner=owner, payload_bytes=size, digests=digests, body=body
+                ),
+                body is None or (data is not None and len(data) == size and body_crc(body, data) == crc),
+            )
+            for data_id, position, owner, size, digests, body, data, crc in found
+        ]  # fmt: skip
+
+    def shard_bytes(self, after: DataId, before: DataId | None) -> int:
+        """Returns the total size of the shards strictly between two data ids. This scans all their rows."""
+        stop, values = ("", (after,)) if before is None else (" AND data_id < ?", (after, before))
+        sql = f"SELECT sum(bytes) FROM shard WHERE data_id > ?{stop}"
+        return int(self._one(sql, values)[0] or 0)
+
+    def ends(self) -> tuple[DataId, DataId] | None:
+        """Returns the oldest and newest data ids that have a shard here, or None if there are no shards."""
+        end = "(SELECT data_id FROM shard ORDER BY data_id {} LIMIT 1)"
+        found = self._one(f"SELECT {end.format('ASC')}, {end.format('DESC')}")
+        return None if found[0] is None else (DataId(found[0]), DataId(found[1]))
+
+
+class IndexCheck(Index, SqlChecks[apsw.Connection]):
+    """The checks of an index in SQLite."""
+
+    def check_pages(self) -> None:
+        """Verifies the checksum and structure of every database page in use. Raises apsw.Error on corruption."""
+        finding = self._one("PRAGMA quick_check(1)")[0]
+        if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
+            raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
+        if finding != "ok":
+            raise apsw.CorruptError(finding.splitlines()[-1])
+
+    def file_bytes(self) -> int:
+        """Returns the size of the database in bytes, without the write-ahead log."""
+        return int(self._one("PRAGMA page_count")[0]) * int(self._one("PRAGMA page_size")[0])
+
+    @contextmanager
+    def _snapshot(self) -> Iterator[None]:
+        """Runs the block in one read transaction."""
+        self._db.execute("BEGIN")
+        try:
+            yield
+        finally:
+            self._db.execute("ROLLBACK")
+
+
+def _named_data(head: HeadRow, bodies: dict[bytes, bytes], set_id: int) -> Sequence[DataId]:
+    """Returns the data ids that a record references in the given erasure set."""
+    with suppress(msgspec.DecodeError):  # the checksum passed; readers report this error
+        parts = named_parts(decode_state(head.state), bodies.get)
+        return [part.data_id for part in parts if part.set_id == set_id]
+    return ()

@@ -1,0 +1,66 @@
+"""Parses the free list of an SQLite database, for which SQLite has no interface. Pure.
+
+The list is a chain of *trunk* pages, each of which holds the numbers of about a thousand *leaf* pages. SQLite never
+reads a leaf, and takes and adds pages only at the head of the chain. Sources: section 1.5 of
+https://sqlite.org/fileformat2.html, and `cksmCompute` in SQLite's cksumvfs.c.
+"""
+
+import struct
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import apsw
+
+from cluster.engine.index.sqlite import PAGE_BYTES
+
+_FIRST_TRUNK = struct.Struct(">32xI")  # in page 1
+_TRUNK_HEADER = struct.Struct(">II")  # the next trunk, and the number of leaves
+_WORDS = struct.Struct("<II")  # the checksum, and each step of computing it
+_MAX_LEAVES = (PAGE_BYTES - _TRUNK_HEADER.size - _WORDS.size) // 4
+
+
+class Trunk(NamedTuple):
+    """A trunk page. Pages are numbered from 1, and `following` is 0 at the end of the chain."""
+
+    following: int
+    leaves: Sequence[int]
+
+    def runs(self) -> Iterator[tuple[int, int]]:
+        """Yields the offset and the length in bytes of each run of adjacent leaves."""
+        ordered, first = sorted(self.leaves), 0
+        for at, page in enumerate(ordered, 1):
+            if at == len(ordered) or ordered[at] != page + 1:
+                yield offset_of(ordered[first]), (at - first) * PAGE_BYTES
+                first = at
+
+
+def offset_of(page: int) -> int:
+    """Returns where a page begins in the database file."""
+    return (page - 1) * PAGE_BYTES
+
+
+def find_first_trunk(first_page: bytes) -> int:
+    """Returns the number of the first trunk, or 0 if there is none. Raises apsw.CorruptError."""
+    _verify(first_page)
+    return int(_FIRST_TRUNK.unpack_from(first_page)[0])
+
+
+def parse_trunk(page: bytes) -> Trunk:
+    """Returns the content of a trunk page. Raises apsw.CorruptError."""
+    _verify(page)
+    following, count = _TRUNK_HEADER.unpack_from(page)
+    leaves = struct.unpack_from(f">{min(count, _MAX_LEAVES)}I", page, _TRUNK_HEADER.size)
+    if count > _MAX_LEAVES or min(leaves, default=2) < 2:
+        raise apsw.CorruptError("a page of the free list is malformed")
+    return Trunk(following, leaves)
+
+
+def _verify(page: bytes) -> None:
+    if len(page) != PAGE_BYTES:
+        raise apsw.CorruptError("the free list leads beyond the end of the file")
+    one = two = 0
+    for first, second in _WORDS.iter_unpack(page[: -_WORDS.size]):
+        one = (one + first + two) & 0xFFFFFFFF
+        two = (two + second + one) & 0xFFFFFFFF
+    if (one, two) != _WORDS.unpack(page[-_WORDS.size :]):
+        raise apsw.CorruptError("a page of the free list fails its checksum")

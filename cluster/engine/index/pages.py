@@ -1,0 +1,129 @@
+"""Paginated queries that healing runs on an index, for chosen rows, tombstones, and parts of closed uploads.
+
+The results may be stale, so healing reads the chosen state from a quorum before it removes anything.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import msgspec
+
+from cluster.base.ids import RowKey, UploadId
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.rows import HeadRow, IndexReads
+from cluster.engine.index.sets import find_voted_rows
+from cluster.layout.document import SYSTEM
+from cluster.register.acceptor import Control
+from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
+from cluster.register.holdings import Holdings
+from cluster.register.keys import bucket_of, owner_row, part_upload, parts_span, successor
+from cluster.register.messages import CHOSEN, Failed, ReplyTo
+from cluster.register.order import DELETIONS_KEPT_MS
+from cluster.register.records import decode_state
+
+_BUCKETS_AT_A_TIME = 64
+
+
+class IndexPages:
+    """Serves ListRows requests. Rows of deleted buckets are omitted, because DeletedBuckets removes them."""
+
+    def __init__(self, control: Control, reads: GroupRead) -> None:
+        self._control, self._reads = control, reads
+
+    def show(self, request: ListRows, holdings: Holdings, reply: ReplyTo) -> None:
+        """Reads one page from the index, and replies with the rows of the requested set on which the drive votes."""
+
+        def work(index: IndexReads) -> RowPage:
+            page = _FINDERS[request.kind](request, index)
+            if request.set_id == SYSTEM:
+                return page
+            voted = find_voted_rows(index, holdings, request.set_id, [at.row for at in page.rows])
+            return RowPage([at for at in page.rows if at.row in voted], page.next)
+
+        def on_read(page: RowPage | None, error: str) -> None:
+            reply(Failed(error) if page is None else self._without_deleted(page))
+
+        self._reads.submit(work, on_read)
+
+    def _without_deleted(self, page: RowPage) -> RowPage:
+        dead = self._control.dead
+        return RowPage([at for at in page.rows if bucket_of(at.row) not in dead], page.next)
+
+
+def _find_chosen(request: ListRows, index: IndexReads) -> RowPage:
+    found = index.scan_flags(request.start, request.stop, request.limit)
+    chosen = [RowAt(row, ballot) for row, ballot, flags in found if flags & CHOSEN]
+    return RowPage(chosen, _row_after(found[-1][0]) if len(found) == request.limit else None)
+
+
+def _find_tombstones(request: ListRows, index: IndexReads) -> RowPage:
+    """Returns the old tombstones. One that remembers deleted replicas must be older by DELETIONS_KEPT_MS."""
+    rows, following = index.tombstones(
+        request.start, request.stop, request.before_ms, request.limit
+    )
+    young = [at.row for at in rows if at.ballot.hlc >= request.before_ms - DELETIONS_KEPT_MS]
+    kept = set()
+    for row, head in index.heads(young).items():
+        with suppress(msgspec.DecodeError):  # a corrupt row remembers nothing
+            if head is not None and decode_state(head.state).deleted:
+                kept.add(row)
+    return RowPage([at for at in rows if at.row not in kept], following)
+
+
+def _find_stray_parts(request: ListRows, index: IndexReads) -> RowPage:
+    """Returns the part rows whose upload is not listed as open in the row of their object."""
+    heads, following = _part_heads(request, index)
+    owners = index.heads(list({owner_row(head.row) for head in heads}))
+    still_open = {row: _open_uploads(head) for row, head in owners.items()}
+    strays = [
+        RowAt(head.row, head.ballot)
+        for head in heads
+        if part_upload(head.row) not in still_open.get(owner_row(head.row), ())
+    ]
+    return RowPage(strays, following)
+
+
+def _part_heads(request: ListRows, index: IndexReads) -> tuple[list[HeadRow], RowKey | None]:
+    """Returns part rows and the cursor for the next page. Corrupt rows are skipped, since repair handles them.
+
+    The part rows of a bucket are contiguous, so the scan jumps from one such range to the next, at the cost of one
+    extra row read per bucket.
+    """
+    found: list[HeadRow] = []
+    cursor = request.start
+    for _ in range(_BUCKETS_AT_A_TIME):
+        ahead = index.checked_heads(cursor, None, 1)
+        if not ahead:
+            return found, None
+        bucket = bucket_of(ahead[0][0])
+        start, stop = parts_span(bucket)
+        remaining = request.limit - len(found)
+        heads = index.checked_heads(max(cursor, start), stop, remaining)
+        found += [head for _, head in heads if head is not None]
+        if len(heads) == remaining:
+            return found, _row_after(heads[-1][0])
+        beyond = successor(bucket)
+        if beyond is None:
+            return found, None
+        cursor = RowKey(beyond)
+    return found, cursor  # a bare bucket id sorts before all rows of that bucket
+
+
+def _open_uploads(head: HeadRow | None) -> set[UploadId]:
+    if head is None:
+        return set()
+    try:
+        return {upload.upload_id for upload in decode_state(head.state).uploads}
+    except msgspec.DecodeError:
+        return set()
+
+
+def _row_after(row: RowKey) -> RowKey:
+    return RowKey(row + b"\0")
+
+
+_FINDERS: dict[RowKind, Callable[[ListRows, IndexReads], RowPage]] = {
+    RowKind.CHOSEN: _find_chosen,
+    RowKind.TOMBSTONE: _find_tombstones,
+    RowKind.STRAY_PART: _find_stray_parts,
+}

@@ -1,0 +1,239 @@
+"""The SQLite implementation of a drive's index, with one database per drive and a checksum on every page (ADR 2).
+
+All calls block and must run in the drive's threads.
+"""
+
+import ctypes
+import errno
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import apsw
+import apsw.sqlite_extra
+
+from cluster.base.ids import BucketId
+from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.rows import ROWS_PASSED, Batch
+from cluster.engine.index.scans import CheckedRow, read_joined
+from cluster.engine.index.schema import INDEX_SCHEMA, SCHEMA_VERSION, IndexVersionError
+from cluster.engine.index.totals import QUEUED_REPAIRS, create_total_triggers, read_totals
+from cluster.engine.index.wal_link import keep_log, restore_log
+from cluster.engine.index.writes import create_triggers, transaction, write_batch
+from cluster.register.counts import Counts
+
+INDEX_FILE = "meta.db"
+CHECKSUM_VFS = "cksmvfs"
+PAGE_BYTES = 4096  # a page of 8,192 bytes would hold only one inline row, doubling the writes
+# Enough for the upper levels of the B-trees. The OS caches the file too, and every commit clears a reader's cache.
+_CACHE_KIB = 1024
+_CHECKPOINT_PASSES = 8  # each pass copies fewer pages than the one before
+_LAST_PAGES = 256  # pages that may be copied while the writer is blocked
+_RESTART_MS = 200  # longest time that a checkpoint blocks the writer to wait for readers
+_MAX_INT = 2**31 - 1  # largest value of a pragma
+_RESERVED_BYTES = 8  # at the end of every page, for its checksum
+
+
+class Index(SqlIndex[apsw.Connection]):
+    """A connection to a drive's index. Only one connection per index is writable.
+
+    The methods that read rows are documented in IndexReads.
+    """
+
+    def __init__(self, root: Path, *, vfs: str = CHECKSUM_VFS, writable: bool = False) -> None:
+        load_checksums()
+        self.path = root / INDEX_FILE
+        if writable:
+            restore_log(self.path)
+        flags = apsw.SQLITE_OPEN_READWRITE | (apsw.SQLITE_OPEN_CREATE if writable else 0)
+        super().__init__(apsw.Connection(str(self.path), flags=flags, vfs=vfs))
+        try:
+            self._configure(writable=writable)
+        except BaseException:
+            self.close(checkpoint=False)  # an open file would keep the disk from being unmounted
+            raise
+
+    def _configure(self, *, writable: bool) -> None:
+        run = partial(self._db.execute, can_cache=False)  # no memory for statements that run once
+        if writable:
+            self._db.reserve_bytes("main", _RESERVED_BYTES)
+            run(f"PRAGMA page_size={PAGE_BYTES}")
+            run("PRAGMA journal_mode=WAL")
+            run("PRAGMA synchronous=FULL")
+            self._keep_log_file()
+        run("PRAGMA mmap_size=0")
+        run("PRAGMA wal_autocheckpoint=0")
+        run("PRAGMA cell_size_check=ON")
+        run("PRAGMA trusted_schema=OFF")
+        run(f"PRAGMA cache_size=-{_CACHE_KIB}")
+        # Without this, SQLite recompiles a statement with a range or limit whenever its parameters change.
+        self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
+        self._db.set_busy_timeout(10_000)
+        if writable:
+            self._create()
+            keep_log(self.path)
+            create_triggers(self._db)
+            create_total_triggers(self._db)
+        else:
+            run("PRAGMA query_only=ON")
+        self.drop_cache()  # SQLite preallocates 20 pages, which some connections never use
+
+    def _keep_log_file(self) -> None:
+        """Keeps the log file on close, because overwriting it costs half as much as growing it (measured)."""
+        keep = ctypes.c_int(1)
+        self._db.file_control("main", apsw.SQLITE_FCNTL_PERSIST_WAL, ctypes.addressof(keep))
+
+    def limit_log(self, size: int) -> None:
+        """Makes each commit that leaves more than `size` bytes in the log run a checkpoint. 0 means no limit.
+
+        This is a backstop for small file systems, which the log could fill between two calls of `checkpoint`. SQLite
+        ignores errors from such a checkpoint. The pages then stay in the log, and the next checkpoint writes them
+        again.
+        """
+        self._db.execute(
+            f"PRAGMA wal_autocheckpoint={min(size // PAGE_BYTES, _MAX_INT)}", can_cache=False
+        )
+
+    @property
+    def log_bytes(self) -> int:
+        """The bytes in use in the write-ahead log. A WAL hook is not used because it would take the GIL mid-commit."""
+        pages, _ = self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
+        return pages * PAGE_BYTES
+
+    @property
+    def log_file_bytes(self) -> int:
+        """The size of the write-ahead log file, which is its peak use since it was last truncated."""
+        try:
+            return Path(self._db.filename_wal).stat().st_size
+        except FileNotFoundError:  # the directory is gone; the directory guard reports that
+            return 0
+
+    def _create(self) -> None:
+        version = self._one("PRAGMA user_version")[0]
+        if version == 0:
+            with transaction(self._db):
+                self._db.execute(
+                    f"{INDEX_SCHEMA} PRAGMA user_version={SCHEMA_VERSION}", can_cache=False
+                )
+        elif version != SCHEMA_VERSION:
+            raise IndexVersionError(
+                f"its index has version {version}, and this program knows version {SCHEMA_VERSION} only: "
+                "start the storectl that wrote it"
+            )
+
+    def drop_cache(self) -> None:
+        """Frees this connection's page cache."""
+        self._db.release_memory()
+
+    def close(self, *, checkpoint: bool = True) -> None:
+        """Closes the connection. Closing the last one checkpoints the log, unless `checkpoint` is false."""
+        if not checkpoint:
+            self._db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+        self._db.close()
+
+    # -- writing
+
+    def apply(self, batch: Batch) -> None:
+        """Writes a batch durably. If this raises apsw.Error, the batch may or may not be durable."""
+        with self._quota_as_full():
+            write_batch(self._db, batch)
+
+    def checkpoint(self, *, truncate: bool = False) -> None:
+        """Copies the write-ahead log into the database file, so that the next commit starts the log from the beginning.
+
+        The writer keeps appending meanwhile and is blocked only for the last few pages. Without that pause, the log of
+        a busy drive would grow without bound. With `truncate`, the log's disk space is released as well.
+
+        Raises:
+            apsw.BusyError: A reader did not finish in time.
+        """
+        with self._quota_as_full():
+            self._copy_most_of_log()
+            self._copy_rest_of_log(truncate=truncate)
+
+    @contextmanager
+    def frozen_file(self, without_commits: AbstractContextManager[object]) -> Iterator[int]:
+        """Keeps the database file at one committed state for the block, and yields the bytes of its free list.
+
+        No reader uses an older state. Commits wait only for the end of a checkpoint, for which `without_commits` is
+        entered. They then go on in the log, and SQLite copies nothing into the file that is newer than the snapshot of
+        this connection.
+
+        Raises:
+            apsw.BusyError: A reader did not finish in time.
+        """
+        try:
+            with self._quota_as_full():
+                self._copy_most_of_log()
+                with without_commits:
+                    self._copy_rest_of_log(truncate=False)
+                    self._db.execute("BEGIN")
+                    free_list_bytes = self.spare_bytes()  # the first read takes the snapshot
+            yield free_list_bytes
+        finally:
+            if self._db.in_transaction:
+                self._db.execute("ROLLBACK")
+
+    def _copy_most_of_log(self) -> None:
+        moved = 0
+        for _ in range(_CHECKPOINT_PASSES):
+            before, (_, moved) = moved, self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
+            if moved - before <= _LAST_PAGES:
+                break
+
+    def _copy_rest_of_log(self, *, truncate: bool) -> None:
+        self._db.set_busy_timeout(_RESTART_MS)
+        mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
+        self._db.wal_checkpoint(mode=mode)
+
+    @contextmanager
+    def _quota_as_full(self) -> Iterator[None]:
+        """Raises apsw.FullError for an exceeded disk quota, which SQLite reports like a write to a broken disk."""
+        try:
+            yield
+        except apsw.IOError as error:
+            is_write = getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_WRITE
+            if is_write and self._db.system_errno == errno.EDQUOT:
+                raise apsw.FullError("the disk quota is exceeded") from error
+            raise
+
+    # -- reading
+
+    def _read_checked(self, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
+        joined = read_joined(self._db, source, arguments)
+        return super()._read_checked(source, arguments) if joined is None else joined
+
+    def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:
+        """See IndexReads."""
+        return read_totals(self._db, buckets, tags)
+
+    def _count_queued_repairs(self) -> int:
+        """Counts a short queue, so that an empty one is never reported on the strength of a total alone."""
+        counted = int(
+            self._one(f"SELECT count(*) FROM (SELECT 1 FROM heal LIMIT {ROWS_PASSED})")[0]
+        )
+        if counted < ROWS_PASSED:
+            return counted
+        return max(counted, int(self.value(QUEUED_REPAIRS) or 0))
+
+    def spare_bytes(self) -> int:
+        """See IndexReads."""
+        return int(self._one("PRAGMA freelist_count")[0]) * PAGE_BYTES
+
+
+_loading = threading.Lock()  # drives are opened in several threads
+_loaded = False
+
+
+def load_checksums() -> None:
+    """Registers SQLite's checksum VFS once per process, without making it the default."""
+    global _loaded  # noqa: PLW0603 - SQLite's VFS list is a global of the process, too
+    with _loading:
+        if not _loaded:
+            connection = apsw.Connection(":memory:")
+            apsw.sqlite_extra.load(connection, "cksumvfs")
+            connection.close()
+            _loaded = True

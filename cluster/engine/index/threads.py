@@ -1,0 +1,129 @@
+"""The writer thread and the reader thread of an index."""
+
+import queue
+import threading
+from collections.abc import Callable
+from typing import Any, TypeAlias, TypeVar
+
+from cluster.base.threads import loop_calls
+from cluster.engine.index.group_commit import OnCommitted
+from cluster.engine.index.group_read import Deliver, Read, Result
+from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.rows import Batch
+from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
+from cluster.engine.running_calls import RunningCalls
+
+OnError: TypeAlias = Callable[[Exception], None]  # runs in the thread; the caller is notified too
+# A thread frees its connection's page cache after being idle for this long.
+_IDLE_SECONDS = 5.0
+_Commit: TypeAlias = tuple[Batch, OnCommitted]
+_T = TypeVar("_T")
+
+
+class WriterThread:
+    """The thread that commits batches, in order."""
+
+    def __init__(
+        self,
+        apply: Callable[[Batch], None],
+        running: RunningCalls,
+        on_error: OnError,
+        on_idle: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Starts the thread. `on_idle` runs in that thread and must not raise."""
+        self._on_idle = on_idle
+        self._apply, self._running, self._on_error = apply, running, on_error
+        self._loop = loop_calls()
+        self._queue: queue.SimpleQueue[_Commit | None] = queue.SimpleQueue()
+        self._thread = threading.Thread(
+            target=self._work, name="storectl-index-writer", daemon=True
+        )
+        self._thread.start()
+
+    def begin(self, batch: Batch, on_committed: OnCommitted) -> None:
+        """Queues a batch without blocking."""
+        self._queue.put((batch, on_committed))
+
+    def _work(self) -> None:
+        while (handed := _wait_for_work(self._queue, self._on_idle)) is not None:
+            batch, on_committed = handed
+            error, number = "", self._running.begin("a commit")
+            try:
+                self._running.injector.check_write()
+                self._apply(batch)
+                batch.is_written = True
+            except Exception as caught:  # noqa: BLE001 - if this thread ended, the drive would wait for ever
+                error = describe_index_error(caught, "written")
+                self._on_error(caught)
+            finally:
+                self._running.end(number)
+            self._loop.soon(on_committed, batch, error)
+
+    def stop(self) -> None:
+        """Asks the thread to exit after the queued batches, without blocking."""
+        self._queue.put(None)
+
+    def join(self) -> None:
+        """Waits for the thread to exit. This can hang on a faulty disk, so call it from a worker thread."""
+        self._thread.join()
+
+
+class ReaderThread:
+    """The thread that runs reads, on its own connection."""
+
+    def __init__(
+        self, open_index: Callable[[], SqlIndex[Any]], running: RunningCalls, on_error: OnError
+    ) -> None:
+        self._open_index, self._running, self._on_error = open_index, running, on_error
+        self._loop = loop_calls()
+        self._queue: queue.SimpleQueue[tuple[list[Read], Deliver] | None] = queue.SimpleQueue()
+        self._thread = threading.Thread(
+            target=self._work, name="storectl-index-reader", daemon=True
+        )
+        self._thread.start()
+
+    def begin(self, reads: list[Read], deliver: Deliver) -> None:
+        """Queues reads without blocking."""
+        self._queue.put((reads, deliver))
+
+    def _work(self) -> None:
+        index: SqlIndex[Any] | None = None
+
+        def drop_cache() -> None:
+            if index is not None:
+                index.drop_cache()
+
+        while (handed := _wait_for_work(self._queue, drop_cache)) is not None:
+            reads, deliver = handed
+            results: list[Result] = []
+            for work, done in reads:
+                number = self._running.begin("a read of the index")
+                try:
+                    if index is None:
+                        index = self._open_index()
+                    results.append((done, work(index), "", False))
+                except Exception as error:  # noqa: BLE001 - as above
+                    reason = describe_index_error(error, "read")
+                    results.append((done, None, reason, classify_error(error) is ErrorClass.BROKEN))
+                    self._on_error(error)
+                finally:
+                    self._running.end(number)
+            self._loop.soon(deliver, results)
+        if index is not None:
+            index.close()
+
+    def stop(self) -> None:
+        """Asks the thread to exit after the queued reads, without blocking."""
+        self._queue.put(None)
+
+    def join(self) -> None:
+        """Waits for the thread to exit. This can hang on a faulty disk, so call it from a worker thread."""
+        self._thread.join()
+
+
+def _wait_for_work(handed: "queue.SimpleQueue[_T]", on_idle: Callable[[], None]) -> _T:
+    try:
+        return handed.get(timeout=_IDLE_SECONDS)
+    except queue.Empty:
+        on_idle()
+        return handed.get()

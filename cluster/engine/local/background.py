@@ -1,0 +1,182 @@
+"""The periodic jobs that only a drive in a directory has."""
+
+import math
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+import trio
+
+from cluster.base.supervision import Emit
+from cluster.drives.drive import FULL, UNLIMITED, DriveError, DriveState
+from cluster.drives.throttle import Priority, Throttle
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.settings import DriveSettings
+from cluster.engine.os_errors import is_shortage
+from cluster.engine.rows.shards import ShardRows
+
+_LOG_SHARE = 128  # a log file is truncated when it exceeds 1/128 of the file system
+_IDLE_LOG_BYTES = 16 << 20  # or when it exceeds this size on a drive without commits
+# An index keeps this much of its free pages for new rows, but at most 1/256 of the file system.
+_KEPT_BYTES, _KEPT_SHARE = 4 << 20, 256
+
+
+class HolesUnsupported(msgspec.Struct, frozen=True):
+    """Event: the file system of a drive cannot punch holes, so only the index can reuse the index's free pages."""
+
+    path: str
+
+
+class DriveTasks:
+    """Watches the directory and the free space of one drive, keeps its index small, and removes aborted files."""
+
+    def __init__(
+        self,
+        directory: DriveDirectory,
+        *,
+        health: DriveHealth,
+        commits: GroupCommit,
+        rows: ShardRows,
+        threads: FileThreads,
+        files: FileOps,
+        space: FreeSpace,
+        settings: DriveSettings,
+        writing: Collection[object],
+        throttle: Throttle,
+        emit: Emit,
+    ) -> None:
+        """`writing` holds the shards being written."""
+        self._directory, self._health, self._commits, self._rows = directory, health, commits, rows
+        self._threads, self._files, self._space = threads, files, space
+        self._settings, self._throttle, self._emit = settings, throttle, emit
+        self._reclaimable = 0  # bytes, at the last measurement
+        self._disk = 0  # see DriveUsage; it is looked up only once
+        self._has_free_pages = trio.lowlevel.ParkingLot()
+        self._writing = writing
+        self._seen = 0  # the last batch seen by follow_commits
+        self._checkpointed = 0  # the last batch before the latest checkpoint
+        self._discards: list[Callable[[], None]] = []
+        self._discarded = trio.lowlevel.ParkingLot()
+
+    async def guard_directory(self) -> None:
+        """Takes the drive out of service if its directory has disappeared or been replaced."""
+        found = await self._threads.run(self._directory.guard.check)
+        if found is not None:
+            self._health.take_out(*found)
+
+    async def follow_commits(self) -> None:
+        """Measures free space and checkpoints the log after commits, during shard writes, and while the drive is full.
+
+        An idle drive is still measured periodically, because other programs may fill the disk.
+        """
+        if self._health.state not in FULL and not self._writing:
+            with trio.move_on_after(self._settings.guard_seconds):
+                await self._commits.wait_beyond(self._seen)
+        is_idle, self._seen = self._seen == self._commits.durable, self._commits.durable
+        await self.measure()
+        await self._checkpoint(is_idle=is_idle)
+
+    async def measure(self) -> None:
+        """Measures the free space and updates the drive's state accordingly. See FreeSpace."""
+        root, files, free_list = self._directory.root, self._files, None
+        free_pages = self._directory.free_pages
+        with suppress(DriveError):  # the index is busy; try again next time
+            free_list = await self._rows.read(lambda index: index.spare_bytes())
+        try:  # query the file system last, because the update clears all reservations
+            reclaimable, (total, free), inodes, file_system, self._disk = await self._threads.run(
+                lambda: (
+                    free_pages.measure(free_list or 0),
+                    files.free_bytes(root),
+                    files.free_inodes(root),
+                    files.file_system_id(root),
+                    self._disk or files.disk_id(root),
+                )
+            )
+        except OSError as error:
+            if not is_shortage(error):  # a resource shortage is retried next time
+                reason = f"{root} is gone ({error.strerror}): mount the drive"
+                self._health.take_out(DriveState.MISSING, reason)
+            return
+        if free_list is not None:
+            self._reclaimable = max(0, reclaimable - free_pages.residue)
+            self._space.update(total, free, self._reclaimable, inodes, file_system, self._disk)
+            if self._should_reclaim():
+                self._has_free_pages.unpark_all()
+        state = self._space.decide_state(self._health.state)
+        if state is not self._health.state or state in FULL:
+            self._health.set_fullness(state, lacks_inodes=self._space.lacks_inodes)
+
+    def _kept_bytes(self) -> int:
+        total = self._space.usage.total if self._space.usage else 0
+        return min(_KEPT_BYTES, (total or UNLIMITED) // _KEPT_SHARE)
+
+    def _should_reclaim(self) -> bool:
+        return self._reclaimable > self._kept_bytes() and self._directory.free_pages.is_supported
+
+    async def reclaim(self) -> None:
+        """Waits until the index has enough free pages, and returns them to the file system in throttled steps."""
+        while not self._should_reclaim():
+            await self._has_free_pages.park()
+        step, has_more = partial(self._directory.reclaim, self._kept_bytes() // 4), True
+        while has_more:
+            begun = trio.current_time()
+            has_more = await self._threads.run(step, may_take_long=True)
+            await self.measure()
+            late = math.inf if self._space.is_short else 0.0
+            await self._throttle.pause(Priority.CLEANUP, begun, late_seconds=late)
+        if not self._directory.free_pages.is_supported:
+            self._emit(HolesUnsupported(str(self._directory.root)))
+
+    async def _checkpoint(self, *, is_idle: bool = False) -> None:
+        if self._space.usage is None:
+            return
+        # A replacement drive in a full set must hold as much as the others, so its log must stay small.
+        file_limit = (self._space.usage.total or UNLIMITED) // _LOG_SHARE
+        limit = min(self._settings.checkpoint_bytes, file_limit // 2)
+        if self._health.state in FULL:
+            limit = 0  # reclaim every page of the log
+        if is_idle:
+            file_limit = min(file_limit, _IDLE_LOG_BYTES)
+        durable = self._commits.durable
+        if durable == self._checkpointed:
+            limit = UNLIMITED
+        if (is_idle or durable != self._checkpointed) and await self._threads.run(
+            partial(self._directory.checkpoint, limit, file_limit), may_take_long=True
+        ):
+            self._checkpointed = durable
+            await self.measure()  # the checkpoint may have freed space
+
+    def discard_later(self, discard: Callable[[], None]) -> None:
+        """Schedules a call that removes the file of an aborted stage."""
+        self._discards.append(discard)
+        self._discarded.unpark_all()
+
+    async def follow_discards(self) -> None:
+        """Waits for aborted stages, and removes their files."""
+        while not self._discards:
+            await self._discarded.park()
+        await self.remove_discarded()
+
+    async def remove_discarded(self) -> None:
+        """Removes the files of aborted stages. Raises the first OSError, and retries the failed files next time."""
+        discards, self._discards = self._discards, []
+        errors: list[OSError] = []
+
+        def work() -> None:
+            for discard in discards:
+                try:
+                    discard()
+                except OSError as error:
+                    self._discards.append(discard)
+                    errors.append(error)
+
+        if discards:
+            await self._threads.run(work)
+        if errors:
+            raise errors[0]

@@ -1,0 +1,217 @@
+"""Opens a drive's directory: takes its lock, opens its index, and loads the control values.
+
+Everything in this module blocks and must run in a thread.
+"""
+
+import threading
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import apsw
+
+from cluster.base.ids import DriveId
+from cluster.engine.index.check import IndexCheck
+from cluster.engine.index.incarnations import INCARNATIONS
+from cluster.engine.index.rows import Batch
+from cluster.engine.index.sqlite import INDEX_FILE, Index
+from cluster.engine.local.ballast import Ballast
+from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
+from cluster.engine.local.file_ops import FileOps, make_private
+from cluster.engine.local.format import SYSTEM_ENTRIES
+from cluster.engine.local.free_pages import FreePages
+from cluster.engine.local.kinds.storage import SCRUB, resume_commits
+from cluster.engine.local.shards.files import make_directories, skip_empty_directories
+from cluster.engine.os_errors import ErrorClass, classify_error
+
+RECONCILED = "reconciled"  # control value: the next shard directory to reconcile
+# Holds the id of the drive from its first commit on. Without it, a drive whose index has been deleted would look like a
+# new one, and would vote as if it had promised nothing.
+OPENED_FILE = "opened"
+_READ_BYTES = 1 << 20
+# The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
+# of the log, so the reserve of a full drive is enough for both.
+_MAX_LOG_SHARE = 1 / 64
+
+
+class DriveDirectory:
+    """The DriveStorage in a directory. Opening it recovers the index, which may read the whole write-ahead log.
+
+    The log is always read from the disk rather than from the page cache. After a failed fsync, the cache holds a commit
+    that the disk lacks, and a power failure would lose every commit appended after that gap.
+
+    Args:
+        acknowledged: The last commit that the drive is known to have reported as durable. An index with a lower commit
+            number was rolled back.
+        check_index: Whether to also read the whole index from the disk and verify it.
+
+    Raises:
+        ConfigError: Another process has locked the drive.
+        FeatureLevelError: The drive has been used at a feature level that this version does not support.
+        IndexVersionError: The index has an unsupported schema version.
+        OSError, apsw.Error: The directory or the index cannot be read or written.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        drive: DriveId,
+        files: FileOps,
+        vfs: str,
+        *,
+        ballast_bytes: int,
+        acknowledged: int = 0,
+        check_index: bool = False,
+    ) -> None:
+        self.root, self._vfs = root, vfs
+        self.is_out_of_space = False  # the last batch did not fit, even without the ballast
+        self.may_retry = False  # the last batch failed for a reason outside the drive
+        self._lock = DriveLock(root)
+        with ExitStack() as on_error:
+            on_error.callback(self._lock.release)
+            for path in root.iterdir():
+                if path.name not in SYSTEM_ENTRIES:
+                    make_private(path)  # a restore or Kubernetes may have widened the mode
+            _evict_index(root, files, whole=check_index)
+            self.writer = Index(root, vfs=vfs, writable=True)
+            on_error.callback(self.writer.close, checkpoint=False)
+            self.writer.limit_log(int(files.free_bytes(root)[0] * _MAX_LOG_SHARE))
+            self.checkpointer, self._checkpointing = Index(root, vfs=vfs), threading.Lock()
+            on_error.callback(self.checkpointer.close, checkpoint=False)
+            self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
+            self.free_pages = FreePages(root / INDEX_FILE, files)
+            on_error.callback(self.free_pages.close)
+            self._ballast = Ballast(root, files, ballast_bytes)
+            if check_index:
+                self._check_pages()
+            files.sync_directory(root)
+            self.control = self.writer.control()
+            self.was_clean = self.writer.value("clean") == b"1"
+            self.last_body = self.writer.last_body()
+            self.has_changes = self.writer.has_changes()
+            was_opened = _was_opened(root, drive)
+            if was_opened and not acknowledged and self.writer.value("clean") is None:
+                raise apsw.CorruptError("it is missing or empty")
+            self.durable, self.rollback = resume_commits(
+                self.writer, self.apply, drive, acknowledged
+            )
+            self.scrub = self.writer.value(SCRUB)
+            self.incarnations = self.writer.value(INCARNATIONS)
+            make_directories(root, files)  # fsck may have removed some
+            # After a crash, any shard directory may contain files that have no row.
+            reconciled = self.writer.value(RECONCILED) if self.was_clean else None
+            self.reconciled = skip_empty_directories(root, int(reconciled or 0))
+            self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
+            if not was_opened:  # no fsync, because the next open rewrites a lost file
+                (root / OPENED_FILE).write_text(drive.hex())
+            self.guard = DirectoryGuard(root, drive)
+            self._ballast.restore()
+            on_error.pop_all()
+
+    def _check_pages(self) -> None:
+        check = self.open_check()
+        try:
+            check.check_pages()
+        finally:
+            check.close()
+
+    def drop_cache(self) -> None:
+        """Frees the page cache of the writer's connection."""
+        self.writer.drop_cache()
+
+    def open_reader(self) -> Index:
+        """Opens another connection to the index, for the reader thread."""
+        return Index(self.root, vfs=self._vfs)
+
+    def open_check(self) -> IndexCheck:
+        """Opens another connection to the index, for integrity checks."""
+        return IndexCheck(self.root, vfs=self._vfs)
+
+    def apply(self, batch: Batch) -> None:
+        """Commits a batch.
+
+        If the file system is full, the ballast is removed and the log is emptied, so that the commit can reuse the
+        space of the log.
+
+        Raises:
+            apsw.FullError: The batch does not fit even then.
+            apsw.Error, OSError: The disk has failed.
+        """
+        try:
+            self._commit(batch)
+        except apsw.FullError:
+            with self._checkpointing, suppress(apsw.FullError, apsw.BusyError):
+                self._ballast.release()
+                self.checkpointer.checkpoint(truncate=True)
+            try:
+                self._commit(batch)  # the failed transaction was rolled back as a whole
+            except apsw.FullError:
+                self.is_out_of_space = True
+                raise
+        except Exception as error:
+            self.may_retry = classify_error(error) is ErrorClass.TRANSIENT
+            raise
+
+    def _commit(self, batch: Batch) -> None:
+        with self._committing:
+            self.writer.apply(batch)
+
+    def reclaim(self, slack: int) -> bool:
+        """Returns some free pages of the index to the file system. See FreePages.step. Raises apsw.Error or OSError."""
+        with self._checkpointing, self.checkpointer.frozen_file(self._committing) as free_list:
+            return self.free_pages.step(free_list, slack)
+
+    def checkpoint(self, limit: int, file_limit: int) -> bool:
+        """Checkpoints the log if more than `limit` bytes are in use, and returns whether it did. Raises apsw.Error.
+
+        A log file larger than `file_limit` bytes is always checkpointed and is also truncated.
+        """
+        with self._checkpointing:
+            is_too_large = self.checkpointer.log_file_bytes > file_limit
+            if self.checkpointer.log_bytes <= limit and not is_too_large:
+                return False
+            try:
+                self.checkpointer.checkpoint(truncate=is_too_large)
+            except apsw.FullError:
+                self._ballast.release()
+                return False
+            except apsw.BusyError:
+                return False  # a reader still uses the log; try again next time
+            if self._ballast.is_released:
+                self._ballast.restore()
+            return True
+
+    def close(self, *, checkpoint: bool = True) -> None:
+        """Closes the index, which no thread may be using. After an I/O error, `checkpoint` must be false."""
+        self.checkpointer.close(checkpoint=checkpoint)
+        self.writer.close(checkpoint=checkpoint)
+        self.free_pages.close()
+
+    def release(self) -> None:
+        """Unlocks the directory without blocking."""
+        self._lock.release()
+
+
+def _was_opened(root: Path, drive: DriveId) -> bool:
+    try:
+        return (root / OPENED_FILE).read_bytes() == drive.hex().encode()
+    except FileNotFoundError:
+        return False
+
+
+def _evict_index(root: Path, files: FileOps, *, whole: bool) -> None:
+    """Evicts the log from the page cache. With `whole`, also evicts the database file and reads it back.
+
+    SQLite's own check would report an unreadable page as corruption, whereas the plain read raises OSError.
+    """
+    index = root / INDEX_FILE
+    for log in (root / f"{INDEX_FILE}-wal", root / f"{INDEX_FILE}-log"):
+        if log.exists():
+            files.evict(log)
+    if whole and index.exists():
+        files.evict(index)
+        fd, buffer, offset = files.open_read(index), bytearray(_READ_BYTES), 0
+        try:
+            while count := files.read(fd, [buffer], offset):
+                offset += count
+        finally:
+            files.close(fd)

@@ -1,0 +1,78 @@
+"""Locks the directory of an open drive, and detects when it disappears or is replaced (I15)."""
+
+import errno
+import fcntl
+import os
+from pathlib import Path
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.drives.drive import DriveState
+from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.format import inspect_directory
+from cluster.engine.local.shards.files import find_missing_directories
+from cluster.engine.os_errors import is_shortage
+
+LOCK_FILE = "lock"
+
+
+class DriveLock:
+    """A lock that keeps other processes of this machine from opening the drive."""
+
+    def __init__(self, root: Path) -> None:
+        self._fd = os.open(root / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:
+            os.close(self._fd)
+            raise ConfigError(
+                f"{root} is in use by another storectl process: stop that one first"
+            ) from error
+
+    def release(self) -> None:
+        """Unlocks the drive. Calling it again has no effect."""
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+
+class DirectoryGuard:
+    """Detects that a drive's directory has been unmounted, swapped or emptied since it was opened."""
+
+    def __init__(self, root: Path, drive: DriveId) -> None:
+        self._root, self._drive = root, drive
+        stat = root.stat()
+        self._identity = (stat.st_dev, stat.st_ino)
+
+    def check(self) -> tuple[DriveState, str] | None:
+        """Returns the drive's new state and the reason if the directory has changed, or None if it has not.
+
+        Raises OSError if the process is out of file descriptors or memory.
+        """
+        try:
+            stat = self._root.stat()
+        except OSError as error:
+            if is_shortage(error):
+                raise
+            if error.errno == errno.EIO:
+                return DriveState.FAULTY, f"{self._root} cannot be read ({error.strerror})"
+            return DriveState.MISSING, f"{self._root} is gone: mount the drive"
+        if (stat.st_dev, stat.st_ino) != self._identity:
+            return (
+                DriveState.MISSING,
+                f"{self._root} is no longer the same directory: was the drive unmounted?",
+            )
+        found = inspect_directory(self._root)
+        if found.has_io_error:
+            return DriveState.FAULTY, f"{self._root} {found.detail}"
+        if found.format is None:
+            return (
+                DriveState.MISSING,
+                f"{self._root} has lost its format.json: put the drive back",
+            )
+        if found.format.drive != self._drive:
+            return DriveState.WRONG, f"{self._root} holds a different drive"
+        # The next open recreates the shard directories and determines what happened to the index.
+        if not (self._root / INDEX_FILE).exists() or find_missing_directories(self._root):
+            return DriveState.MISSING, f"{self._root} has lost its index or a directory for shards"
+        return None

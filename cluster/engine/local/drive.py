@@ -1,0 +1,238 @@
+"""A drive in a local directory, which stores registers in its index and shards in files."""
+
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from cluster.base.ids import ClusterId, DataId
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import (
+    ANSWERING,
+    DriveState,
+    Stage,
+)
+from cluster.engine.index.rows import ShardRow
+from cluster.engine.index.sqlite import CHECKSUM_VFS
+from cluster.engine.local.background import DriveTasks
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.format import NodeDrive
+from cluster.engine.local.kinds.indexed_drive import IndexedDrive
+from cluster.engine.local.kinds.lifetime import run_drive
+from cluster.engine.local.kinds.periodic import Job
+from cluster.engine.local.kinds.storage import DriveOpening
+from cluster.engine.local.reconciler import Reconciler
+from cluster.engine.local.scrubbing import ShardCheck
+from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.shards.files import shard_path
+from cluster.engine.local.shards.local_shard import LocalShardFile
+from cluster.engine.local.shards.reads import ShardReads
+from cluster.engine.local.shards.stage import LocalStage
+from cluster.engine.rows.shards import ShardKey
+from cluster.engine.running_calls import DiskFaultInjector
+from cluster.erasure.shard_format import ShardHeader
+from cluster.register.anti_entropy import FindLacking
+from cluster.register.messages import ReplyTo, Request
+
+
+class LocalDrive(IndexedDrive):
+    """The Drive implementation for a local directory. Use `open_local_drive` to create an instance."""
+
+    def __init__(
+        self,
+        directory: DriveDirectory,
+        cluster: ClusterId,
+        opening: DriveOpening,
+        files: FileOps,
+        threads: FileThreads,
+    ) -> None:
+        super().__init__(directory, opening, threads)
+        self.directory, self._cluster, self._files = directory, cluster, files
+        settings = opening.settings
+        self._shards = ShardReads(
+            directory.root, cluster, files, threads, self._rows,
+            bad_shards_allowed=settings.bad_shards_allowed, on_broken=self.health.fail,
+        )  # fmt: skip
+        self._reconciler = Reconciler(
+            directory.root, cluster, self._rows, self._commits, threads, files,
+            begin_at=directory.reconciled, writing=self._writing, throttle=self._throttle,
+        )  # fmt: skip
+        self.tasks = DriveTasks(
+            directory,
+            health=self.health,
+            commits=self._commits,
+            rows=self._rows,
+            threads=threads,
+            files=files,
+            space=self._space,
+            settings=settings,
+            writing=self._writing,
+            throttle=self._throttle,
+            emit=opening.runtime.emit,
+        )
+
+    def _list_jobs(self) -> list[tuple[float, Job]]:
+        seconds = self._settings.free_seconds
+        return [
+            (seconds, self.tasks.follow_commits),
+            (seconds, self.tasks.follow_discards),
+            (self._settings.guard_seconds, self.check_location),
+            (seconds, self._reconcile),
+            (self._settings.collect_seconds, self.tasks.reclaim),
+        ]
+
+    async def check_location(self) -> None:
+        """See IndexedDrive."""
+        await self.tasks.guard_directory()
+
+    async def measure(self) -> None:
+        """See IndexedDrive."""
+        await self.tasks.measure()
+
+    def _count_reads(self) -> int:
+        return self._shards.reads
+
+    # -- registers
+
+    def submit(self, request: Request, reply: ReplyTo) -> None:
+        """See Drive."""
+        if isinstance(request, FindLacking):
+            for position in self._acceptor.holdings.positions:
+                self._reconciler.advance(request.data, position)
+        IndexedDrive.submit(self, request, reply)
+
+    async def _reconcile(self) -> None:
+        if self._acceptor.holdings.positions:  # shard rows refer to the drive's position
+            await self._reconciler.run()
+
+    # -- shards
+
+    def _make_stage(
+        self, header: ShardHeader, states: Collection[DriveState], *, for_repair: bool
+    ) -> Stage:
+        return LocalStage(
+            self.directory.root,
+            self._cluster,
+            header,
+            health=self.health,
+            rows=self._rows,
+            threads=self._threads,
+            files=self._files,
+            discard_later=self.tasks.discard_later,
+            writing=self._writing,
+            states=states,
+            awaits_record=header.home is None and not for_repair,
+        )
+
+    async def read_blocks(
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        into: Sequence[memoryview] | None = None,
+    ) -> Sequence[memoryview]:
+        """See Drive."""
+        self._check_answering()
+        return await self._shards.read_blocks(header, first, lengths, into)
+
+    async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
+        """See Drive."""
+        self._check_answering()
+        return await self._shards.read_digests(header, stripes)
+
+    def find_local(self, header: ShardHeader) -> LocalShardFile | None:
+        """See Drive."""
+        if self.state not in ANSWERING:
+            return None
+        self._shards.reads += 1
+        return LocalShardFile(
+            self.directory.root,
+            self._cluster,
+            header,
+            self._files,
+            self._shards.cached,
+            self._threads.running,
+        )
+
+    async def stat_shard(self, data_id: DataId, position: int) -> int | None:
+        """See Drive."""
+        self._check_answering()
+        return await self._shards.stat(data_id, position)
+
+    def begin_check(self, row: ShardRow) -> ShardCheck:
+        """See IndexedDrive."""
+        return self._shards.begin_check(row)
+
+    async def _unlink(self, shards: Sequence[ShardKey]) -> None:
+        def work() -> None:
+            for data_id, position in shards:
+                self._files.unlink(shard_path(self.directory.root, data_id, position))
+
+        await self._threads.run(work)
+
+    # -- shutdown
+
+    async def _finish_file_work(self) -> bool:
+        """Removes the files of aborted stages and waits briefly for file I/O to end. Returns whether it succeeded."""
+        if self._commits.failed:
+            return False
+        with trio.move_on_after(2) as scope:
+            try:
+                await self.tasks.remove_discarded()
+            except OSError:
+                return False
+            await self._threads.wait_idle()
+        return not scope.cancelled_caught
+
+
+@asynccontextmanager
+async def open_local_drive(
+    root: Path,
+    cluster: ClusterId,
+    member: NodeDrive,
+    runtime: Runtime,
+    *,
+    settings: DriveSettings | None = None,
+    files: FileOps | None = None,
+    vfs: str = CHECKSUM_VFS,
+    injector: DiskFaultInjector | None = None,
+    acknowledged: int = 0,
+    check_index: bool = False,
+    quarantine: bool = False,
+) -> AsyncIterator[LocalDrive]:
+    """Opens a drive and runs its threads and background tasks for the duration of the block.
+
+    See DriveDirectory for `acknowledged`, `check_index` and the errors raised. A drive that was rolled back starts as
+    FAULTY. With `quarantine`, it answers requests instead, but does no background work.
+    """
+    opening = DriveOpening(
+        drive=member.drive,
+        set_id=member.set_id,
+        position=member.position,
+        runtime=runtime,
+        settings=settings or DriveSettings(),
+        injector=injector,
+        acknowledged=acknowledged,
+        quarantine=quarantine,
+    )
+    files = files or FileOps()
+    open_directory = partial(
+        DriveDirectory,
+        root,
+        member.drive,
+        files,
+        vfs,
+        ballast_bytes=opening.settings.ballast_bytes,
+        acknowledged=acknowledged,
+        check_index=check_index,
+    )
+
+    def make_drive(directory: DriveDirectory, threads: FileThreads) -> LocalDrive:
+        return LocalDrive(directory, cluster, opening, files, threads)
+
+    async with run_drive(opening, open_directory, make_drive) as drive:
+        yield drive

@@ -1,0 +1,109 @@
+"""The pure policy that decides whether a drive has enough free space for more data (ADR 19)."""
+
+from cluster.drives.drive import FULL, UNLIMITED, DriveState, DriveUsage
+from cluster.engine.local.shards.stage import ROW_SHARD_BYTES
+
+_COMMIT_BYTES = 64 << 10  # log growth to allow for the commit of one shard
+_RESERVED_INODES = 4096  # capped at a tenth of the file system's inodes
+
+
+class FreeSpace:
+    """Compares a drive's free space with its reserve. Nothing is refused before the first measurement.
+
+    Until the free pages of the index have been returned to the file system, only new rows can reuse them. A drive that
+    was filled with small objects therefore accepts records again before its file system shows more free space.
+
+    Inodes have a reserve too. A drive that is out of inodes is READONLY and never OUT_OF_SPACE, because records need no
+    inodes. A file system that reports no size (ramfs, some FUSE mounts) counts as full only when a write fails with
+    ENOSPC.
+    """
+
+    def __init__(self, *, min_free_bytes: int, min_free_ratio: float) -> None:
+        self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
+        self._reserved_bytes = 0  # reserved for stages since the last measurement
+        self._spare_bytes = 0
+        self._free_inodes, self._inode_reserve = 0, 0
+        self.usage: DriveUsage | None = None
+        self.counts_as_full = False  # fault injection: simulate a full drive
+
+    def update(
+        self,
+        total: int,
+        free: int,
+        spare: int,
+        inodes: tuple[int, int] = (0, 0),
+        file_system: int = 0,
+        disk: int = 0,
+    ) -> None:
+        """Records the file system's bytes, the `spare` bytes inside the index, the (total, free) inodes, and ids."""
+        if self.counts_as_full:
+            total, free, spare = total or UNLIMITED, 0, 0
+        self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
+        available = max(0, free - self._reserve(total)) if total else UNLIMITED
+        self.usage = DriveUsage(
+            total=total,
+            free=free,
+            available=available,
+            file_system=file_system,
+            disk=disk,
+            reclaimable=spare,
+        )
+        self._spare_bytes, self._reserved_bytes = spare, 0
+
+    def reserve(self, size: int, *, for_repair: bool = False) -> bool:
+        """Reserves `size` bytes for a stage, and returns False if they are not available.
+
+        A repair (`for_repair`) may use three quarters of the reserve. Records may have used half of the reserve on the
+        other drives of a full set, and a replacement drive must hold as much as they do.
+        """
+        if size > ROW_SHARD_BYTES and self._free_inodes < self._inode_reserve // 4:
+            return False
+        if self.usage is None or not self.usage.total:
+            return True
+        free = self.usage.free + (self._spare_bytes if size <= ROW_SHARD_BYTES else 0)
+        kept = self._reserve(self.usage.total)
+        if for_repair:
+            kept //= 4
+        if self._reserved_bytes + size > free - kept:
+            return False
+        # A repair also reserves space for its commit, since the write-ahead log could otherwise fill the disk.
+        self._reserved_bytes += size + for_repair * _COMMIT_BYTES
+        return True
+
+    def decide_state(self, state: DriveState) -> DriveState:
+        """Returns the next state of a drive that is ACTIVE or full. Other states are returned unchanged.
+
+        A drive becomes READONLY below its reserve and OUT_OF_SPACE below half of it. To avoid flapping, it leaves
+        OUT_OF_SPACE only above the reserve, and returns to ACTIVE only above 1.5 times the reserve.
+        """
+        if self.usage is None or (state is not DriveState.ACTIVE and state not in FULL):
+            return state
+        free, reserve = self.usage.free + self._spare_bytes, self._reserve(self.usage.total)
+        if free < reserve // 2 or (free < reserve and state is DriveState.OUT_OF_SPACE):
+            return DriveState.OUT_OF_SPACE
+        if _is_below(free, reserve, was_full=state in FULL):
+            return DriveState.READONLY
+        is_out = _is_below(self._free_inodes, self._inode_reserve, was_full=state in FULL)
+        return DriveState.READONLY if is_out else DriveState.ACTIVE
+
+    @property
+    def lacks_inodes(self) -> bool:
+        """Whether a full drive has too few free inodes to become ACTIVE."""
+        return _is_below(self._free_inodes, self._inode_reserve, was_full=True)
+
+    @property
+    def is_short(self) -> bool:
+        """Whether the drive is nearly full, meaning that free space or inodes are below twice their reserve."""
+        if self.usage is None:
+            return False
+        if self._free_inodes < 2 * self._inode_reserve:
+            return True
+        return self.usage.free + self._spare_bytes < 2 * self._reserve(self.usage.total)
+
+    def _reserve(self, total: int) -> int:
+        wanted = max(self._min_free_bytes, int(total * self._min_free_ratio))
+        return min(wanted, total // 10)
+
+
+def _is_below(free: int, reserve: int, *, was_full: bool) -> bool:
+    return free < reserve or (was_full and reserve > 0 and free <= reserve * 3 // 2)

@@ -1,0 +1,110 @@
+"""Tracks the state of an open drive, and takes it out of service at its first I/O error (I14).
+
+A failed write or fsync is never retried, because a second fsync can report success for pages that were lost (Rebello et
+al., "Can Applications Recover from fsync Failures?", 2020).
+"""
+
+import math
+from collections.abc import Callable
+
+import msgspec
+import trio
+
+from cluster.base.ids import DriveId
+from cluster.base.supervision import Emit
+from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, DriveState
+from cluster.engine.os_errors import ErrorClass, classify_error
+from cluster.state.locations import DriveLocation
+
+_OUT = frozenset(DriveState) - ANSWERING
+_DAMAGE_EVENT_SECONDS = 10.0  # a disk that has lost a million files must not flood the log
+
+
+class DriveTakenOut(msgspec.Struct, frozen=True):
+    """Event: a drive has left service because of a fault."""
+
+    drive: DriveId
+    path: str
+    state: DriveState
+    reason: str
+
+
+class DriveSpaceChanged(msgspec.Struct, frozen=True):
+    """Event: a drive has run out of space or inodes, or has enough of them again."""
+
+    drive: DriveId
+    path: str
+    state: DriveState
+    reason: str
+
+
+class ShardDamaged(msgspec.Struct, frozen=True):
+    """Event: a shard was found corrupt or missing, and is queued for repair. At most one in ten seconds per drive."""
+
+    drive: DriveId
+    path: str
+    reason: str
+    total: int  # such findings since the drive was opened
+
+
+class DriveHealth:
+    """The state of one open drive. All parts of the drive read it, and report errors to it."""
+
+    def __init__(self, drive: DriveId, root: DriveLocation, emit: Emit) -> None:
+        self._drive, self._root, self._emit = drive, root, emit
+        self._when_out: tuple[Callable[[str], None], ...] = ()
+        self.state, self.reason = DriveState.ACTIVE, ""
+        self.out_of_service = trio.Event()  # `state` and `reason` say why
+        self._damaged, self._damage_reported_at = 0, -math.inf
+
+    def when_out(self, *calls: Callable[[str], None]) -> None:
+        """Adds callbacks that fail pending work. They receive the reason when the drive leaves service."""
+        self._when_out += calls
+
+    def set_state(self, state: DriveState, reason: str) -> None:
+        """Sets the state and its reason, without emitting an event."""
+        self.state, self.reason = state, reason
+
+    def take_out(self, state: DriveState, reason: str) -> None:
+        """Takes the drive out of service. It acknowledges nothing afterwards, and all waiting callers get an error."""
+        if self.state in _OUT:
+            return
+        self.set_state(state, reason)
+        for call in self._when_out:
+            call(reason)
+        self._emit(DriveTakenOut(self._drive, str(self._root), state, reason))
+        self.out_of_service.set()
+
+    def fail(self, reason: str) -> None:
+        """Takes the drive out of service as FAULTY, which it remains until it is verified or replaced."""
+        self.take_out(DriveState.FAULTY, reason)
+
+    def set_fullness(self, state: DriveState, *, lacks_inodes: bool = False) -> None:
+        """Sets ACTIVE, READONLY or OUT_OF_SPACE with advice for the operator, and emits an event on a change."""
+        reason = ""
+        if state is DriveState.OUT_OF_SPACE:
+            reason = f"{self._root} is nearly out of space even for metadata: delete objects or add drives"
+        elif state in FULL:
+            what = "has run out of inodes" if lacks_inodes else "is full"
+            reason = f"{self._root} {what}: delete objects or add drives"
+        if (state, reason) != (self.state, self.reason):
+            self.set_state(state, reason)
+            self._emit(DriveSpaceChanged(self._drive, str(self._root), state, reason))
+
+    def report_damage(self, reason: str) -> None:
+        """Counts a shard that could not be read, and emits an event unless there has just been one."""
+        self._damaged += 1
+        if trio.current_time() - self._damage_reported_at >= _DAMAGE_EVENT_SECONDS:
+            self._damage_reported_at = trio.current_time()
+            self._emit(ShardDamaged(self._drive, str(self._root), reason, self._damaged))
+
+    def handle_write_error(self, error: OSError) -> DriveError:
+        """Updates the state after a failed shard write, and returns the error to raise to the writer."""
+        kind = classify_error(error)
+        if kind is ErrorClass.FULL:
+            if self.state is DriveState.ACTIVE:
+                self.set_fullness(DriveState.READONLY)
+            return DriveFullError(str(error))
+        if kind is ErrorClass.BROKEN:
+            self.fail(f"a write failed: {error}")
+        return DriveError(str(error))

@@ -1,0 +1,453 @@
+"""The part of a node's drives that does not depend on where their index and their shards are stored (ADR 51)."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from functools import partial
+
+import apsw
+import trio
+
+from cluster.base.clock import Ballot
+from cluster.base.ids import DataId
+from cluster.base.supervision import TaskFailed
+from cluster.base.threads import loop_calls, start_thread
+from cluster.drives.drive import (
+    ANSWERING,
+    FULL,
+    STAGING,
+    Backlog,
+    CommitWatermark,
+    DriveError,
+    DriveFullError,
+    DriveState,
+    DriveStatus,
+    LocalShard,
+    Stage,
+)
+from cluster.drives.throttle import DriveLoad
+from cluster.engine.index.group_commit import ROLLBACK, GroupCommit, OnCommitted
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.incarnations import Incarnations
+from cluster.engine.index.rows import Batch, ShardRow
+from cluster.engine.index.threads import ReaderThread, WriterThread
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.garbage import GarbageCollector
+from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.kinds.periodic import Job, PeriodicJobs
+from cluster.engine.local.kinds.storage import (
+    NO_SPACE_FOR_DELETES,
+    DriveOpening,
+    DriveStorage,
+)
+from cluster.engine.local.scrubbing import ScrubTarget, ShardCheck
+from cluster.engine.rows.layout_copy import (
+    LayoutCopy,
+    restart_commits_at,
+    state_by_vote,
+)
+from cluster.engine.rows.outdated_rows import OutdatedRows
+from cluster.engine.rows.queues.outbox import Outbox
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
+from cluster.engine.rows.registers import Registers
+from cluster.engine.rows.scan_cursors import ScanCursors
+from cluster.engine.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
+from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
+from cluster.engine.running_calls import InjectedDiskFault, inject_disk_fault
+from cluster.erasure.shard_format import ShardHeader
+from cluster.register.acceptor import Acceptor
+from cluster.register.messages import Failed, NotVoting, ReplyTo, Request
+from cluster.register.remote_bodies import ReferenceCheck
+
+
+class IndexedDrive(ABC):
+    """A HostedDrive whose registers and queues are in an index. A subclass stores the data of the shards.
+
+    A subclass records each durable shard with `_rows`, holds a shard's key in `_writing` while it changes the shard's
+    data, does its blocking work in `_threads`, and reports faults to `health`. Use `run_drive` to open the drive.
+    """
+
+    cost = 0.0
+
+    def __init__(self, storage: DriveStorage, opening: DriveOpening, threads: FileThreads) -> None:
+        runtime, settings = opening.runtime, opening.settings
+        self.storage, self.root, self.drive_id = storage, storage.root, opening.drive
+        self._runtime, self._settings, self._threads = runtime, settings, threads
+        threads.running.drive = opening.drive.hex()[:8]
+        self.health = DriveHealth(opening.drive, storage.root, runtime.emit)
+        self._unreferenced: Collection[DataId] = ()
+        self.write_error = ""  # the first commit error, even if it came after leaving service
+        self._closed: trio.Event | None = None  # created when closing begins
+        soon = partial(loop_calls().soon, self._run_callback)
+        self._writer = WriterThread(
+            storage.apply, threads.running, self._report_bug, on_idle=storage.drop_cache
+        )
+        self._reader = ReaderThread(storage.open_reader, threads.running, self._report_bug)
+        self._commits = GroupCommit(
+            lambda batch, on_committed: self._writer.begin(
+                batch, partial(self._end_commit, on_committed)
+            ),
+            soon,
+            self._handle_commit_failure,
+            incarnation=runtime.rng.getrandbits(63),
+            durable=storage.durable,
+        )
+        self.incarnations = Incarnations(
+            self._commits, storage.incarnations or b"", lambda: self.layout.data
+        )
+        self._reads = GroupRead(
+            lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
+            soon, self.health.fail,
+        )  # fmt: skip
+        self.health.when_out(self._commits.fail, self._reads.fail, threads.fail)
+        self._acceptor = Acceptor(
+            storage.control,
+            set_id=opening.set_id,
+            position=opening.position,
+            limits=settings.limits,
+        )
+        self._registers = Registers(
+            opening.drive,
+            self._acceptor,
+            self._commits,
+            self._reads,
+            cache_bytes=settings.cache_bytes,
+            last_body=storage.last_body,
+            has_changes=storage.has_changes,
+            steady_ms=runtime.steady_ms,
+            grace_ms=settings.read_grace_ms,
+            on_layout=self._apply_layout,
+            on_write=settings.on_write,
+        )
+        self._apply_layout()
+        self._rows = ShardRows(self._registers, self._commits, self._reads)
+        self._rows.on_damage = self.health.report_damage
+        self._space = FreeSpace(
+            min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio
+        )
+        # The shards that are being written, reconciled, or cleaned up after an abort.
+        self._writing: set[ShardKey] = set()
+        self._throttle = throttle = settings.background.throttle(opening.drive)
+        throttle.load = self._measure_load
+        self._garbage = GarbageCollector(self._rows, self._unlink, self._space, settings, throttle)
+        target = ScrubTarget(
+            open_index=storage.open_check, saved=storage.scrub, acceptor=self._acceptor,
+            registers=self._registers.rows, rows=self._rows, begin_check=self.begin_check,
+            commits=self._commits, threads=threads, throttle=throttle, runtime=runtime,
+        )  # fmt: skip
+        self._scrubber = None if settings.scrubber is None else settings.scrubber(target)
+        self.periodic = PeriodicJobs(self.root, self.health, threads.running, runtime, settings)
+
+    # -- what each kind of drive implements
+
+    @abstractmethod
+    def _make_stage(
+        self, header: ShardHeader, states: Collection[DriveState], *, for_repair: bool
+    ) -> Stage:
+        """Returns the stage of a shard that has been admitted. It may continue while the drive is in `states`."""
+
+    @abstractmethod
+    def begin_check(self, row: ShardRow) -> ShardCheck:
+        """Starts verifying the data of a shard for the scrubber."""
+
+    @abstractmethod
+    async def _unlink(self, shards: Sequence[ShardKey]) -> None:
+        """Removes the data of garbage shards, whose rows are deleted afterwards."""
+
+    @abstractmethod
+    async def check_location(self) -> None:
+        """Takes the drive out of service if it is no longer where it was opened, or no longer this node's alone."""
+
+    @abstractmethod
+    async def measure(self) -> None:
+        """Updates `_space`, and the drive's state according to it."""
+
+    @abstractmethod
+    def _list_jobs(self) -> list[tuple[float, Job]]:
+        """Returns the periodic jobs of this kind of drive, with their periods in seconds."""
+
+    @abstractmethod
+    def _count_reads(self) -> int:
+        """Returns the number of shard reads so far, from which the throttle learns that clients use the drive."""
+
+    @abstractmethod
+    async def _finish_file_work(self) -> bool:
+        """Waits briefly for the work on shards to end before the drive closes, and returns whether it has."""
+
+    @abstractmethod
+    async def read_blocks(
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        into: Sequence[memoryview] | None = None,
+    ) -> Sequence[memoryview]:
+        """See Drive."""
+
+    @abstractmethod
+    async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
+        """See Drive."""
+
+    @abstractmethod
+    def find_local(self, header: ShardHeader) -> LocalShard | None:
+        """See Drive."""
+
+    @abstractmethod
+    async def stat_shard(self, data_id: DataId, position: int) -> int | None:
+        """See Drive."""
+
+    # -- running
+
+    async def run_jobs(self) -> None:
+        """Runs the periodic jobs until the drive leaves service or the call is cancelled."""
+        settings = self._settings
+        jobs = [
+            *self._list_jobs(),
+            (settings.flags_seconds, self._write_chosen_flags),
+            *([(settings.free_seconds, self._scrubber.run)] if self._scrubber else []),
+            (settings.collect_seconds, self._garbage.run),
+        ]
+        await self.periodic.run(jobs)
+
+    @property
+    def state(self) -> DriveState:
+        """What the drive can do now."""
+        return self.health.state
+
+    @property
+    def reason(self) -> str:
+        """Why the drive is not ACTIVE."""
+        return self.health.reason
+
+    def _measure_load(self) -> DriveLoad:
+        return DriveLoad(self._commits.durable, self._count_reads(), self._commits.seconds)
+
+    def _run_callback(self, call: Callable[..., None], *arguments: object) -> None:
+        """Runs a callback on the Trio thread, and reopens the drive if the callback raises.
+
+        An uncaught exception here would stop Trio and with it the node.
+        """
+        try:
+            call(*arguments)
+        except Exception as error:  # noqa: BLE001 - a bug, whatever it is
+            self._report_bug(error)
+            self.health.take_out(
+                DriveState.MISSING, "an internal error occurred; reopening the drive"
+            )
+
+    def _end_commit(self, on_committed: OnCommitted, batch: Batch, error: str) -> None:
+        self.write_error = self.write_error or error
+        self._run_callback(on_committed, batch, error)
+
+    def _report_bug(self, error: Exception) -> None:
+        """Logs an error with its traceback, unless it is an I/O, SQLite or out-of-memory error."""
+        if not isinstance(error, OSError | apsw.Error | MemoryError):
+            self._runtime.emit(TaskFailed(task=f"the index of {self.root}", error=error))
+
+    def _handle_commit_failure(self, reason: str) -> None:
+        """Takes the drive out of service. It becomes FAULTY unless it is out of space or the error is transient."""
+        if self.storage.is_out_of_space:
+            self.health.take_out(DriveState.EXHAUSTED, f"{NO_SPACE_FOR_DELETES}: {reason}")
+        elif self.storage.may_retry:
+            self.health.take_out(DriveState.MISSING, f"{reason}; reopening the drive")
+        else:
+            self.health.fail(reason)
+
+    def _apply_layout(self) -> None:
+        """Makes the drive's state follow the votes that a new layout gives it."""
+        health = self.health
+        health.set_state(
+            *state_by_vote(health.state, health.reason, voting=self._acceptor.holdings.votes)
+        )
+
+    # -- registers
+
+    async def _write_chosen_flags(self) -> None:
+        await self._registers.rows.chosen_flags.wait()
+        self._registers.rows.chosen_flags.write()
+
+    @property
+    def layout(self) -> LayoutCopy:
+        """The drive's copy of the layout."""
+        return self._registers.layout
+
+    @property
+    def reference_checks(self) -> ReferenceChecks:
+        """The drive's reference checks."""
+        return self._registers.reference_checks
+
+    @property
+    def outbox(self) -> Outbox:
+        """See HostedDrive."""
+        return self._registers.rows.outbox
+
+    @property
+    def sync_checkpoints(self) -> SyncCheckpoints:
+        """See HostedDrive."""
+        return self._registers.sync_checkpoints
+
+    @property
+    def scan_cursors(self) -> ScanCursors:
+        """See HostedDrive."""
+        return self._registers.scan_cursors
+
+    @property
+    def outdated_rows(self) -> OutdatedRows:
+        """See HostedDrive."""
+        return self._registers.rows.outdated
+
+    @property
+    def is_in_sync(self) -> bool:
+        """See HostedDrive."""
+        return self._registers.is_in_sync
+
+    @property
+    def watermark(self) -> CommitWatermark:
+        """The last durable commit."""
+        return self._commits.watermark
+
+    @property
+    def fenced(self) -> Ballot:
+        """The ballot up to which the drive may refuse proposals. A proposer's clock must be past it."""
+        return self._acceptor.fenced
+
+    def exclude_unreferenced(self, bodies: Collection[DataId]) -> None:
+        """See HostedDrive."""
+        self._unreferenced = bodies
+
+    def drop_caches(self) -> None:
+        """See HostedDrive."""
+        self._registers.drop_caches()
+
+    @property
+    def is_readmitted(self) -> bool:
+        """Whether a forced recovery has accepted the drive's rollback, so that it serves again once reopened."""
+        restart = restart_commits_at(self.layout.data, self.drive_id)
+        return restart > self.storage.durable or (restart > 0 and not self.storage.rollback)
+
+    def check_rollback(self, watermark: CommitWatermark) -> None:
+        """See HostedDrive."""
+        lost = self.incarnations.find_rollback(watermark)
+        if lost:
+            # The loss is recorded on the drive itself, because its node may have no other drive.
+            self.storage.rollback = lost
+            self._commits.batch.ctl[ROLLBACK] = lost.encode()
+            self._commits.when_durable(self._commits.seq, lambda _: self.health.fail(lost))
+
+    def submit(self, request: Request, reply: ReplyTo) -> None:
+        """See Drive."""
+        if self.health.state in ANSWERING:
+            self._registers.handle(request, reply)
+        elif self._commits.failed:
+            reply(Failed(self.reason))
+        else:
+            reply(NotVoting(self.reason))
+
+    # -- shards
+
+    def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
+        """See Drive."""
+        states = STAGING | FULL if for_repair else STAGING
+        if self.state in FULL and self.state not in states:
+            raise DriveFullError(self.reason)
+        if self.state not in states:
+            raise DriveError(self.reason)
+        if (header.data_id, header.position) in self._writing:
+            raise DriveError(BEING_WRITTEN)
+        if not self._space.reserve(size_hint, for_repair=for_repair):
+            raise DriveFullError("the object does not fit")
+        return self._make_stage(header, states, for_repair=for_repair)
+
+    def _check_answering(self) -> None:
+        if self.state not in ANSWERING:
+            raise DriveError(self.reason)
+
+    async def check_references(self, checks: Sequence[ReferenceCheck]) -> None:
+        """See Drive."""
+        self._check_answering()
+        await self.reference_checks.add_checks(checks)
+
+    def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
+        """See Drive."""
+        self._rows.queue_repair(header, reason)
+
+    async def collect(self) -> None:
+        """Removes one batch of garbage."""
+        await self._garbage.collect()
+
+    async def status(self) -> DriveStatus:
+        """See Drive."""
+        repair, backlog = None, Backlog()
+        if self.state in ANSWERING:
+            with suppress(DriveError):  # the state then says what is wrong
+                await self.check_location()
+                repair, backlog = await self._rows.count_missing_shards(self._unreferenced)
+                await self.measure()
+        return DriveStatus(
+            drive=self.drive_id,
+            path=str(self.root),
+            set_id=self._acceptor.holdings.first_set,
+            position=min(self._acceptor.holdings.positions, default=0),
+            state=self.state,
+            reason=self.reason,
+            usage=self._space.usage,
+            missing_shards=repair,
+            holds_hints=backlog.hints > 0,
+            backlog=backlog,
+            scrub=self._scrubber.status() if self._scrubber else None,
+        )
+
+    def start_scrub(self) -> None:
+        """Starts a scrub of this drive now."""
+        if self._scrubber:
+            self._scrubber.start_now()
+
+    def pretend(self, fault: InjectedDiskFault) -> None:
+        """Injects a disk fault, which lasts until the next call."""
+        inject_disk_fault(self._threads.running.injector, fault)
+        self._space.counts_as_full = fault is InjectedDiskFault.FULL
+
+    # -- shutdown
+
+    async def aclose(self) -> None:
+        """Commits pending changes, records a clean shutdown, and stops the threads.
+
+        This returns within about eleven seconds, even if the disk hangs.
+        """
+        if self.state in ANSWERING:
+            self._threads.running.injector.set(0.0)
+        with trio.move_on_after(8) as scope:
+            scope.shield = True
+            self._registers.rows.chosen_flags.write()
+            if await self._finish_file_work():
+                if self._scrubber:
+                    self._scrubber.save()
+                self._commits.batch.ctl["clean"] = b"1"
+                self._commits.schedule()
+            await self._commits.drain()
+        self._writer.stop()
+        self._reader.stop()
+        self.drop_caches()  # the cycle collector frees a drive late, and never one that was opened at the start
+        with trio.move_on_after(3) as scope:
+            scope.shield = True
+            await self.wait_closed()
+
+    async def wait_closed(self) -> None:
+        """Waits, after `aclose`, until all disk I/O has returned and the drive is unlocked."""
+        if self._closed is None:
+            loop, closed = loop_calls(), trio.Event()
+            close = partial(self._join_threads, checkpoint=not self._commits.failed)
+            await start_thread(close, lambda _: loop.soon(closed.set))
+            self._closed = closed
+        await self._closed.wait()
+
+    def _join_threads(self, *, checkpoint: bool) -> None:
+        # A hung commit may still complete and overwrite later writes, so the lock is held until it has returned.
+        self._writer.join()
+        self._reader.join()
+        self._threads.join()
+        try:
+            self.storage.close(checkpoint=checkpoint)
+        finally:
+            self.storage.release()

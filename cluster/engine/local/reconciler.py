@@ -1,0 +1,134 @@
+"""Finds, in the background, the shard files that a crash left without a row in the index.
+
+An incomplete file is removed, since it was never reported as durable. A complete file gets a row, because it may have
+been (ADR 34). The scrubber later checks its references like those of any other shard.
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import TypeAlias
+
+import trio
+
+from cluster.base.ids import ClusterId, DataId
+from cluster.drives.throttle import Priority, Throttle
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.rows import ShardRow
+from cluster.engine.local.directory import RECONCILED
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.shards.files import (
+    FANOUT,
+    REPAIR_SUFFIX,
+    list_directory,
+    shard_path,
+    verify_unknown_shard,
+)
+from cluster.engine.rows.shards import ShardKey, ShardRows
+
+_FILES_AT_A_TIME = 256
+_MAX_WANTED = 4096  # shards that wait to be reconciled ahead of the scan
+_SAVE_SECONDS = 10.0  # interval at which progress is saved
+
+File: TypeAlias = tuple[DataId, int, Path]
+
+
+class Reconciler:
+    """Scans all shard directories after a crash, and resumes an unfinished scan after a restart.
+
+    Call `run` each time the drive is opened.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        cluster: ClusterId,
+        rows: ShardRows,
+        commits: GroupCommit,
+        threads: FileThreads,
+        files: FileOps,
+        *,
+        begin_at: int,
+        writing: set[ShardKey],
+        throttle: Throttle,
+    ) -> None:
+        """`begin_at` is the first directory to scan. `writing` holds the shards whose files are being changed."""
+        self._root, self._cluster = root, cluster
+        self._rows, self._commits, self._threads, self._files = rows, commits, threads, files
+        self._writing = writing
+        self._directory, self._saved_at = begin_at, trio.current_time()
+        self._throttle = throttle
+        self._wanted: set[ShardKey] = set()
+
+    def advance(self, data: Sequence[DataId], position: int) -> None:
+        """Reconciles these shards ahead of the scan. Without their rows, their bodies would seem to be lost."""
+        if self._directory < FANOUT and len(self._wanted) < _MAX_WANTED:
+            self._wanted.update((data_id, position) for data_id in data)
+
+    async def run(self) -> None:
+        """Reconciles the remaining directories and then sleeps forever.
+
+        Raises DriveError or OSError, after which the next call resumes the scan.
+        """
+        while self._directory < FANOUT:
+            files = list_directory(self._root, self._directory)
+            while some := await self._threads.run(partial(_next_files, files)):
+                begun = trio.current_time()
+                wanted, self._wanted = self._wanted, set()
+                ahead = [(*shard, shard_path(self._root, *shard)) for shard in wanted]
+                await self._reconcile(ahead)
+                await self._reconcile(some)
+                await self._throttle.pause(Priority.CLEANUP, begun)
+            self._directory += 1
+            if self._directory == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
+                self._saved_at = trio.current_time()
+                self._commits.batch.ctl[RECONCILED] = b"%d" % self._directory
+                self._commits.schedule()
+        await trio.sleep_forever()
+
+    async def _reconcile(self, files: Sequence[File]) -> None:
+        if not files:
+            return
+        known = await self._rows.read(
+            lambda index: {(d, p) for d, p, _ in files if index.shard(d, p) is not None}
+        )
+        for data_id, position, path in files:
+            if path.name.endswith(REPAIR_SUFFIX) or (data_id, position) not in known:
+                await self._reconcile_file((data_id, position), path)
+
+    async def _reconcile_file(self, shard: ShardKey, path: Path) -> None:
+        """Excludes stages of the shard meanwhile, because the file of a running repair is incomplete, too."""
+        if shard in self._writing:
+            return
+        self._writing.add(shard)
+        try:
+            if path.name.endswith(REPAIR_SUFFIX):
+                await self._threads.run(partial(self._files.unlink, path))
+            elif await self._rows.find(*shard) is None:  # a stage may have ended since the scan
+                await self._remove_or_restore(path)
+        finally:
+            self._writing.discard(shard)
+
+    async def _remove_or_restore(self, path: Path) -> None:
+        try:
+            found = await self._threads.run(
+                lambda: verify_unknown_shard(self._root, self._cluster, path, self._files),
+                may_take_long=True,
+            )
+        except OSError:
+            return  # the file is gone or unreadable, and leaving it is harmless
+        if found is None:
+            await self._threads.run(lambda: self._files.unlink(path))
+            return
+        header = found.header
+        row = ShardRow(
+            data_id=header.data_id, position=header.position, owner=header.owner,
+            payload_bytes=found.payload_bytes, home=header.home,
+        )  # fmt: skip
+        self._rows.restore(row, found.corruption)
+
+
+def _next_files(files: Iterator[File]) -> list[File]:
+    return list(islice(files, _FILES_AT_A_TIME))

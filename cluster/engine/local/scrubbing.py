@@ -1,0 +1,57 @@
+"""The interface between a local drive and its scrubber, which cluster.healing.scrubber implements."""
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Protocol, TypeAlias
+
+import attrs
+
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import ScrubStatus
+from cluster.drives.throttle import Throttle
+from cluster.engine.index.check import SqlChecks
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.rows import ShardRow
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.rows.register_rows import RegisterRows
+from cluster.engine.rows.shards import ShardRows
+from cluster.register.acceptor import Acceptor
+
+# Verifies the next piece of a shard's data, and returns the bytes read, or None at the end. It raises the errors of
+# Drive.read_blocks, and queues a damaged shard for repair.
+ShardCheck: TypeAlias = Callable[[], Awaitable[int | None]]
+
+
+@attrs.frozen(kw_only=True)
+class ScrubTarget:
+    """The parts of an open drive that its scrubber uses."""
+
+    open_index: Callable[[], SqlChecks[Any]]
+    saved: bytes | None  # the progress that was saved before the last restart
+    acceptor: Acceptor
+    registers: RegisterRows
+    rows: ShardRows
+    begin_check: Callable[[ShardRow], ShardCheck]
+    commits: GroupCommit
+    threads: FileThreads
+    throttle: Throttle
+    runtime: Runtime
+
+
+class DriveScrubber(Protocol):
+    """Verifies the data of one open drive."""
+
+    async def run(self) -> None:
+        """Scrubs until cancelled. Raises DriveError, OSError or apsw.Error; the next call continues the scan."""
+        ...
+
+    def status(self) -> ScrubStatus:
+        """Returns the progress, which is zero while the first scan has not begun."""
+        ...
+
+    def start_now(self) -> None:
+        """Starts a new scan of this drive, as fast as client load allows. It waits while background work is paused."""
+        ...
+
+    def save(self) -> None:
+        """Stores the progress with the next commit."""
+        ...

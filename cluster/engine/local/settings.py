@@ -1,0 +1,38 @@
+"""The settings of a local drive."""
+
+from collections.abc import Callable
+
+import attrs
+
+from cluster.base.ids import RowKey
+from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
+from cluster.engine.local.scrubbing import DriveScrubber, ScrubTarget
+from cluster.register.age_rule import Limits
+
+
+@attrs.frozen(kw_only=True)
+class DriveSettings:
+    """The limits and intervals of one drive."""
+
+    cache_bytes: int = 24 << 20
+    read_grace_ms: int = 15 * 60 * 1000  # grace period for superseded data, for reads in flight
+    short_grace_ms: int = 60 * 1000  # grace period on a nearly full drive
+    flags_seconds: float = 1.0  # interval at which chosen flags are written
+    collect_seconds: float = 5.0  # polling interval for garbage
+    collect_batch: int = 64  # garbage bodies removed per commit
+    guard_seconds: float = 10.0  # interval of the checks for a lost directory and hung calls
+    free_seconds: float = 1.0  # interval of the checks of free space and log size
+    hung_seconds: float = 30.0  # a commit or system call counts as hung after this long
+    # The log size that triggers a checkpoint (less on a small file system). A short log stays in the page cache and is
+    # overwritten soon, which costs half as much as growing it.
+    checkpoint_bytes: int = 4 << 20
+    ballast_bytes: int = 8 << 20  # size of the ballast file, capped at 1 % of the file system
+    min_free_bytes: int = 1 << 30  # the reserve, capped at a tenth of the file system
+    min_free_ratio: float = 0.02
+    bad_shards_allowed: int = 3  # the drive fails when this many shards have had read errors
+    scrubber: Callable[[ScrubTarget], DriveScrubber] | None = None  # scrubber factory
+    limits: Limits = attrs.field(factory=Limits)
+    background: BackgroundSwitch = attrs.field(
+        factory=lambda: BackgroundSwitch(BackgroundSettings())
+    )
+    on_write: Callable[[RowKey], None] = lambda _: None  # see cluster.objects.write_counts

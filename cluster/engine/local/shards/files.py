@@ -1,0 +1,341 @@
+"""Writes and reads shard files. All functions block, unless they are given CachedFileOps.
+
+A file is written once, under its final name. The exception is the replacement for a corrupt shard, which has a
+temporary name until it is complete, because the intact blocks of the old file may still be needed.
+
+A shard is stored once its file and directory entry are durable. Its index row is committed only after that.
+The subdirectory is chosen by the timestamp bits of the data id, so that concurrent PUTs sync the same directory.
+"""
+
+import os
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.ids import ClusterId, DataId
+from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.direct_io import DISK_PAGE, WholePages
+from cluster.erasure.shard_format import (
+    CRC_BYTES,
+    DIGEST_BYTES,
+    SHARD_HEADER_BYTES,
+    TRAILER_BYTES,
+    Footer,
+    ShardFormatError,
+    ShardHeader,
+    block_crc,
+    block_crcs,
+    block_offset,
+    check_header,
+    footer_bytes,
+    pack_footer,
+    pack_header,
+    pack_owner,
+    unpack_footer,
+    unpack_header,
+    unpack_owner,
+)
+
+FANOUT = 256
+_DIRECTORY_NAMES = tuple(f"{number:02x}" for number in range(FANOUT))
+REPAIR_SUFFIX = ".repair"  # marks the unfinished replacement of a corrupt file
+_BLOCKS_AT_A_TIME = 16  # blocks per read when verifying a whole file
+
+
+def shard_path(root: Path, data_id: DataId, position: int) -> Path:
+    """Returns the path of a shard's file. It is derived from the data id and never from the object key."""
+    return root / f"shards/{data_id[4]:02x}/{data_id.hex()}.{position}"
+
+
+def find_missing_directories(root: Path) -> list[Path]:
+    """Returns the shard directories that a drive lacks, parents first. Raises OSError."""
+    shards = root / "shards"
+    try:
+        present, missing = {entry.name for entry in shards.iterdir()}, []
+    except FileNotFoundError:
+        present, missing = set(), [shards]
+    return missing + [shards / name for name in _DIRECTORY_NAMES if name not in present]
+
+
+def make_directories(root: Path, files: FileOps) -> None:
+    """Durably creates any missing shard directories. Raises OSError."""
+    if missing := find_missing_directories(root):
+        for directory in missing:
+            directory.mkdir()
+        files.sync_directory(root / "shards")
+        files.sync_directory(root)
+
+
+class ShardWriter:
+    """Writes one shard file. Call `begin` first."""
+
+    def __init__(self, root: Path, cluster: ClusterId, header: ShardHeader, files: FileOps) -> None:
+        self._files = files
+        self._cluster, self._header = cluster, header
+        self._final_path = shard_path(root, header.data_id, header.position)
+        self._path = self._final_path  # of the file that is being written
+        self._fd = -1
+        self._is_made = False  # `discard` may only remove a file that we created
+        self.has_replaced = False  # the complete file has taken the place of an earlier one
+        self._offset = 0
+        self._pages: WholePages | None = None  # None unless direct I/O is used
+        self._blocks = 0
+        self.payload_bytes = 0
+
+    def begin(self) -> None:
+        """Creates the file, under a temporary name if the shard already has one."""
+        try:
+            self._fd = self._files.create(self._path)
+        except FileExistsError:
+            self._path = self._final_path.with_name(self._final_path.name + REPAIR_SUFFIX)
+            self._files.unlink(self._path)  # a crash may have left it
+            self._fd = self._files.create(self._path)
+        self._is_made = True
+
+    def write(self, blocks: Sequence[Blob]) -> None:
+        """Appends blocks that are not the last ones.
+
+        Only large shards are written this way. Their parity bypasses the page cache, because clients read only data
+        shards as long as all drives are in service.
+        """
+        if not self._offset and self._header.position >= self._header.k:
+            self._pages = WholePages(self._fd, self._files)
+        self._append(self._frame(blocks))
+
+    def _frame(self, blocks: Sequence[Blob]) -> list[Blob]:
+        """Returns the blocks interleaved with their CRCs, preceded by the header at the start of the file."""
+        data_id, position = self._header.data_id, self._header.position
+        buffers: list[Blob] = [] if self._offset else [pack_header(self._header, self._cluster)]
+        for block in blocks:
+            buffers.append(block)
+            buffers.append(block_crc(data_id, position, self._blocks, block))
+            self._blocks += 1
+            self.payload_bytes += len(block)
+        return buffers
+
+    def _append(self, buffers: Sequence[Blob]) -> None:
+        if self._pages is not None:
+            self._offset += self._pages.append(buffers)
+        else:
+            self._offset += self._files.append(self._fd, self._offset, buffers)
+
+    def finish(self, digests: bytes, last: Sequence[Blob]) -> None:
+        """Writes the last blocks and the footer, and makes the file and its directory entry durable."""
+        buffers = self._frame(last)
+        footer = pack_footer(self._header, self.payload_bytes, digests)
+        self._append([*buffers, pack_owner(self._header), footer])
+        if self._pages is not None:
+            self._pages.finish()
+        self._files.sync_file(self._fd)
+        self.close()
+        if self._path != self._final_path:
+            self._files.replace(self._path, self._final_path)
+            self._path, self.has_replaced = self._final_path, True
+        self._files.sync_directory(self._path.parent)
+
+    def close(self) -> None:
+        """Closes the file. Calling it again has no effect."""
+        if self._fd >= 0:
+            fd, self._fd = self._fd, -1
+            self._files.close(fd)
+
+    def discard(self) -> None:
+        """Closes and removes the file, unless it has replaced another, which a row may still refer to."""
+        self.close()
+        if self._is_made and not self.has_replaced:
+            self._files.unlink(self._path)
+
+
+def read_blocks(
+    root: Path,
+    header: ShardHeader,
+    first: int,
+    lengths: Sequence[int],
+    files: FileOps,
+    into: Sequence[memoryview] | None = None,
+) -> Sequence[memoryview]:
+    """Reads consecutive blocks from block `first` on, into `into` if it is given, and verifies their CRCs.
+
+    Raises ShardMissingError, ShardCorruptError or OSError.
+    """
+    # A single large buffer would be fresh memory, and zeroing its pages takes the kernel longer than the read.
+    blocks = into or [memoryview(bytearray(length)) for length in lengths]
+    path = shard_path(root, header.data_id, header.position)
+    _check_blocks(path, header, first, blocks, fill_blocks(path, header, first, blocks, files))
+    return blocks
+
+
+def fill_blocks(
+    path: Path, header: ShardHeader, first: int, blocks: Sequence[memoryview], files: FileOps
+) -> bytes | None:
+    """Reads consecutive blocks into the given buffers without verifying them. Raises ShardMissingError or OSError.
+
+    Returns their stored CRCs, or None if the read was short.
+    """
+    crcs = memoryview(bytearray(CRC_BYTES * len(blocks)))
+    buffers: list[memoryview] = []
+    for at, block in enumerate(blocks):
+        buffers += (block, crcs[CRC_BYTES * at : CRC_BYTES * (at + 1)])
+    fd = _open(path, files)
+    try:
+        got = files.read(fd, buffers, block_offset(first, header.block))
+    finally:
+        files.close(fd)
+    return bytes(crcs) if got == sum(map(len, buffers)) else None
+
+
+def direct_io_buffer_size(lengths: Sequence[int]) -> int:
+    """Returns the buffer size that direct I/O needs for blocks of these lengths, at any file offset."""
+    return ((sum(lengths) + CRC_BYTES * len(lengths)) // DISK_PAGE + 2) * DISK_PAGE
+
+
+def read_direct(
+    root: Path,
+    header: ShardHeader,
+    first: int,
+    lengths: Sequence[int],
+    buffer: memoryview,
+    files: FileOps,
+) -> list[memoryview]:
+    """Implements LocalShard.read_uncached. Raises ShardCorruptError or OSError."""
+    path = shard_path(root, header.data_id, header.position)
+    page, before = divmod(block_offset(first, header.block), DISK_PAGE)
+    fd = files.open_direct(path)
+    try:
+        got = files.read(fd, [buffer], page * DISK_PAGE)
+    finally:
+        files.close(fd)
+    buffers, at = list[memoryview](), before
+    for length in lengths:
+        buffers += (buffer[at : at + length], buffer[at + length : at + length + CRC_BYTES])
+        at += length + CRC_BYTES
+    is_whole = got >= at
+    _check_blocks(path, header, first, buffers[::2], b"".join(buffers[1::2]) if is_whole else None)
+    return buffers[::2]
+
+
+def _check_blocks(
+    path: Path, header: ShardHeader, first: int, blocks: Sequence[memoryview], crcs: bytes | None
+) -> None:
+    """Verifies blocks against their stored CRCs, which are None if the read was short."""
+    if crcs is None:
+        raise ShardCorruptError(f"{path.name}: shorter than its record says")
+    if (found := block_crcs(header, first, blocks)) != crcs:
+        at = next(at for at, byte in enumerate(found) if byte != crcs[at])
+        raise ShardCorruptError(f"{path.name}: block {first + at // CRC_BYTES} fails its checksum")
+
+
+def read_footer(
+    root: Path, cluster: ClusterId, header: ShardHeader, stripes: int, files: FileOps
+) -> Footer:
+    """Returns the footer of a shard file after verifying its header. See `read_blocks` for errors."""
+    path = shard_path(root, header.data_id, header.position)
+    fd = _open(path, files)
+    try:
+        head = memoryview(bytearray(SHARD_HEADER_BYTES))
+        files.read(fd, [head], 0)
+        size = os.fstat(fd).st_size
+        tail = memoryview(bytearray(min(size, TRAILER_BYTES + stripes * DIGEST_BYTES)))
+        files.read(fd, [tail], size - len(tail))
+        check_header(bytes(head), header, cluster)
+        footer = unpack_footer(bytes(tail), header.data_id)
+    except ShardFormatError as error:
+        raise ShardCorruptError(f"{path.name}: {error}") from error
+    finally:
+        files.close(fd)
+    return footer
+
+
+def _open(path: Path, files: FileOps) -> int:
+    try:
+        return files.open_read(path)
+    except FileNotFoundError as error:
+        raise ShardMissingError(path.name) from error
+
+
+def list_directory(root: Path, number: int) -> Iterator[tuple[DataId, int, Path]]:
+    """Yields (data id, position, path) for each shard file in one fan-out directory.
+
+    Unfinished repairs, whose paths end in REPAIR_SUFFIX, are included. Other files are ignored.
+    """
+    directory = root / "shards" / f"{number:02x}"
+    with os.scandir(directory) as entries:
+        for entry in entries:
+            name, _, position = entry.name.removesuffix(REPAIR_SUFFIX).partition(".")
+            try:
+                yield DataId(bytes.fromhex(name)), int(position), directory / entry.name
+            except ValueError:
+                continue
+
+
+def skip_empty_directories(root: Path, first: int) -> int:
+    """Returns the first fan-out directory from `first` on that has a shard or is missing, or FANOUT if none does."""
+    for number in range(first, FANOUT):
+        try:
+            if next(list_directory(root, number), None) is not None:
+                return number
+        except FileNotFoundError:
+            return number
+    return FANOUT
+
+
+class FoundShard(msgspec.Struct, frozen=True):
+    """The identity and condition of a shard file, read from the file alone."""
+
+    header: ShardHeader
+    payload_bytes: int
+    corruption: str  # describes the corruption, or is empty if the blocks are intact
+
+
+def verify_unknown_shard(
+    root: Path, cluster: ClusterId, path: Path, files: FileOps
+) -> FoundShard | None:
+    """Reads and verifies a shard file that has no index row. Returns None if the file is incomplete.
+
+    All blocks are verified, because after a power failure the end of a file may be present while earlier parts are not.
+    They are read from the disk, because after a failed fsync the page cache may hold data that the disk lacks. Raises
+    OSError.
+    """
+    files.evict(path)
+    fd = files.open_read(path)
+    try:
+        header, payload_bytes = _read_identity(fd, path.stat().st_size, cluster, files)
+    except ShardFormatError:
+        return None
+    finally:
+        files.close(fd)
+    blocks, rest = divmod(payload_bytes, header.block)
+    lengths = [header.block] * blocks + [rest] * bool(rest)
+    try:
+        for first in range(0, len(lengths), _BLOCKS_AT_A_TIME):
+            read_blocks(root, header, first, lengths[first : first + _BLOCKS_AT_A_TIME], files)
+    except ShardCorruptError as error:
+        return FoundShard(header, payload_bytes, str(error))
+    return FoundShard(header, payload_bytes, "")
+
+
+def _read_identity(
+    fd: int, size: int, cluster: ClusterId, files: FileOps
+) -> tuple[ShardHeader, int]:
+    """Returns the header and the payload size of a shard file. Raises ShardFormatError."""
+
+    def read(start: int, stop: int) -> bytes:
+        data = bytearray(max(0, stop - start))
+        files.read(fd, [data], start)
+        return bytes(data)
+
+    if size < SHARD_HEADER_BYTES + TRAILER_BYTES:
+        raise ShardFormatError("the shard has no footer")
+    head = read(0, SHARD_HEADER_BYTES)
+    header = unpack_header(head)
+    footer_at = max(0, size - footer_bytes(read(size - TRAILER_BYTES, size)))
+    payload_bytes = unpack_footer(read(footer_at, size), header.data_id).payload_bytes
+    blocks = -(-payload_bytes // header.block)
+    owner_at = SHARD_HEADER_BYTES + payload_bytes + blocks * CRC_BYTES
+    owner, home = unpack_owner(read(owner_at, footer_at), header.data_id)
+    header = replace(header, owner=owner, home=home)
+    check_header(head, header, cluster)
+    return header, payload_bytes

@@ -1,0 +1,146 @@
+"""Reads the shards of a LocalDrive from index rows or files, and queues unreadable shards for repair."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from cluster.base.ids import ClusterId, DataId
+from cluster.drives.drive import DriveError, ShardCorruptError, ShardMissingError
+from cluster.engine.index.rows import IndexReads, ShardRow
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_threads import FileThreads, low_priority
+from cluster.engine.local.shards.check import check_shard
+from cluster.engine.local.shards.files import read_blocks, read_footer, shard_path
+from cluster.engine.local.shards.page_cache import CachedFileOps
+from cluster.engine.local.shards.stage import is_row_shard
+from cluster.engine.os_errors import ErrorClass, classify_error
+from cluster.engine.rows.shards import ShardRows
+from cluster.erasure.shard_format import ShardHeader
+
+_T = TypeVar("_T")
+
+
+class ShardReads:
+    """The implementation of the shard reads in the Drive interface."""
+
+    def __init__(
+        self,
+        root: Path,
+        cluster: ClusterId,
+        files: FileOps,
+        threads: FileThreads,
+        rows: ShardRows,
+        *,
+        bad_shards_allowed: int,
+        on_broken: Callable[[str], None],
+    ) -> None:
+        self._root, self._cluster, self._files = root, cluster, files
+        self._threads, self._rows = threads, rows
+        self._bad_shards_allowed, self._on_broken = bad_shards_allowed, on_broken
+        self._bad_shards: set[tuple[DataId, int]] = set()
+        self.cached = CachedFileOps()
+        self.reads = 0  # counts reads by clients and repairs, including cache hits
+
+    async def read_blocks(
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        into: Sequence[memoryview] | None,
+    ) -> Sequence[memoryview]:
+        """See Drive."""
+        self.reads += 1
+        if is_row_shard(first, lengths):
+            row = await self._find_row_shard(header)
+            if row is not None:
+                if len(row[1]) != lengths[0]:
+                    raise self._report_corrupt(
+                        header, "the shard's row is not as long as its record says"
+                    )
+                return [memoryview(row[1])]
+        return await self._read_file(
+            header, lambda: read_blocks(self._root, header, first, lengths, self._files, into)
+        )
+
+    async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
+        """See Drive."""
+        if stripes == 1:
+            row = await self._find_row_shard(header)
+            if row is not None and row[0].digests is not None:
+                return row[0].digests
+        footer = await self._read_file(
+            header, lambda: read_footer(self._root, self._cluster, header, stripes, self._files)
+        )
+        return footer.digests
+
+    async def stat(self, data_id: DataId, position: int) -> int | None:
+        """See Drive.stat_shard."""
+        row = await self._rows.find(data_id, position)
+        if row is None:
+            return None
+        path = shard_path(self._root, data_id, position)
+        is_here = row.body is not None or await self._threads.run(path.exists)
+        return row.payload_bytes if is_here else None
+
+    def begin_check(self, row: ShardRow) -> Callable[[], Awaitable[int | None]]:
+        """Returns a function that verifies the next piece of a shard's file each time it is called.
+
+        The function returns the number of bytes read, or None at the end, and raises the same errors as `read_blocks`.
+        """
+        pieces = check_shard(self._root, self._cluster, row, self._files)
+
+        def work() -> int | None:
+            with low_priority():
+                return next(pieces, None)
+
+        return lambda: self._read_file(row, work, may_take_long=True)
+
+    async def _find_row_shard(self, header: ShardHeader) -> tuple[ShardRow, bytes] | None:
+        """Returns the row and payload of a shard stored in the index, or None if it is a file or is missing."""
+
+        def work(index: IndexReads) -> tuple[ShardRow, bytes | None] | None:
+            row = index.shard(header.data_id, header.position)
+            if row is None or row.body is None:
+                return None
+            data = index.body(row.body)
+            # A commit between the two queries may have replaced or collected the shard.
+            is_outdated = data is None and index.shard(header.data_id, header.position) != row
+            return work(index) if is_outdated else (row, data)
+
+        found = await self._rows.read(work)
+        if found is None:
+            return None
+        row, data = found
+        if data is None:
+            # The shard is a single block, so no part of it is worth keeping.
+            self._rows.withdraw(row, "the shard's row fails its checksum")
+            raise ShardCorruptError("the shard's row fails its checksum")
+        return row, data
+
+    def _report_corrupt(self, header: ShardHeader | ShardRow, reason: str) -> ShardCorruptError:
+        self._rows.queue_repair(header, reason)
+        return ShardCorruptError(reason)
+
+    async def _read_file(
+        self, header: ShardHeader | ShardRow, work: Callable[[], _T], *, may_take_long: bool = False
+    ) -> _T:
+        """Runs `work` in a thread, and queues the shard for repair if its file cannot be read."""
+        try:
+            return await self._threads.run(work, may_take_long=may_take_long)
+        except (ShardMissingError, ShardCorruptError) as error:
+            # Without a row, the shard was just collected or is still being written, so it needs no repair.
+            if not await self._rows.find(header.data_id, header.position):
+                raise ShardMissingError(str(error)) from error
+            # A repair or a late write may also have stored the shard since the attempt to open it.
+            if isinstance(error, ShardCorruptError) or (
+                await self.stat(header.data_id, header.position) is None
+            ):
+                self._rows.queue_repair(header, str(error))
+            raise
+        except OSError as error:
+            if classify_error(error) is ErrorClass.TRANSIENT:
+                raise DriveError(str(error)) from error
+            self._bad_shards.add((header.data_id, header.position))
+            if len(self._bad_shards) >= self._bad_shards_allowed:
+                self._on_broken(f"reads fail: {error}")
+            raise self._report_corrupt(header, str(error)) from error

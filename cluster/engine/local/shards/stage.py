@@ -1,0 +1,169 @@
+"""Writes one shard to a LocalDrive, either into its index or into a file."""
+
+import threading
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+
+import trio
+
+from cluster.base.ids import ClusterId
+from cluster.drives.drive import FULL, STAGING, Blob, DriveError, DriveFullError, DriveState
+from cluster.engine.index.rows import ShardRow
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.shards.files import ShardWriter
+from cluster.engine.rows.shards import ShardKey, ShardRows
+from cluster.erasure.shard_format import ShardHeader
+
+ROW_SHARD_BYTES = 16 * 1024  # smaller shards go in the index, which saves two fsyncs
+
+
+def is_row_shard(first: int, lengths: Sequence[int]) -> bool:
+    """Returns whether a read covers a single first block that is small enough to be stored in the index."""
+    return first == 0 and len(lengths) == 1 and lengths[0] <= ROW_SHARD_BYTES
+
+
+class LocalStage:
+    """The Stage implementation of a LocalDrive.
+
+    A small shard is buffered until `close` and stored in the index. A larger one is written to a file.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        cluster: ClusterId,
+        header: ShardHeader,
+        *,
+        health: DriveHealth,
+        rows: ShardRows,
+        threads: FileThreads,
+        files: FileOps,
+        discard_later: Callable[[Callable[[], None]], None],
+        writing: set[ShardKey],
+        states: Collection[DriveState] = STAGING,
+        awaits_record: bool = False,
+    ) -> None:
+        """Registers the shard in `writing`, where it stays until it is stored or its row and file are removed.
+
+        `discard_later` must arrange for its argument, which removes an aborted file, to run in a worker thread.
+        `awaits_record` says that this drive will soon commit the shard's record, so the row of a file can wait for
+        that.
+        """
+        self._root, self._cluster, self._header = root, cluster, header
+        self._health, self._rows, self._threads, self._files = health, rows, threads, files
+        # The drive states in which this stage may continue. Once admitted, a shard may use half of the reserve.
+        self._states = {*states, DriveState.READONLY}
+        self._discard_later, self._awaits_record = discard_later, awaits_record
+        self._buffered: list[bytes] = []
+        self._bytes = 0
+        self._writer: ShardWriter | None = None
+        self._has_file = False  # true as soon as file I/O is requested
+        self._is_over = False
+        # An abandoned thread may still be writing when the file is to be removed.
+        self._lock = threading.Lock()
+        self._writing = writing
+        writing.add((header.data_id, header.position))
+
+    async def write(self, blocks: Sequence[Blob]) -> None:
+        """See Stage."""
+        left = self._buffer(blocks)
+        if left:
+            await self._run_file_work(lambda: self._open_writer().write(left))
+
+    def _buffer(self, blocks: Sequence[Blob]) -> Sequence[Blob]:
+        """Buffers blocks while the shard is small, and returns those that must be written to the file now."""
+        if self._has_file:
+            return blocks
+        self._bytes += sum(map(len, blocks))
+        if self._bytes <= ROW_SHARD_BYTES:
+            self._buffered += [bytes(block) for block in blocks]
+            return ()
+        blocks, self._buffered = [*self._buffered, *blocks], []
+        return blocks
+
+    def _open_writer(self) -> ShardWriter:
+        if self._writer is None:
+            self._writer = ShardWriter(self._root, self._cluster, self._header, self._files)
+            self._writer.begin()
+        return self._writer
+
+    async def _run_file_work(self, work: Callable[[], None]) -> None:
+        """Runs `work` in a thread. An error or a cancellation aborts the stage. Raises DriveError."""
+        if self._is_over or self._health.state not in self._states:
+            kind = DriveFullError if self._health.state in FULL else DriveError
+            raise kind(self._health.reason or "the stage was aborted")
+        self._has_file = True
+
+        def locked() -> None:
+            with self._lock:
+                if not self._is_over:
+                    work()
+
+        try:
+            await self._threads.run(locked)
+        except OSError as error:
+            self.abort()
+            raise self._health.handle_write_error(error) from error
+        except (trio.Cancelled, DriveError):
+            self.abort()
+            raise
+        if self._is_over:
+            raise DriveError("the stage was aborted")
+
+    def abort(self) -> None:
+        """See Stage."""
+        if not self._is_over:
+            self._is_over = True
+            self._remove_file()
+
+    def _remove_file(self) -> None:
+        if self._has_file:
+            self._discard_later(self._discard)
+        else:
+            self._release()
+
+    def _discard(self) -> None:
+        with self._lock:
+            if self._writer is not None:
+                self._writer.discard()
+        self._release()
+
+    def _release(self) -> None:
+        """Allows another stage to write this shard. It may be called from any thread."""
+        self._writing.discard((self._header.data_id, self._header.position))
+
+    async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
+        """See Stage. A shard that arrives in one piece is written and synced in a single thread call."""
+        header, left = self._header, self._buffer(last)
+        if not self._has_file and not left:
+            body = b"".join(self._buffered)
+            row = ShardRow(
+                data_id=header.data_id, position=header.position, owner=header.owner,
+                payload_bytes=len(body), digests=digests, home=header.home,
+            )  # fmt: skip
+            await self._commit(row, body)
+            return
+        await self._run_file_work(lambda: self._open_writer().finish(digests, left))
+        assert self._writer is not None
+        row = ShardRow(
+            data_id=header.data_id, position=header.position, owner=header.owner,
+            payload_bytes=self._writer.payload_bytes, home=header.home,
+        )  # fmt: skip
+        if not self._awaits_record and not self._writer.has_replaced:
+            await self._commit(row, None)
+            return
+        # A cancellation does not withdraw a replacement, because the earlier file is gone.
+        self._is_over = True
+        self._rows.add_deferred(row)
+        self._release()
+        if not self._awaits_record:
+            await self._rows.commit_deferred()
+
+    async def _commit(self, row: ShardRow, body: bytes | None) -> None:
+        try:
+            await self._rows.add(row, body, self._remove_file)
+            self._release()
+        finally:
+            self._is_over = True  # from now on the file is removed only after its row

@@ -1,0 +1,98 @@
+"""The body rows of registers, which store inline objects and long part lists separately from the record."""
+
+from collections.abc import Callable
+
+from cluster.base.ids import RowKey
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.row_cache import Row, RowCache
+from cluster.register.acceptor import WriteRow
+from cluster.register.records import BodyId, KeyState
+
+
+class RowBodies:
+    """Reads body rows, and adds or deletes them in the same batch that changes their register."""
+
+    def __init__(
+        self, commits: GroupCommit, reads: GroupRead, cache: RowCache, *, last: int
+    ) -> None:
+        self._commits, self._reads, self._cache = commits, reads, cache
+        self._next = last + 1
+
+    def new_rowid(self) -> int:
+        """Allocates an unused rowid."""
+        self._next += 1
+        return self._next - 1
+
+    def read(
+        self, key: RowKey, row: Row, body: BodyId, then: Callable[[bytes | None], None]
+    ) -> None:
+        """Calls `then`, possibly at once, with the body's bytes, or with None if it is missing or unreadable."""
+        data = row.body_data.get(body)
+        rowid = row.body_rowids.get(body)
+        if data is not None or rowid is None:
+            then(data)
+            return
+
+        def on_read(read: bytes | None, _: str) -> None:
+            if read is not None and body not in row.body_data and self._cache.get(key) is row:
+                row.body_data[body] = read
+                self._cache.charge(row, len(read))
+                self._cache.trim(self._commits.durable)
+            then(read)
+
+        self._reads.submit(lambda index: index.body(rowid), on_read)
+
+    def write(self, row: Row, old: KeyState, write: WriteRow) -> None:
+        """Adds the bodies that an accepted state introduces, and drops the old ones that it no longer references."""
+        if write.drop_bodies:
+            self._drop_unreferenced(row, old, write)
+        rowids = row.body_rowids
+        for version in write.register.state.versions:
+            body = version.body
+            if body is not None and body.id not in rowids:
+                data = row.body_data[body.id] = write.message.bodies[body.id]
+                rowid = rowids[body.id] = self.new_rowid()
+                self._commits.batch.bodies[rowid] = data
+
+    def _drop_unreferenced(self, row: Row, old: KeyState, write: WriteRow) -> None:
+        """Drops replaced inline bodies.
+
+        Part lists are kept until the new state is chosen, because only then may the data that they list be collected.
+        """
+        for version in old.versions:
+            body = version.body
+            if body is None or body.id not in write.drop_bodies:
+                continue
+            if body.count:
+                row.has_old_lists = True
+                row.old_lists += ((version, row.body_rowids[body.id]),)
+            elif body.id in row.body_rowids:
+                row.body_data.pop(body.id, None)
+                self._drop(row.body_rowids.pop(body.id))
+
+    def drop_old_lists(self, row: Row, chosen: KeyState) -> bool:
+        """Drops the part lists that the chosen state does not reference, and returns whether there were any.
+
+        The data of lists that were replaced before a restart is not collected here. The scan for unreferenced shards
+        finds it later.
+        """
+        left = row.body_rowids.keys() - chosen.body_ids()
+        still_needed = {rowid for _, rowid in row.old_lists}
+        row.has_old_lists = False
+        for body in left:
+            rowid = row.body_rowids.pop(body)
+            row.body_data.pop(body, None)
+            if rowid not in still_needed:
+                self._commits.batch.drop_bodies.add(rowid)
+        return bool(left)
+
+    def drop_all(self, row: Row) -> None:
+        """Drops all bodies of a row that is being deleted."""
+        for rowid in row.body_rowids.values():
+            self._drop(rowid)
+
+    def _drop(self, rowid: int) -> None:
+        batch = self._commits.batch
+        if batch.bodies.pop(rowid, None) is None:
+            batch.drop_bodies.add(rowid)

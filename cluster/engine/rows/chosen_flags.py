@@ -1,0 +1,62 @@
+"""Batches the writes of chosen flags, which individually would cost as much as writing the rows themselves.
+
+No client request needs a flag to be durable. A crash loses the flags of about the last second, and the next reader then
+confirms those rows again.
+"""
+
+import trio
+
+from cluster.base.ids import RowKey
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.row_cache import Row
+
+FLAGS_COLLECTED = 1024  # this many pending flags trigger a write
+
+
+class ChosenFlags:
+    """The chosen flags that are not yet in a batch. Call `write` periodically and before reading stored flags."""
+
+    def __init__(self, commits: GroupCommit) -> None:
+        self._commits = commits
+        self._rows: dict[RowKey, Row] = {}
+        self._idle = trio.lowlevel.ParkingLot()
+        self._holds_dead = False
+        self._dead_seq = 0  # the last batch with the flag of a deleted object
+
+    @property
+    def has_dead(self) -> bool:
+        """Whether the flag of a deleted object is not yet durable, so that a listing could not skip its row."""
+        return self._holds_dead or self._dead_seq > self._commits.durable
+
+    def add(self, key: RowKey, row: Row) -> None:
+        """Queues the flag of a chosen row. The row stays in the cache until the flag is durable."""
+        row.lacks_flag = True
+        if row.register is not None and row.register.state.live is None:
+            self._holds_dead = True
+        if not self._rows:
+            self._idle.unpark_all()
+        self._rows[key] = row
+        if len(self._rows) >= FLAGS_COLLECTED:
+            self.write()
+
+    def drop(self, key: RowKey) -> None:
+        """Discards the pending flag of a row that is being rewritten or deleted."""
+        row = self._rows.pop(key, None)
+        if row is not None:
+            row.lacks_flag = False
+
+    async def wait(self) -> None:
+        """Waits until there are flags to write."""
+        while not self._rows:
+            await self._idle.park()
+
+    def write(self) -> None:
+        """Adds all pending flags to the open batch."""
+        if self._holds_dead and self._rows:
+            self._dead_seq = self._commits.seq
+        rows, self._rows, self._holds_dead = self._rows, {}, False
+        for row in rows.values():
+            row.lacks_flag, row.flag_seq = False, self._commits.seq
+        if rows:
+            self._commits.batch.chosen.update(rows)
+            self._commits.schedule()

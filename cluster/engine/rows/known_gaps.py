@@ -1,0 +1,90 @@
+"""A negative cache of key ranges without rows, which lets a drive create a new key without reading the index.
+
+When a read finds no row, the drive looks up the two neighbouring keys and remembers the gap between them. Ascending
+keys, such as timestamps, then keep falling into a known gap, as do all keys of a new bucket. Gaps do not help when new
+keys are scattered among millions of others, so the lookups back off exponentially when they yield no hits.
+
+With PUTs of 4 KiB under a common prefix to one node with six drives, the node uses a third less CPU time with one
+client, and about 18 % less with 10 or 32 clients.
+"""
+
+from bisect import bisect_left
+from functools import partial
+
+from cluster.base.ids import RowKey
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.rows import IndexReads
+
+GAPS_KEPT = 8192
+_MAX_BACKOFF = 1024  # longest backoff between gap lookups, in reads that find no row
+_AFTER_ALL_KEYS = b"\xff" * 17  # above all keys, which start with a 16-byte id and a letter
+
+
+class KnownGaps:
+    """A set of open key intervals that contain no stored or accepted row."""
+
+    def __init__(self, commits: GroupCommit, reads: GroupRead, limit: int = GAPS_KEPT) -> None:
+        self._commits, self._reads, self._limit = commits, reads, limit
+        self._starts: list[bytes] = []  # in order; the intervals do not overlap
+        self._ends: dict[bytes, bytes] = {}  # by start
+        self._written: set[RowKey] | None = None  # rows that the running lookup may not see
+        self._misses, self._backoff = 0, 1
+
+    def __contains__(self, row: RowKey) -> bool:
+        """Returns whether the row is known not to exist."""
+        at = bisect_left(self._starts, row) - 1
+        if at < 0 or row >= self._ends[self._starts[at]]:
+            return False
+        self._backoff = 1
+        return True
+
+    def add_row(self, row: RowKey) -> None:
+        """Splits the gap around a row that the drive is writing."""
+        if self._written is not None:
+            self._written.add(row)
+        starts, ends = self._starts, self._ends
+        at = bisect_left(starts, row)
+        if at and row < (end := ends[start := starts[at - 1]]):
+            starts[at:at] = (row,)  # ten times as fast as `insert`, which moves the rest one by one
+            ends[start], ends[row] = row, end
+            if len(starts) > self._limit:
+                self._drop(slice(None, None, 2))
+
+    def find_gap(self, row: RowKey) -> None:
+        """Looks up the gap around a row that a read did not find, subject to the backoff."""
+        self._misses += 1
+        if self._written is not None or self._misses < self._backoff:
+            return
+        self._misses, self._backoff = 0, min(2 * self._backoff, _MAX_BACKOFF)
+        in_flight = self._commits.in_flight
+        # The lookup ignores `row` itself, which may have been written and committed since it was read.
+        self._written = {row, *self._commits.batch.heads}
+        self._written.update(in_flight.heads if in_flight is not None else ())
+        self._reads.submit(partial(_find_neighbours, row), self._on_found)
+
+    def clear(self) -> None:
+        """Forgets all gaps."""
+        self._starts.clear()
+        self._ends.clear()
+
+    def _on_found(self, found: tuple[RowKey | None, RowKey | None] | None, _: str) -> None:
+        written, self._written = self._written or set(), None
+        if found is None:
+            return
+        start, end = found[0] or b"", found[1] or _AFTER_ALL_KEYS
+        first = bisect_left(self._starts, start)
+        self._drop(slice(first, bisect_left(self._starts, end, first)))  # the new gap covers them
+        self._starts.insert(first, start)
+        self._ends[start] = end
+        for row in written:
+            self.add_row(row)
+
+    def _drop(self, some: slice) -> None:
+        for start in self._starts[some]:
+            del self._ends[start]
+        del self._starts[some]
+
+
+def _find_neighbours(row: RowKey, index: IndexReads) -> tuple[RowKey | None, RowKey | None]:
+    return index.neighbours(row)

@@ -1,0 +1,159 @@
+"""A drive's durable copy of the layout, and the partitions and votes that the drive derives from it."""
+
+from collections.abc import Awaitable, Callable, Collection
+
+import msgspec
+import trio
+
+from cluster.base.clock import floor_at
+from cluster.base.ids import DriveId, PartitionId
+from cluster.drives.drive import VOTING, DriveError, DriveState
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.layout.document import SYSTEM, Layout, LayoutError, decode_layout
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.register.acceptor import Acceptor
+from cluster.register.holdings import Holdings, HoldingsRecord
+
+_decoder = msgspec.msgpack.Decoder(HoldingsRecord)
+
+
+class LayoutCopy:
+    """The layout stored on one drive. It is committed together with the epoch that the acceptor enforces."""
+
+    def __init__(
+        self,
+        drive: DriveId,
+        acceptor: Acceptor,
+        commits: GroupCommit,
+        on_kept: Callable[[], None],
+        delete_system_rows: Callable[[], Awaitable[None]],
+    ) -> None:
+        """Gives the acceptor the holdings of the stored layout. `on_kept` is called when a later one takes effect."""
+        self._drive, self._acceptor, self._control = drive, acceptor, acceptor.control
+        self._commits, self._on_kept = commits, on_kept
+        self._delete_system_rows, self._leaving = delete_system_rows, trio.Lock()
+        self._newest = self._control.epoch, self._control.layout  # the last passed to `keep`
+        self._written = acceptor.holdings  # the newest in a batch
+        self._writes = self._applied = 0
+        if self.data:
+            record = _decoder.decode(self._control.holdings) if self._control.holdings else None
+            self._written = Holdings.stored(drive, _read_layout(self.data), record)
+            self._apply(self._written)
+
+    @property
+    def epoch(self) -> int:
+        """The epoch of the requests that the drive serves."""
+        return self._control.epoch
+
+    @property
+    def data(self) -> bytes:
+        """The encoded layout that was stored last, or b"" if there is none yet."""
+        return self._control.layout
+
+    async def keep(self, epoch: int, data: bytes) -> None:
+        """Stores a layout durably and then puts it into effect. Older layouts are ignored. Raises DriveError."""
+        control = self._control
+        if epoch < control.epoch or (epoch == control.epoch and data == control.layout):
+            return
+        layout = _read_layout(data)
+        if self._leaving.locked() or self._joins_system_set(layout):
+            async with self._leaving:
+                if self._joins_system_set(layout):
+                    await self._leave_system_set()
+        if epoch < self._newest[0]:
+            return  # a newer layout is being written and must not be overwritten
+        self._newest, batch = (epoch, data), self._commits.batch
+        batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
+        if layout is None:  # the drive holds nothing until its node sends the layout again
+            await self._store(Holdings.stored(self._drive, None, self._written.record))
+            return
+        # A forced recovery may have undone the state by which a reference check declared a body to be garbage.
+        batch.recheck_garbage |= (
+            layout.recovery is not None and layout.recovery.epoch > control.epoch
+        )
+        holdings = self._written.under(self._drive, layout)
+        if self._acceptor.raise_floor(holdings.inherited_floor):
+            batch.ctl["gc_floor"] = control.gc_floor.pack()
+        await self._store(holdings)
+
+    def _joins_system_set(self, layout: Layout | None) -> bool:
+        """Returns whether a layout of feature level 1 begins a new stay of the drive in the system set."""
+        if layout is None or layout.feature_level >= SECOND_LEVEL:
+            return False
+        place = Holdings.stored(self._drive, layout, None).roles.get(SYSTEM)
+        is_named = any(ref.drive == self._drive for ref in layout.system_next)
+        return (
+            is_named and place is not None and place.since == layout.system_since > self._newest[0]
+        )
+
+    async def _leave_system_set(self) -> None:
+        """Stops serving the system registers of an earlier stay, and deletes them (I31). Raises DriveError.
+
+        Level 1 has no record of stale partitions, so the rows must be gone before the layout is stored. If the drive
+        has missed the layouts in which it left, its own epoch has no read quorum any more, so nobody relies on them.
+        """
+        old = self._written
+        roles = [one for one in old.roles.values() if one.partition != SYSTEM]
+        await self._store(Holdings(old.drive, roles, old.layout))
+        await self._delete_system_rows()
+
+    async def finish_cleanup(self, begun: Holdings, deleted: Collection[PartitionId]) -> None:
+        """Records the end of a pass over all rows, after its changes. See Holdings.after_cleanup. Raises DriveError."""
+        await self._store(self._written.after_cleanup(begun, deleted))
+
+    async def _store(self, holdings: Holdings) -> None:
+        commits, (epoch, data) = self._commits, self._newest
+        self._written, self._writes = holdings, self._writes + 1
+        if holdings.record is not None:
+            commits.batch.ctl["holdings"] = msgspec.msgpack.encode(holdings.record)
+        seq, number = commits.seq, self._writes
+        commits.schedule()
+        if not await commits.committed(seq):
+            raise DriveError(f"the layout could not be stored: {commits.failed}")
+        if number > self._applied:  # the tasks that wait for one batch wake in any order
+            self._applied, self._control.epoch, self._control.layout = number, epoch, data
+            self._apply(holdings)
+            self._on_kept()
+
+    def _apply(self, holdings: Holdings) -> None:
+        acceptor, layout = self._acceptor, holdings.layout
+        acceptor.holdings = holdings
+        if layout is not None:
+            acceptor.is_gc_paused = layout.is_gc_paused
+            if layout.recovery is not None:  # the promises of the lost drives are unknown
+                acceptor.boot_floor = max(acceptor.boot_floor, floor_at(layout.recovery.floor_ms))
+
+
+def _read_layout(data: bytes) -> Layout | None:
+    try:
+        return decode_layout(data)
+    except LayoutError:
+        return None
+
+
+def restart_commits_at(data: bytes, drive: DriveId) -> int:
+    """Returns the commit number at which a rolled-back drive resumes, or 0 if the layout does not readmit it.
+
+    The number is the time of the forced recovery in microseconds. No drive commits that often, so it exceeds every
+    watermark that a peer may still have.
+    """
+    layout = _read_layout(data)
+    if layout is None:
+        return 0
+    recovery = layout.recovery
+    # A drive that was only rebuilding refills, too. A jump would hide a later rollback of that drive.
+    if recovery is None or drive not in recovery.rolled_back or not layout.takes_back(drive):
+        return 0
+    return recovery.floor_ms * 1000
+
+
+def state_by_vote(state: DriveState, reason: str, *, voting: bool) -> tuple[DriveState, str]:
+    """Returns the drive's state and reason, switched between ACTIVE and REBUILDING according to its vote.
+
+    A drive that is out of service stays out of service.
+    """
+    if not voting and state in VOTING:
+        return DriveState.REBUILDING, "the layout gives it no vote"
+    if voting and state is DriveState.REBUILDING:
+        return DriveState.ACTIVE, ""
+    return state, reason

@@ -1,0 +1,156 @@
+"""Serves pages of a drive's rows for listings, and their totals. The rows are durable, but chosen flags may not be."""
+
+from collections.abc import Sequence, Set as AbstractSet
+from functools import partial
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from cluster.base.ids import BucketId, PartitionId, RowKey
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.rows import IndexReads
+from cluster.engine.index.sets import find_voted_rows, sets_of_rows
+from cluster.engine.rows.common_prefixes import ScanPage, roll_up
+from cluster.engine.rows.register_rows import RegisterRows
+from cluster.layout.document import SYSTEM, set_of
+from cluster.register.acceptor import REBUILDING, Acceptor
+from cluster.register.counts import DriveCounts, ReadCounts
+from cluster.register.holdings import DriveRole, Holdings
+from cluster.register.keys import AFTER_SYSTEM, end_of, object_row
+from cluster.register.messages import CHOSEN, Failed, Page, ReplyTo, Scan, ScanRow, ScanUploads
+from cluster.register.partitions import family_of
+
+_Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows and next cursor
+_DURABLE = 0  # batch number for rows read from the index, which are always durable
+_SAMPLED_HINTS = 64
+_READS_PER_PAGE = 4  # of the index, if it has rows of other partitions than the requested ones
+
+
+class ListingPages:
+    """The handler of Scan, ScanUploads and ReadCounts requests."""
+
+    def __init__(self, acceptor: Acceptor, reads: GroupRead, rows: RegisterRows) -> None:
+        self._acceptor, self._reads, self._rows = acceptor, reads, rows
+
+    def handle(self, request: Scan | ScanUploads, reply: ReplyTo) -> None:
+        """Replies with one page."""
+        refusal = self._acceptor.check_scan(request)
+        if refusal is not None:
+            reply(refusal)
+        elif isinstance(request, Scan):
+            scan = partial(self._scan, request, reply)
+            if self._rows.chosen_flags.has_dead:
+                self._rows.with_stored_flags(scan, reply)
+            else:
+                scan()
+        else:
+            self._scan_uploads(request, reply)
+
+    def show_counts(self, request: ReadCounts, reply: ReplyTo) -> None:
+        """Replies with the totals of some buckets."""
+
+        def on_read(found: DriveCounts | None, error: str) -> None:
+            self._rows.reply_when_durable(_DURABLE, reply, found or Failed(error))
+
+        holdings = self._acceptor.holdings
+        voted = {p.partition for p in holdings.of_set(request.set_id) if p.role is DriveRole.VOTER}
+        asked = {PartitionId(one) for one in request.partitions} or voted
+        refusal = self._acceptor.check_epoch(request.epoch)
+        if refusal is not None or not asked or not asked <= voted:
+            reply(refusal or REBUILDING)
+        else:
+            work = partial(_read_counts, holdings, request.buckets, asked)
+            self._rows.with_stored_flags(partial(self._reads.submit, work, on_read), reply)
+
+    def _scan(self, request: Scan, reply: ReplyTo) -> None:
+        holdings = self._acceptor.holdings
+
+        def work(index: IndexReads) -> _Found:
+            scan: ScanPage = partial(index.scan_past, skip=request.skip)
+            if not holdings.is_plain:
+                scan = partial(_scan_voted, scan, holdings, request.set_id)
+            if not request.delimiter:
+                return scan(request.start, request.stop, request.limit)
+            return roll_up(
+                scan,
+                request.start,
+                request.stop,
+                request.limit,
+                request.delimiter,
+                request.prefix_len,
+            )
+
+        def on_read(result: _Found | None, error: str) -> None:
+            if result is None:
+                reply(Failed(error))
+            else:
+                rows = [
+                    row if row.flags & CHOSEN else self._with_newest_flag(row) for row in result[0]
+                ]
+                self._rows.reply_when_durable(_DURABLE, reply, Page(rows, result[1]))
+
+        self._reads.submit(work, on_read)
+
+    def _with_newest_flag(self, found: ScanRow) -> ScanRow:
+        """Returns the stored row, with the chosen flag added if the cache has it for the same ballot."""
+        row = self._rows.cache.get(found.row)
+        if (
+            row is not None
+            and row.register is not None
+            and row.register.chosen
+            and row.register.ballot.pack() == found.ballot
+        ):
+            return replace(found, flags=found.flags | CHOSEN)
+        return found
+
+    def _scan_uploads(self, request: ScanUploads, reply: ReplyTo) -> None:
+        stop = end_of(object_row(request.bucket, b""))
+        holdings = self._acceptor.holdings
+
+        def work(index: IndexReads) -> Page:
+            rows = index.uploads(request.start, stop, request.limit)
+            voted = find_voted_rows(index, holdings, request.set_id, rows)
+            more = RowKey(rows[-1] + b"\0") if len(rows) == request.limit else None
+            return Page([ScanRow(row, None, 0, b"") for row in rows if row in voted], more)
+
+        def on_read(page: Page | None, error: str) -> None:
+            self._rows.reply_when_durable(_DURABLE, reply, page or Failed(error))
+
+        self._reads.submit(work, on_read)
+
+
+def _scan_voted(
+    scan: ScanPage, holdings: Holdings, set_id: int, start: RowKey, stop: RowKey | None, limit: int
+) -> _Found:
+    """Scans like `scan`, but returns only the rows of a set on which the drive votes."""
+    found: list[ScanRow] = []
+    cursor: RowKey | None = start
+    for _ in range(_READS_PER_PAGE):
+        if cursor is None or len(found) >= limit:
+            break
+        rows, cursor = scan(cursor, stop, limit)
+        for row in rows:
+            home = holdings.set_of(row.flags)
+            if set_id in {SYSTEM, home} and holdings.votes_on(home, row.row):
+                found.append(row)
+    return (found[:limit], found[limit].row) if len(found) > limit else (found, cursor)
+
+
+def _read_counts(
+    holdings: Holdings,
+    buckets: Sequence[BucketId],
+    asked: AbstractSet[PartitionId],
+    index: IndexReads,
+) -> DriveCounts:
+    set_id = set_of(min(asked))
+    tagged, mask = holdings.tagged_mask(set_id), holdings.masks.get(set_id, 0)
+    is_whole = all(asked >= set(family_of(one, tagged, mask)) for one in asked)
+    tags = [holdings.tag_of(one) for one in asked]
+    hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
+    sets = sets_of_rows(index, holdings, list(hints))
+    return DriveCounts(
+        counts=index.totals(buckets, tags) if is_whole else [],
+        hints=[hints[row] for row in sets],
+        hinted=tuple(holdings.locate(home, row) for row, home in sets.items()),
+        tagged_mask=tagged,
+    )

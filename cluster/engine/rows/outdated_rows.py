@@ -1,0 +1,145 @@
+"""Finds a drive's rows that refer to outdated bodies, whose erasure code is not that of their set (ADR 74).
+
+The drive keeps no list of these rows. It stores only whether it has none, which a census of its index establishes, and
+which ends when the code changes or a state with such a body arrives. So it scans its index only when there is work.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import msgspec
+
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.rows import HeadRow, IndexReads, unpack_bodies
+from cluster.register.acceptor import Acceptor
+from cluster.register.holdings import DriveRole, Holding, Holdings
+from cluster.register.keys import bucket_of
+from cluster.register.records import Part, decode_parts, decode_state
+
+_NAME = "recoded"
+_PAGE_ROWS = 256
+
+
+@attrs.frozen
+class OutdatedRow:
+    """A row with outdated bodies of `size` bytes, as a drive holds it, and the drive's place in its partition."""
+
+    row: RowKey
+    ballot: Ballot
+    holding: Holding
+    size: int
+
+
+@attrs.frozen
+class Census:
+    """Identifies a scan of all rows, by what was true when it began."""
+
+    epoch: int
+    arrivals: int
+
+
+class OutdatedRows:
+    """What one drive knows of its outdated bodies.
+
+    Attributes:
+        left_bytes: What the drive's node has yet to recode for it, or None if that was not counted for this code.
+        stuck: In how many rows the last attempt to recode found a body that is unreadable or does not fit.
+    """
+
+    def __init__(self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead) -> None:
+        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        # The epoch in which the last census began that found nothing, or 0. It is None until it has been read.
+        self._recoded_since: int | None = None
+        self._arrivals = 0  # of states with outdated bodies
+        self._counted_in = 0  # the epoch in which the last census began
+        self._left_bytes = self.stuck = 0
+
+    @property
+    def is_recoded(self) -> bool:
+        """Whether it is certain that no state on the drive, durable or not, refers to an outdated body."""
+        return self._is_current(self._recoded_since or 0)
+
+    @property
+    def left_bytes(self) -> int | None:
+        """See the class."""
+        if self.is_recoded:
+            return 0
+        return self._left_bytes if self._is_current(self._counted_in) else None
+
+    def _is_current(self, epoch: int) -> bool:
+        layout = self._acceptor.holdings.layout
+        return layout is not None and epoch >= layout.code_since
+
+    def note_arrival(self) -> None:
+        """Records, in the open batch, that it stores a state with an outdated body."""
+        self._arrivals += 1
+        if self._recoded_since != 0:
+            self._store(0)
+
+    def note_recoded(self, size: int) -> None:
+        """Records that bodies of this many bytes have been recoded."""
+        self._left_bytes = max(0, self._left_bytes - size)
+
+    def _store(self, epoch: int) -> None:
+        self._recoded_since = epoch
+        self._commits.batch.ctl[_NAME] = b"%d" % epoch
+        self._commits.schedule()
+
+    async def begin_census(self) -> Census | None:
+        """Returns None if no census is needed, or the feature level is too low for one. Raises DriveError."""
+        if self._recoded_since is None:
+            stored = await self._reads.run(lambda index: index.value(_NAME))
+            if self._recoded_since is None:
+                self._recoded_since = int(stored or 0)
+        if self.is_recoded or self._acceptor.holdings.record is None:
+            return None
+        census = Census(self._acceptor.control.epoch, self._arrivals)
+        await self._commits.committed(self._commits.newest)  # the index must show all earlier rows
+        return census
+
+    def end_census(self, census: Census, *, own_bytes: int, has_found: bool) -> None:
+        """Records the result of a scan of all pages. `own_bytes` is what the drive's node is to recode for it."""
+        self._counted_in, self._left_bytes = census.epoch, own_bytes
+        if not has_found:
+            self.stuck = 0
+            if census.arrivals == self._arrivals:
+                self._store(census.epoch)
+
+    async def read_page(self, start: RowKey) -> tuple[list[OutdatedRow], RowKey | None]:
+        """Returns the outdated ones of the next rows, and the start of the next page. Raises DriveError."""
+        found, following = await self._reads.run(
+            partial(_find_outdated, self._acceptor.holdings, start)
+        )
+        dead = self._acceptor.control.dead
+        return [one for one in found if bucket_of(one.row) not in dead], following
+
+
+def _find_outdated(
+    holdings: Holdings, start: RowKey, index: IndexReads
+) -> tuple[list[OutdatedRow], RowKey | None]:
+    """Reads a page. A corrupt row is skipped, because nobody can read its state, and a repair is an arrival."""
+    heads, found = index.checked_heads(start, None, _PAGE_ROWS), []
+    for head in (head for _, head in heads if head is not None):
+        outdated = [part for part in _list_parts(head, index) if holdings.is_outdated(part)]
+        holding = holdings.find(holdings.set_of(head.flags), head.row) if outdated else None
+        # The rows of a former drive are never updated, and are about to be deleted.
+        if holding is not None and holding.role is not DriveRole.FORMER:
+            size = sum(part.size for part in outdated)
+            found.append(OutdatedRow(head.row, head.ballot, holding, size))
+    return found, RowKey(heads[-1][0] + b"\0") if len(heads) == _PAGE_ROWS else None
+
+
+def _list_parts(head: HeadRow, index: IndexReads) -> Iterator[Part]:
+    """Yields the parts of a row. Those of a list that an undecided state has dropped count, since it may come back."""
+    with suppress(msgspec.DecodeError):
+        versions = decode_state(head.state).versions
+        yield from (part for version in versions for part in version.parts)
+        others = {one.body.id for one in versions if one.body is not None and not one.body.count}
+        for body, rowid in unpack_bodies(head.bodies).items():
+            with suppress(msgspec.DecodeError):
+                yield from () if body in others else decode_parts(index.body(rowid) or b"")

@@ -1,0 +1,186 @@
+"""Deletes what a drive has of partitions that have left it, and tags its rows after a split (I31).
+
+One pass serves all partitions. It goes through the shards, the repair queue and the rows, in this order, because the
+rows tell the sets of the others. A pass that a restart interrupts begins again, and skips what is already deleted.
+
+A partition leaves a drive only when its successor has all rows and shards, so nothing here needs a grace period. The
+shards at a position that the layout has given back to the drive are kept, since they cannot be out of date (I6).
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import TypeAlias
+
+import attrs
+import trio
+
+from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
+from cluster.drives.drive import DriveError
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.row_cache import Row
+from cluster.engine.index.rows import IndexReads, ShardRow
+from cluster.engine.index.sets import sets_of_bodies
+from cluster.engine.rows.queues.repair_queue import read_queue_page
+from cluster.engine.rows.registers import Registers
+from cluster.layout.document import SYSTEM
+from cluster.register.anti_entropy import FIRST_ROW
+from cluster.register.holdings import TAG_SHIFT, Holdings
+from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.messages import Reply
+
+_AT_A_TIME = 256  # shards, entries or rows
+RemoveShards: TypeAlias = Callable[[Sequence[ShardRow]], Awaitable[None]]
+
+
+@attrs.define
+class _Pass:
+    """A pass over the drive. Each cursor is None once its table is done."""
+
+    holdings: Holdings  # at its start
+    deleted: frozenset[PartitionId]
+    shard: DataId | None
+    repair: DataId | None
+    row: RowKey | None
+    last_row: RowKey | None  # exclusive; None for the end of the index
+
+
+class PartitionCleanup:
+    """The cleanup of one drive. `step` must be called periodically."""
+
+    def __init__(self, registers: Registers, commits: GroupCommit, reads: GroupRead) -> None:
+        self._registers, self._commits, self._reads = registers, commits, reads
+        self._pass: _Pass | None = None
+        self._has_strays = False
+        self._lock = trio.Lock()
+
+    async def look_for_strays(self, shards: Sequence[ShardRow]) -> None:
+        """Requests a pass if one of these shards does not belong here, as after a slow PUT. Raises DriveError."""
+        holdings = self._registers.holdings
+        if _may_delete_shards(holdings):
+            self._has_strays |= bool(await self._reads.run(partial(_find_strays, holdings, shards)))
+
+    async def step(self, remove: RemoveShards) -> bool:
+        """Handles a page of each table that the pass reaches, and returns whether more remains. Raises DriveError."""
+        if self._pass is None and not self._lock.locked():
+            self._pass = self._plan()
+        if self._pass is None or self._lock.locked():
+            return False
+        async with self._lock:
+            now = self._pass
+            await self._commits.committed(self._commits.newest)  # the index must show all rows
+            if now.shard is not None:
+                now.shard = await self._delete_shards(now.shard, remove)
+            if now.shard is None and now.repair is not None:
+                now.repair = await self._drop_repairs(now.repair)
+            if now.shard is None and now.repair is None and now.row is not None:
+                now.row = await self._clean_rows(now, now.row)
+            if now.row is None:
+                await self._registers.layout.finish_cleanup(now.holdings, now.deleted)
+                self._pass = None
+        return True
+
+    def _plan(self) -> _Pass | None:
+        """Returns the next pass. After a forced recovery, only the rows that are in the way are deleted."""
+        holdings, is_paused = self._registers.holdings, self._registers.is_gc_paused
+        deleted = holdings.stale.intersection(holdings.roles) if is_paused else holdings.stale
+        has_data = bool(deleted - {SYSTEM})
+        has_shards = (has_data or self._has_strays) and not is_paused
+        if holdings.layout is None or not (deleted or has_shards or holdings.has_old_tags):
+            return None
+        self._has_strays &= not has_shards
+        first = NO_DATA_ID if has_shards else None
+        last_row = None if has_data or holdings.has_old_tags else AFTER_SYSTEM
+        return _Pass(holdings, deleted, first, first, FIRST_ROW, last_row)
+
+    async def _delete_shards(self, after: DataId, remove: RemoveShards) -> DataId | None:
+        holdings = self._registers.holdings
+        if not _may_delete_shards(holdings) or self._registers.is_gc_paused:
+            return None
+
+        def find(index: IndexReads) -> tuple[list[ShardRow], list[ShardRow]]:
+            shards = index.shards_after(after, _AT_A_TIME)
+            return shards, _find_strays(holdings, shards, index)
+
+        shards, strays = await self._reads.run(find)
+        if holdings is not self._registers.holdings:
+            return after  # the new layout may want them
+        if strays:
+            await remove(strays)
+            self._queue_wanted(strays, holdings)
+        return shards[-1].data_id if len(shards) >= _AT_A_TIME else None
+
+    def _queue_wanted(self, removed: Sequence[ShardRow], before: Holdings) -> None:
+        """Queues the shards for repair that a layout has given back to the drive while they were being removed."""
+        holdings = self._registers.holdings
+        for shard in removed if holdings is not before else ():
+            if holdings.sets_for_shard(shard.owner, shard.position):
+                self._commits.batch.repair[shard.data_id, shard.position] = shard.owner
+                self._commits.schedule()
+
+    async def _drop_repairs(self, after: DataId) -> DataId | None:
+        holdings = self._registers.holdings
+        page = await self._reads.run(partial(read_queue_page, holdings, after, _AT_A_TIME))
+        if holdings is not self._registers.holdings:
+            return after
+        self._registers.repair_queue.drop(page.unwanted)
+        return page.next
+
+    async def _clean_rows(self, now: _Pass, start: RowKey) -> RowKey | None:
+        holdings, rows = now.holdings, self._registers.rows
+        heads = await self._reads.run(
+            lambda index: index.scan_heads(start, now.last_row, _AT_A_TIME)
+        )
+        untagged = []
+        for head in heads:
+            partition = holdings.locate(holdings.set_of(head.flags), head.row)
+            if partition in now.deleted:
+                rows.delete_stored(head)
+            elif head.flags >> TAG_SHIFT << TAG_SHIFT != holdings.tag_of(partition):
+                untagged.append(head.row)
+        await self._update_tags(untagged)
+        return RowKey(heads[-1].row + b"\0") if len(heads) == _AT_A_TIME else None
+
+    async def _update_tags(self, keys: Sequence[RowKey]) -> None:
+        """Tags rows through the cache, because requests may be changing them."""
+        rows, left, is_done = self._registers.rows, set(keys), trio.Event()
+        errors: list[Reply] = []
+
+        def update(key: RowKey, row: Row) -> None:
+            rows.update_tag(key, row)
+            left.discard(key)
+            if not left:
+                is_done.set()
+
+        def fail(error: Reply) -> None:
+            errors.append(error)
+            is_done.set()
+
+        for key in keys:
+            rows.with_row(key, partial(update, key), fail, keep=False)
+        if keys:
+            await is_done.wait()
+        if errors:
+            raise DriveError("the index cannot be read")
+
+
+def _may_delete_shards(holdings: Holdings) -> bool:
+    """Returns False for a drive that the layout does not know yet, which may have adopted the files of another."""
+    layout = holdings.layout
+    return layout is not None and holdings.drive in layout.entries
+
+
+def _find_strays(
+    holdings: Holdings, shards: Sequence[ShardRow], index: IndexReads
+) -> list[ShardRow]:
+    """Returns the shards that the layout does not put on the drive. If the set of one is unknown, any set keeps it."""
+    sets = sets_of_bodies(index, holdings, {one.data_id: one.owner for one in shards})
+
+    def is_stray(shard: ShardRow) -> bool:
+        wanted, found = (
+            holdings.sets_for_shard(shard.owner, shard.position),
+            sets.get(shard.data_id),
+        )
+        return not wanted if found is None else found.shards not in wanted
+
+    return [shard for shard in shards if is_stray(shard)]

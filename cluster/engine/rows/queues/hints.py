@@ -1,0 +1,134 @@
+"""Hinted handoff: a drive durably records which rows other drives have missed, until those drives have them."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import msgspec
+
+from cluster.base.ids import DriveId, RowKey
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.rows import IndexReads
+from cluster.layout.document import SYSTEM
+from cluster.layout.votes import voters_of
+from cluster.register.anti_entropy import DropHints, ListHints, RowAt, RowPage
+from cluster.register.holdings import Holdings
+from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo
+
+
+class _FoundHints(msgspec.Struct, frozen=True):
+    """A page of the hints for one drive."""
+
+    page: RowPage
+    undecided: list[tuple[RowAt, int]]  # with their flags
+    rowless: list[RowKey]  # hints that were written after their row was deleted
+    is_empty: bool  # there are no hints for any drive
+
+
+class HintedHandoff:
+    """The hints of one drive. Each row has at most one, which is a bitmap of the drives that missed the row."""
+
+    def __init__(self, commits: GroupCommit, reads: GroupRead) -> None:
+        self._commits, self._reads = commits, reads
+        self._dropping = 0  # reads in flight for `drop`
+        self._put_meanwhile: set[RowKey] = set()  # rows for which those reads are stale
+        self._last_put = 0  # the batch with the newest hint of this process
+        self.is_empty = False  # a read has shown that there are no hints, which is usual
+
+    def put(self, row: RowKey, missed: int) -> None:
+        """Replaces the hint of a row in the open batch. A bitmap of 0 deletes it."""
+        self._commits.batch.hints[row] = missed
+        self._last_put, self.is_empty = self._commits.seq, False
+        self._commits.schedule()
+        if self._dropping:
+            self._put_meanwhile.add(row)
+
+    def show(
+        self,
+        request: ListHints,
+        holdings: Holdings,
+        reply: ReplyTo,
+        on_undecided: Callable[[RowAt, int], None],
+    ) -> None:
+        """Replies with a page of the rows that one drive has missed.
+
+        A hinted row may lack the chosen flag if it was rewritten just before a crash. Such a row is passed to
+        `on_undecided`, because its hint can be neither delivered nor dropped until a quorum has resolved it.
+        """
+        if self.is_empty:
+            reply(RowPage([], None))
+            return
+        durable = self._commits.durable
+
+        def on_read(found: _FoundHints | None, error: str) -> None:
+            if found is None:
+                reply(Failed(error))
+                return
+            is_current = self._last_put <= durable
+            self.is_empty = found.is_empty and is_current
+            for key in found.rowless if is_current else ():
+                self.put(key, 0)
+            for row, flags in found.undecided:
+                on_undecided(row, flags)
+            reply(found.page)
+
+        self._reads.submit(partial(_find_hints, request, holdings), on_read)
+
+    def drop(self, request: DropHints, rows: Sequence[RowKey], reply: ReplyTo) -> None:
+        """Removes one drive from the hints of the given rows."""
+        commits = self._commits
+        in_flight = commits.in_flight.hints if commits.in_flight is not None else {}
+        # The read may miss hints that are not durable yet, so those are left for a later request.
+        stored = [row for row in rows if row not in commits.batch.hints and row not in in_flight]
+        self._dropping += 1
+
+        def on_read(found: dict[RowKey, int] | None, error: str) -> None:
+            self._dropping -= 1
+            outdated = set(self._put_meanwhile)
+            if not self._dropping:
+                self._put_meanwhile.clear()
+            if found is None:
+                reply(Failed(error))
+                return
+            batch, all_positions = self._commits.batch, (1 << request.places) - 1
+            for row, missed in found.items():
+                if row not in batch.hints and row not in outdated:
+                    batch.hints[row] = missed & all_positions & ~(1 << request.position)
+                    self._commits.schedule()
+                    self._last_put, self.is_empty = self._commits.seq, False
+            reply(Done())  # a hint that comes back after a crash is dropped again
+
+        self._reads.submit(lambda index: index.hints_of(stored), on_read)
+
+
+def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _FoundHints:
+    hints = dict(index.hints_after(request.after, request.stop, request.limit))
+    flags, layout = index.flags_of(list(hints)), holdings.layout
+    system_drives = -1 if layout is None else (1 << len(voters_of(layout, SYSTEM).refs)) - 1
+
+    def was_missed(row: RowKey) -> bool:
+        set_id, position = holdings.set_of(flags[row]), request.position
+        if row < AFTER_SYSTEM and not hints[row] & system_drives:
+            # The hint names only drives that have left the system set, so any drive may drop it.
+            return True
+        if request.drive and layout is not None:
+            found = holdings.position_of(DriveId(request.drive), set_id, row)
+            if set_id != request.set_id or found is None:
+                return False
+            # Any drive may drop a hint that names only positions that a narrower code has dropped.
+            left = hints[row] & (1 << (holdings.count_positions(set_id, row) or 0)) - 1
+            return not left or bool(left >> found & 1)
+        return bool(hints[row] >> position & 1)
+
+    heads = index.heads([row for row in flags if was_missed(row)])
+    found = [head for _, head in sorted(heads.items()) if head is not None]
+    return _FoundHints(
+        page=RowPage(
+            [RowAt(head.row, head.ballot) for head in found if head.flags & CHOSEN],
+            max(hints) if len(hints) == request.limit else None,
+        ),
+        undecided=[(RowAt(h.row, h.ballot), h.flags) for h in found if not h.flags & CHOSEN],
+        rowless=[row for row in hints if row not in flags],
+        is_empty=not index.hints_after(RowKey(b""), None, 1),
+    )

@@ -1,0 +1,338 @@
+"""Durable reference checks, for bodies that are stored outside their register's set or appear to be unreferenced.
+
+A reference check says which register to read, and when, to find out whether a body is still referenced. It proves
+nothing by itself, so duplicates are harmless. There are three kinds:
+
+- An OUTGOING check is written by a drive of the register, in the transaction that accepts the state that causes it. It
+  is deleted once the drives that hold the body have stored it.
+- An OWN check is kept by a drive that holds the body, for as long as it holds it. The first one is written with the
+  shard, in case no record ever references the body. A body in its register's own set starts without a check, because
+  its record is on the same drive. The scrubber adds one if no record references an old body.
+- A SHARED check concerns a reference to a shared body, or such a body itself. It is written by a drive that accepts a
+  state without the reference, and by the drives of every new referrer and body, in case nothing else ever does.
+"""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+
+import msgspec
+
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import NO_DATA_ID, DataId, RowKey, UploadId, data_id_hlc
+from cluster.drives.drive import DriveError
+from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
+from cluster.engine.index.sets import sets_of_rows
+from cluster.engine.rows.drive_clock import DriveClock
+from cluster.layout.document import SYSTEM
+from cluster.register.acceptor import Acceptor, WriteRow
+from cluster.register.holdings import DriveRole, Holdings
+from cluster.register.keys import bucket_of, is_object, spills_from
+from cluster.register.messages import CHOSEN
+from cluster.register.mutations import record_data
+from cluster.register.records import BOTTOM, KeyState, Part, Register, decode_state
+from cluster.register.remote_bodies import (
+    BodyVerdict,
+    ReferenceCheck,
+    checks_on_change,
+    checks_on_lists,
+    first_check,
+    first_shared_check,
+    make_check,
+    unreferenced_remote_parts,
+)
+
+CHECKS_AT_A_TIME = 256
+_NEVER_MS = 1 << 62
+# Referenced bodies are rechecked, because the outgoing check of a later state may have been lost with its drives.
+RECHECK_MS = 30 * 24 * 3_600_000
+_SPILLS_READ = 64  # spill registers read per key for one page of bodies
+_SOON_MS = 60_000  # a version is usually committed within this time of its data
+_CHOICE_MS = 2_000  # an accepted state is usually chosen within this time
+_UNDECIDED_MS = 120_000  # a check that could not be decided is due again within this time
+_UNNAMED_KEPT = 10_000
+_HOMELESS_KEPT = 10_000
+_decoder = msgspec.msgpack.Decoder(ReferenceCheck)
+_encoder = msgspec.msgpack.Encoder()
+
+
+class DueCheck(msgspec.Struct, frozen=True):
+    """A check that is due, and the stored bytes that it was read from."""
+
+    check: ReferenceCheck
+    row: bytes
+
+
+class ReferenceChecks:
+    """The reference checks of one drive. They are committed in the same batches as its registers."""
+
+    def __init__(
+        self,
+        acceptor: Acceptor,
+        commits: GroupCommit,
+        reads: GroupRead,
+        *,
+        clock: DriveClock,
+        grace_ms: int,
+    ) -> None:
+        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self._clock, self._grace_ms = clock, grace_ms
+        self._no_checks = {kind: KnownEmpty(commits) for kind in CheckKind}
+        self._unnamed: set[DataId] = set()  # bodies whose last verdict was UNNAMED
+        self._homeless: dict[
+            DataId, RowKey
+        ] = {}  # old bodies whose set is unknown, with their owners
+
+    # -- outgoing checks: written with the registers' changes
+
+    def on_write(self, row: RowKey, held: Register | None, write: WriteRow) -> None:
+        """Adds the outgoing checks that are needed when a new state replaces `held`."""
+        home, new = write.holding.set_id, write.register
+        checks = checks_on_change(row, home, held or BOTTOM, new.state, new.ballot)
+        for check in checks + checks_on_lists(row, home, new, write.message.bodies):
+            self._put(CheckKind.OUTGOING, check, _CHOICE_MS)
+
+    def on_unreferenced(
+        self,
+        row: RowKey,
+        tag: int,
+        parts: Sequence[Part],
+        referred: Collection[DataId],
+        upload: UploadId | None,
+        chosen: Ballot,
+    ) -> None:
+        """Adds checks for the remote parts of a closed upload that the state chosen at `chosen` does not reference."""
+        home = self._acceptor.holdings.set_of(tag)
+        for part in unreferenced_remote_parts(parts, referred, home):
+            # This ballot outranks the checks of earlier states.
+            self._put(CheckKind.OUTGOING, make_check(row, home, part, chosen, upload), 0)
+
+    def on_dead(self, row: RowKey, flags: int, parts: Sequence[Part]) -> None:
+        """Adds checks for the remote bodies of a row that is removed because its bucket was deleted."""
+        home = self._acceptor.holdings.set_of(flags)
+        for part in unreferenced_remote_parts(parts, (), home):
+            check = make_check(row, home, part, BALLOT_ZERO, None, dead=True)
+            self._put(CheckKind.OUTGOING, check, 0)
+
+    def on_shared_write(self, row: RowKey, set_id: int, held: KeyState, state: KeyState) -> None:
+        """Adds the first check of a new referrer or shared body, due once the age rule has decided about it."""
+        with suppress(msgspec.DecodeError):  # such a referrer keeps its body for ever
+            check = None if held.versions else first_shared_check(row, set_id, state)
+            if check is not None:
+                self._put(CheckKind.SHARED, check, self._until_first_check(DataId(check.data_id)))
+
+    def _put(self, kind: CheckKind, check: ReferenceCheck, delay_ms: int) -> None:
+        kind = CheckKind.SHARED if check.shared else kind
+        batch, key = self._commits.batch, (int(kind), DataId(check.data_id))
+        known = batch.checks.get(key)
+        self._unnamed.discard(key[1])
+        if known is None or check.rank >= known.rank:
+            row = CheckRow(self._clock.due_in(delay_ms), check.rank, _encoder.encode(check))
+            batch.checks[key] = row
+        self._commits.schedule()
+
+    # -- own checks
+
+    def on_staged(self, row: ShardRow, home: int) -> None:
+        """Adds a check for a new shard, due once the age rule prevents any record from introducing its body."""
+        holdings = self._acceptor.holdings
+        sets = set(holdings.sets_for_shard(row.owner, row.position)) - {home}
+        # With several sets, the shard is a repair, which a check that knows its set has caused.
+        if len(sets) <= 1:
+            check = first_check(
+                row.data_id, row.owner, home,
+                set_id=min(sets, default=holdings.first_set), positions=1 << row.position,
+            )  # fmt: skip
+            self._put(CheckKind.OWN, check, self._until_first_check(row.data_id))
+
+    def _until_first_check(self, data_id: DataId) -> int:
+        return self._first_check_ms - max(0, self._clock.hybrid_ms() - data_id_hlc(data_id))
+
+    @property
+    def _first_check_ms(self) -> int:
+        """The age after which no record can reference a body for the first time (I8)."""
+        return self._acceptor.limits.max_put_ms + self._acceptor.limits.op_ttl_ms
+
+    async def add_unreferenced(self, after: DataId, last: DataId) -> None:
+        """Adds a check for each old body in (after, last] that no record on this drive references. Raises DriveError.
+
+        It adds none for a partition in which it does not vote, because it may not have all of its records. A check must
+        name the set of its register, so a body whose set is unknown is kept for `take_homeless` instead.
+        """
+        holdings = self._acceptor.holdings
+        old_ms = max(self._clock.hybrid_ms() - self._first_check_ms, 0)
+        old = DataId(old_ms.to_bytes(6, "big") + bytes(10))
+        found = await self._reads.run(partial(_find_unreferenced, after, min(last, old), holdings))
+        for data_id, (owner, set_id) in found.items():
+            if set_id is None:
+                self._note_homeless(data_id, owner)
+                continue
+            place = self._acceptor.holdings.find(set_id, owner)
+            if place is not None and place.role is DriveRole.VOTER:
+                check = first_check(
+                    data_id, owner, set_id, set_id=set_id, positions=1 << place.position
+                )
+                self._put(CheckKind.OWN, check, 0)
+
+    def _note_homeless(self, data_id: DataId, owner: RowKey) -> None:
+        holdings = self._acceptor.holdings
+        sets = {place.set_id for place in holdings.held.values()} - {SYSTEM}
+        places = [place for one in sets if (place := holdings.find(one, owner)) is not None]
+        has_all_records = bool(places) and all(place.role is DriveRole.VOTER for place in places)
+        if has_all_records and len(self._homeless) < _HOMELESS_KEPT:
+            self._homeless[data_id] = owner
+
+    def take_homeless(self) -> dict[DataId, RowKey]:
+        """Removes and returns some old bodies whose set is unknown. The next scrub finds those that are not collected."""
+        page = list(islice(self._homeless, CHECKS_AT_A_TIME))
+        return {data_id: self._homeless.pop(data_id) for data_id in page}
+
+    def collect_homeless(self, data_id: DataId) -> None:
+        """Marks such a body as garbage."""
+        self._commits.batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
+        self._commits.schedule()
+
+    async def add_checks(self, checks: Sequence[ReferenceCheck]) -> None:
+        """Durably stores those of the given checks that concern this drive. Raises DriveError."""
+        assert len(checks) <= CHECKS_AT_A_TIME
+        holdings, commits = self._acceptor.holdings, self._commits
+        if commits.failed:
+            raise DriveError(commits.failed)
+        for check in checks:
+            place = holdings.roles.get(holdings.locate(check.set_id, RowKey(check.owner)))
+            is_mine = place is not None and check.positions >> place.position & 1
+            if is_mine and is_object(RowKey(check.owner)):
+                self._put(CheckKind.OWN, check, 0)
+        if not await commits.committed(commits.newest):
+            raise DriveError(commits.failed)
+
+    # -- due checks, and their results
+
+    async def due(self, kind: CheckKind) -> list[DueCheck]:
+        """Returns a page of the checks that are due, oldest first. Raises DriveError."""
+        if self._no_checks[kind].is_known:
+            return []
+        now, end_read = self._clock.now_ms(), self._no_checks[kind].begin_read()
+        rows, first = await self._reads.run(
+            lambda index: (
+                index.due_checks(int(kind), now, CHECKS_AT_A_TIME),
+                index.due_checks(int(kind), _NEVER_MS, 1),
+            )
+        )
+        end_read(not first)
+        return [DueCheck(self._read(row), row) for row in rows]
+
+    async def has_undecided(self) -> bool:
+        """Returns whether a pending check may still reveal that a referenced shard is missing. Raises DriveError."""
+        limit, until_ms = len(self._unnamed) + 1, self._clock.now_ms() + _UNDECIDED_MS
+        found = await self._reads.run(lambda index: index.due_without_shard(until_ms, limit))
+        return len(found) == limit or not self._unnamed.issuperset(found)
+
+    async def has_outgoing(self, matters: Callable[[ReferenceCheck], bool]) -> bool:
+        """Returns whether any undelivered check satisfies `matters`. This may read all checks. Raises DriveError."""
+        after = NO_DATA_ID
+        while rows := await self._reads.run(partial(_read_outgoing, after)):
+            checks = [self._read(row) for row in rows]
+            if any(map(matters, checks)):
+                return True
+            after = DataId(checks[-1].data_id)
+        return False
+
+    def _read(self, row: bytes) -> ReferenceCheck:
+        check = _decoder.decode(row)
+        is_dead = bucket_of(RowKey(check.owner)) in self._acceptor.control.dead
+        return msgspec.structs.replace(check, dead=True) if is_dead else check
+
+    def mark_sent(self, due: DueCheck, positions: int, again_ms: int) -> None:
+        """Records delivery to the drives in the bitmap `positions`. The others are retried after `again_ms`."""
+        check = _decoder.decode(due.row)
+        left = check.positions & ~positions
+        rest = msgspec.structs.replace(check, positions=left) if left else None
+        self._replace(CheckKind.OUTGOING, due, rest, again_ms)
+
+    def apply_verdict(self, due: DueCheck, verdict: BodyVerdict, again_ms: int) -> None:
+        """Marks the body as garbage, or keeps it and queues its shard for repair if that is missing.
+
+        The next check is due after `again_ms`, except that KEEP rechecks after RECHECK_MS and COLLECT never does.
+        """
+        batch, check = self._commits.batch, due.check
+        data_id = DataId(check.data_id)
+        self._unnamed.discard(data_id)
+        holdings = self._acceptor.holdings
+        partition = holdings.locate(check.set_id, RowKey(check.owner))
+        place = holdings.roles.get(partition)
+        if place is None and holdings.has_given_up(partition):
+            self._replace(CheckKind.OWN, due, None, 0)
+            return
+        if verdict is BodyVerdict.UNNAMED and len(self._unnamed) < _UNNAMED_KEPT:
+            self._unnamed.add(data_id)
+        elif verdict is BodyVerdict.COLLECT:
+            batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
+        elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN} and place is not None:
+            batch.repair[data_id, place.position] = RowKey(check.owner)
+        self._postpone(CheckKind.OWN, due, verdict, again_ms)
+
+    def finish_shared(self, due: DueCheck, verdict: BodyVerdict, again_ms: int) -> None:
+        """Deletes a SHARED check whose subject was removed (COLLECT), or postpones it as `apply_verdict` does."""
+        if verdict is BodyVerdict.COLLECT:
+            self._replace(CheckKind.SHARED, due, None, 0)
+        else:
+            self._postpone(CheckKind.SHARED, due, verdict, again_ms)
+
+    def _postpone(
+        self, kind: CheckKind, due: DueCheck, verdict: BodyVerdict, again_ms: int
+    ) -> None:
+        rest = _decoder.decode(due.row)
+        if verdict is BodyVerdict.KEEP:  # any later check outranks it
+            zero = BALLOT_ZERO.pack()
+            rest = msgspec.structs.replace(rest, seen=False, dead=False, ballot=zero)
+        later_ms = {BodyVerdict.COLLECT: _NEVER_MS, BodyVerdict.KEEP: RECHECK_MS}.get(
+            verdict, again_ms
+        )
+        self._replace(kind, due, rest, later_ms)
+
+    def _replace(
+        self, kind: CheckKind, due: DueCheck, rest: ReferenceCheck | None, again_ms: int
+    ) -> None:
+        row = None
+        if rest is not None:
+            due_ms = min(self._clock.due_in(again_ms), _NEVER_MS)
+            row = CheckRow(due_ms, rest.rank, _encoder.encode(rest))
+        self._commits.batch.replaced_checks[int(kind), DataId(due.check.data_id)] = due.row, row
+        self._commits.schedule()
+
+
+def _read_outgoing(after: DataId, index: IndexReads) -> Sequence[bytes]:
+    return index.checks_after(int(CheckKind.OUTGOING), after, CHECKS_AT_A_TIME)
+
+
+def _find_unreferenced(
+    after: DataId, last: DataId, holdings: Holdings, index: IndexReads
+) -> Mapping[DataId, tuple[RowKey, int | None]]:
+    """Returns the bodies that have no check and that no chosen local row references, with their owners and known sets."""
+    found = index.unchecked_bodies(after, last)
+    referred = set[DataId]()
+    for row, head in index.heads(list(set(found.values()))).items():
+        if head is not None and head.flags & CHOSEN:
+            with suppress(msgspec.DecodeError):  # the references of a corrupt row are unknown
+                state = decode_state(head.state)
+                referred |= record_data(state)
+                if state.spilled is not None:
+                    referred |= _spilled_data(index, row, max(found))
+    left = {data_id: owner for data_id, owner in found.items() if data_id not in referred}
+    sets = sets_of_rows(index, holdings, list(set(left.values())))
+    return {data_id: (owner, sets.get(owner)) for data_id, owner in left.items()}
+
+
+def _spilled_data(index: IndexReads, owner: RowKey, newest: DataId) -> set[DataId]:
+    """Returns the data that a key's spill registers reference, starting from versions slightly newer than `newest`.
+
+    Only a limited number of registers is read. A reference that this misses merely causes a quorum read.
+    """
+    ballot = Ballot(data_id_hlc(newest) + _SOON_MS, 0, 0)
+    rows = index.scan(*spills_from(owner, ballot.pack()), _SPILLS_READ)
+    states = [decode_state(row.encoded) for row in rows if row.flags & CHOSEN]
+    return {data_id for state in states for data_id in record_data(state)}

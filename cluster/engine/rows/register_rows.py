@@ -1,0 +1,392 @@
+"""The rows of a drive's registers, which are read through a cache and written by group commit.
+
+Changing a row also updates everything that depends on it: its bodies, the table of open uploads, its hint, and the
+garbage entries for data that is no longer referenced.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+import trio
+from msgspec.structs import replace
+
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import RowKey
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import FoundHeads, GroupRead
+from cluster.engine.index.row_cache import Row, RowCache, decode_row
+from cluster.engine.index.rows import HeadRow, pack_bodies, unpack_bodies
+from cluster.engine.rows.bodies import RowBodies
+from cluster.engine.rows.chosen_flags import ChosenFlags
+from cluster.engine.rows.drive_clock import DriveClock
+from cluster.engine.rows.known_gaps import KnownGaps
+from cluster.engine.rows.outdated_rows import OutdatedRows
+from cluster.engine.rows.queues.hints import HintedHandoff
+from cluster.engine.rows.queues.missing_rows import KnownMissingRows
+from cluster.engine.rows.queues.outbox import Outbox
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
+from cluster.engine.rows.queues.undecided_rows import UndecidedRows
+from cluster.engine.rows.superseded import SupersededData
+from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
+from cluster.register.anti_entropy import RowAt
+from cluster.register.changes import DropChanges
+from cluster.register.counts import count_register
+from cluster.register.holdings import DriveRole
+from cluster.register.keys import is_object, owner_row
+from cluster.register.messages import (
+    CHANGES,
+    CHOSEN,
+    GONE,
+    LIVE,
+    Failed,
+    Reply,
+    ReplyTo,
+    ignore_reply,
+)
+from cluster.register.records import BOTTOM, KeyState, Register, encode_state
+from cluster.register.shared import is_shared
+
+LOST = Failed("the drive failed before the write was durable")
+
+
+class RegisterRows:
+    """Reads rows and applies the acceptor's decisions to them."""
+
+    def __init__(
+        self,
+        acceptor: Acceptor,
+        commits: GroupCommit,
+        reads: GroupRead,
+        *,
+        cache_bytes: int,
+        last_body: int,
+        has_changes: bool,
+        clock: DriveClock,
+        grace_ms: int,
+        on_write: Callable[[RowKey], None],
+    ) -> None:
+        """`on_write` is called for each row that is written, before any read can observe the change."""
+        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self.clock, self._on_write = clock, on_write
+        self.cache = RowCache(cache_bytes)
+        self._waiting: dict[RowKey, list[tuple[Callable[[Row], None], ReplyTo]]] = {}
+        self._not_kept: set[RowKey] = set()  # rows being read that are to be evicted after use
+        self._gaps = KnownGaps(commits, reads)
+        self.ceiling_seq = 0  # the batch that makes the acceptor's ceiling durable
+        self.missing = KnownMissingRows()
+        self.undecided = UndecidedRows()
+        self.outbox = Outbox(acceptor, commits, reads, is_empty=not has_changes)
+        self.hints = HintedHandoff(commits, reads)
+        self.outdated = OutdatedRows(acceptor, commits, reads)
+        self.chosen_flags = ChosenFlags(commits)
+        self.bodies = RowBodies(commits, reads, self.cache, last=last_body)
+        self.reference_checks = ReferenceChecks(
+            acceptor, commits, reads, clock=clock, grace_ms=grace_ms
+        )
+        self.superseded = SupersededData(
+            commits,
+            reads,
+            self.reference_checks,
+            clock=clock,
+            grace_ms=grace_ms,
+            on_deleted=self.on_deleted,
+            read_body=self.bodies.read,
+        )
+        commits.on_durable = self._trim
+        reads.set_head_receiver(self._on_read)
+
+    # -- reading
+
+    def with_row(
+        self,
+        key: RowKey,
+        then: Callable[[Row], None],
+        reply: ReplyTo,
+        *,
+        with_body: bool = False,
+        keep: bool = True,
+    ) -> None:
+        """Calls `then` with the row, immediately if no read is needed. If the read fails, `reply` receives the error.
+
+        `with_body` prefetches the row's inline body in the same read. If `keep` is false, a row that was not already
+        cached is evicted after use, unless it was modified.
+        """
+        row = self.cache.get(key)
+        if row is not None:
+            then(row)
+        elif key in self._waiting:
+            self._waiting[key].append((then, reply))
+        elif key in self._gaps:
+            row = Row(BOTTOM, {}, 0, 0)
+            self.cache.put(key, row)
+            then(row)
+            if not keep:
+                self.cache.evict(key, self._commits.durable)
+            self._trim()
+        else:
+            self._waiting[key] = [(then, reply)]
+            if not keep:
+                self._not_kept.add(key)
+            self._reads.read_head(key, with_body=with_body)
+
+    def _on_read(self, found: FoundHeads, wanted: list[RowKey], error: str) -> None:
+        rows = found.rows
+        for key in wanted:
+            waiting, is_kept = self._waiting.pop(key, []), key not in self._not_kept
+            self._not_kept.discard(key)
+            if error:
+                for _, reply in waiting:
+                    reply(Failed(error))
+                continue
+            row = self.cache.get(key)
+            if row is None:
+                is_stored = key in rows
+                row = (
+                    decode_row(rows[key], found.bodies, found.flags.get(key, 0))
+                    if is_stored
+                    else Row(BOTTOM, {}, 0, 0)
+                )
+                self.cache.put(key, row)
+                if row.register is None:
+                    self._acceptor.corrupt_bound(key)
+                    self.missing.add(key, self.set_of(row), None)
+            for then, _ in waiting:  # an earlier waiter may have evicted or replaced the row
+                then(self.cache.get_or_put_back(key, row))
+            if not is_kept:  # not earlier, because all waiters must modify the same cached row
+                self.cache.evict(key, self._commits.durable)
+        if not error and len(rows) < len(wanted):
+            self._gaps.find_gap(next(key for key in wanted if key not in rows))
+        self._trim()
+
+    def set_of(self, row: Row) -> int:
+        """Returns the set of a row that is stored."""
+        return self._acceptor.holdings.set_of(row.tag)
+
+    def read_again(self, key: RowKey) -> None:
+        """Rereads a row that appears to be corrupt in the index, and records it as missing if it is."""
+        row = self.cache.get(key)
+        if row is not None and max(row.seq, row.flag_seq) <= self._commits.durable:
+            self.cache.drop(key)
+        self.with_row(key, lambda _: None, lambda _: None)
+
+    def drop_bad_body(self, key: RowKey, rowid: int) -> None:
+        """Drops a corrupt body, and records its row as missing until it is rewritten with all its bodies."""
+
+        def drop(row: Row) -> None:
+            bodies = [body for body, known in row.body_rowids.items() if known == rowid]
+            if row.register is None or not bodies:
+                return  # the row has changed meanwhile
+            for body in bodies:
+                del row.body_rowids[body]
+                row.body_data.pop(body, None)
+            batch = self._commits.batch
+            batch.drop_bodies.add(rowid)
+            encoded = encode_state(row.register.state)
+            batch.heads[key] = _head_row(key, row.register, encoded, row)
+            row.seq = self._commits.seq
+            self.missing.add(key, self.set_of(row), None)
+            self._commits.schedule()
+
+        self.with_row(key, drop, lambda _: None)
+
+    def drop_caches(self) -> None:
+        """Clears the known gaps and evicts all durable rows."""
+        self.cache.clear(self._commits.durable)
+        self._gaps.clear()
+
+    def _trim(self) -> None:
+        if not self.cache.trim(self._commits.durable):
+            self.chosen_flags.write()
+
+    def reply_when_durable(self, seq: int, reply: ReplyTo, answer: Reply) -> None:
+        """Sends `answer` once batch `seq` is durable.
+
+        A drive that has failed always replies with an error, even about rows that are durable.
+        """
+        if self._commits.failed:
+            reply(LOST)
+        elif seq <= self._commits.durable:
+            reply(answer)
+        else:
+            self._commits.when_durable(seq, lambda ok: reply(answer if ok else LOST))
+
+    def with_stored_flags(self, then: Callable[[], None], reply: ReplyTo) -> None:
+        """Calls `then` once all states accepted so far, and their chosen flags, are in the index."""
+        self.chosen_flags.write()
+        self._commits.when_durable(self._commits.newest, lambda ok: then() if ok else reply(LOST))
+
+    # -- changing
+
+    def write(self, key: RowKey, row: Row, write: WriteRow) -> None:
+        """Adds an accepted state to the open batch, and sets `row.seq` to the number of that batch."""
+        self._on_write(key)
+        commits, batch = self._commits, self._commits.batch
+        old = row.register.state if row.register is not None else BOTTOM.state
+        register = write.register
+        state = register.state
+        row.tag = self._acceptor.holdings.tag_of(write.holding.partition)
+        self.bodies.write(row, old, write)
+        # If the drive missed intermediate states, only the op ring records the data that they removed.
+        row.has_gap = row.has_gap or write.missed
+        if write.names_data or state.uploads or old.uploads:
+            self._write_dependents(key, row, old, write)
+        if is_shared(key):
+            self.reference_checks.on_shared_write(key, write.holding.set_id, old, state)
+        row.register, row.seq = register, commits.seq
+        if row.has_old_lists and register.chosen:
+            self.bodies.drop_old_lists(row, state)
+        encoded = write.encoded
+        batch.heads[key] = _head_row(key, register, encoded, row)
+        batch.chosen.discard(key)
+        self.chosen_flags.drop(key)
+        self._gaps.add_row(key)
+        if write.ceiling_ms is not None:
+            self.put_ceiling(write.ceiling_ms)
+        if state.changes:
+            self.outbox.note_write()
+        if register.chosen:
+            self.outbox.note_chosen(key, row.tag, register)
+            if write.missed:
+                row.closed_uploads += tuple(done.upload_id for done in state.done)
+            self.superseded.discard_replaced(key, row, register)
+            self.undecided.drop(key)
+        else:
+            self.undecided.add(key, write.holding.set_id, register.ballot, trio.current_time())
+        self.missing.drop_up_to(key, register.ballot)
+        self.cache.put_again(key, row, len(encoded) + sum(map(len, row.body_data.values())))
+        commits.schedule()
+
+    def _write_dependents(self, key: RowKey, row: Row, old: KeyState, write: WriteRow) -> None:
+        """Updates the other tables for a row whose old or new state references shards or open uploads."""
+        batch, register = self._commits.batch, write.register
+        self.reference_checks.on_write(key, row.register, write)
+        row.superseded += write.superseded
+        if is_object(key):
+            self._update_uploads(key, row, old, register.state)
+        if write.brings_outdated:
+            self.outdated.note_arrival()
+        for part in write.repair:
+            batch.repair[part.data_id, write.holding.position] = owner_row(key)
+
+    def put_ceiling(self, ceiling_ms: int) -> None:
+        """Adds the acceptor's new ceiling to the open batch."""
+        self._commits.batch.ctl["ceiling_ms"] = b"%d" % ceiling_ms
+        self.ceiling_seq = self._commits.seq
+
+    def _update_uploads(self, key: RowKey, row: Row, old: KeyState, new: KeyState) -> None:
+        if old.uploads == new.uploads:
+            return
+        still_open = {upload.upload_id for upload in new.uploads}
+        row.closed_uploads += tuple(
+            upload.upload_id for upload in old.uploads if upload.upload_id not in still_open
+        )
+        if bool(old.uploads) != bool(new.uploads):
+            self._commits.batch.uploads[key] = bool(new.uploads)
+
+    def mark_chosen(self, key: RowKey, row: Row, decision: MarkChosen) -> None:
+        """Sets a row's chosen flag, and discards what the chosen state replaced."""
+        batch, register = self._commits.batch, decision.register
+        row.register = register
+        head = batch.heads.get(key)
+        if row.has_old_lists and self.bodies.drop_old_lists(row, register.state):
+            batch.heads[key] = _head_row(key, register, encode_state(register.state), row)
+            row.flag_seq = self._commits.seq
+            self._commits.schedule()
+        elif head is not None:
+            batch.heads[key] = replace(head, flags=head.flags | CHOSEN)
+            row.flag_seq = self._commits.seq
+        else:
+            self.chosen_flags.add(key, row)
+        self.missing.drop_up_to(key, register.ballot)
+        self.undecided.drop(key)
+        self.superseded.discard_replaced(key, row, register)
+        self.outbox.note_chosen(key, row.tag, register)
+
+    def drop_changes(self, message: DropChanges) -> None:
+        """Removes queued changes from rows, which keep their ballots. Nothing waits for this write."""
+        for named in message.rows:
+            row = self.cache.get(named.row)
+            if row is not None:
+                self._drop_changes(message, named, row)
+            else:
+                self.with_row(named.row, partial(self._drop_changes, message, named), ignore_reply)
+
+    def _drop_changes(self, message: DropChanges, named: RowAt, row: Row) -> None:
+        held, key, batch = row.register, named.row, self._commits.batch
+        if held is None or (dropped := message.apply(named, held.state)) is None:
+            return
+        state, encoded = dropped
+        register = row.register = Register(held.ballot, state, held.chosen)
+        row.flag_seq = self._commits.seq
+        if key in batch.heads:
+            batch.heads[key] = _head_row(key, register, encoded, row)
+        else:
+            bodies = pack_bodies(row.body_rowids.items())
+            batch.states[key] = HeadRow(
+                key, held.ballot, _flags_of(register) | row.tag, encoded, bodies
+            )
+        self.chosen_flags.drop(key)
+        if not batch.has_deferred:
+            self._commits.defer()
+
+    def delete(self, key: RowKey, row: Row) -> None:
+        """Deletes a row and its bodies in the open batch."""
+        self._commits.batch.delete_head(key)
+        self.bodies.drop_all(row)
+        self.on_deleted(key)
+        self._commits.schedule()
+
+    def delete_stored(self, head: HeadRow) -> None:
+        """Like `delete`, for a row that was read from the index, and that no request can change any more."""
+        self._commits.batch.delete_head(head.row)
+        self._commits.batch.drop_bodies.update(unpack_bodies(head.bodies).values())
+        self.on_deleted(head.row)
+        self._commits.schedule()
+
+    def update_tag(self, key: RowKey, row: Row) -> None:
+        """Writes a row again if its set has been split since it was tagged. A corrupt row is tagged by its repair."""
+        holdings, register = self._acceptor.holdings, row.register
+        tag = holdings.tag_of(holdings.locate(self.set_of(row), key))
+        if register is None or register.ballot == BALLOT_ZERO or tag == row.tag:
+            return
+        row.tag, row.flag_seq, batch = tag, self._commits.seq, self._commits.batch
+        batch.heads[key] = _head_row(key, register, encode_state(register.state), row)
+        batch.chosen.discard(key)
+        self.chosen_flags.drop(key)
+        self._commits.schedule()
+
+    def forget_departed(self) -> None:
+        """Empties the queues in memory of rows whose partitions have left the drive."""
+        holdings = self._acceptor.holdings
+
+        def is_needed(set_id: int, key: RowKey) -> bool:
+            place = holdings.find(set_id, key)
+            return place is not None and place.role is not DriveRole.FORMER
+
+        self.missing.keep_only(is_needed)
+        self.undecided.keep_only(is_needed)
+
+    def on_deleted(self, key: RowKey) -> None:
+        """Updates the cache and the in-memory queues for a row that the open batch deletes."""
+        self.missing.drop(key)
+        self.undecided.drop(key)
+        self.chosen_flags.drop(key)
+        # Cache the empty state until the deletion is durable, or a read would find the old row in the index.
+        self.cache.put(key, Row(BOTTOM, {}, self._commits.seq, 0))
+
+
+def _head_row(key: RowKey, register: Register, encoded: bytes, row: Row) -> HeadRow:
+    bodies = pack_bodies(row.body_rowids.items()) if row.body_rowids else b""
+    counts = count_register(key, register.state)
+    return HeadRow(key, register.ballot, _flags_of(register) | row.tag, encoded, bodies, counts)
+
+
+def _flags_of(register: Register) -> int:
+    state = register.state
+    if state.versions:
+        flags = 0 if state.versions[0].delete_marker else LIVE
+    else:
+        flags = 0 if state.uploads else GONE
+    if register.chosen:
+        flags |= CHOSEN
+    return flags | CHANGES if state.changes else flags

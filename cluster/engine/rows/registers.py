@@ -1,0 +1,286 @@
+"""The driver of a drive's registers, which passes messages to the pure acceptor and applies its decisions to the rows.
+
+A reply that reveals a row is sent only when that row is durable. LEARN is the exception, because it states a fact and
+promises nothing. Readers see the chosen flag at once, and it becomes durable with a later commit (see chosen_flags). If
+the flag is lost, the next reader confirms the state again.
+"""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from cluster.base.ids import DriveId, RowKey
+from cluster.drives.drive import DriveError
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.row_cache import Row
+from cluster.engine.rows.comparison import RowComparison
+from cluster.engine.rows.deleted_buckets import DeletedBuckets
+from cluster.engine.rows.drive_clock import DriveClock
+from cluster.engine.rows.layout_copy import LayoutCopy
+from cluster.engine.rows.listing_pages import ListingPages
+from cluster.engine.rows.queues.repair_queue import RepairQueue, RepairRequest
+from cluster.engine.rows.register_rows import LOST, RegisterRows
+from cluster.engine.rows.scan_cursors import ScanCursors
+from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
+from cluster.register.acceptor import (
+    CORRUPT,
+    REBUILDING,
+    Acceptor,
+    GivePromise,
+    MarkChosen,
+    WriteRow,
+)
+from cluster.register.anti_entropy import FIRST_ROW
+from cluster.register.changes import DropChanges
+from cluster.register.counts import ReadCounts
+from cluster.register.holdings import DriveRole, Holdings
+from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.messages import (
+    Accept,
+    Accepted,
+    Body,
+    Done,
+    Failed,
+    Fence,
+    Learn,
+    NotVoting,
+    Prepare,
+    Query,
+    ReadBody,
+    ReplyTo,
+    Request,
+    Scan,
+    ScanUploads,
+    Value,
+)
+from cluster.register.records import BodyId, Register
+
+_ALL_DRIVES = 0xFFFFFFFF
+_ROWS_AT_A_TIME = 256
+_OF_A_ROW = (Accept, Learn, Prepare, Query, ReadBody)  # the most frequent first
+
+
+class Registers:
+    """The handler of all register messages on one drive."""
+
+    def __init__(
+        self,
+        drive: DriveId,
+        acceptor: Acceptor,
+        commits: GroupCommit,
+        reads: GroupRead,
+        *,
+        cache_bytes: int,
+        last_body: int,
+        has_changes: bool,
+        steady_ms: Callable[[], int],
+        grace_ms: int,
+        on_layout: Callable[[], None],
+        on_write: Callable[[RowKey], None],
+    ) -> None:
+        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self.clock = DriveClock(acceptor, commits, steady_ms)
+        self.rows = RegisterRows(
+            acceptor,
+            commits,
+            reads,
+            cache_bytes=cache_bytes,
+            last_body=last_body,
+            has_changes=has_changes,
+            clock=self.clock,
+            grace_ms=grace_ms,
+            on_write=on_write,
+        )
+        self._cache = self.rows.cache
+        # These messages are the hot path, so they are dispatched with as few Python calls as possible.
+        self._on_row: dict[type, Callable[[Any, ReplyTo, Row], None]] = {
+            Query: self._query,
+            Prepare: self._prepare,
+            Accept: self._accept,
+            Learn: self._learn,
+            ReadBody: self._read_body,
+        }
+        self.reference_checks = self.rows.reference_checks
+        self._on_layout = on_layout
+        self.layout = LayoutCopy(
+            drive, acceptor, commits, self._follow_layout, self._delete_system_rows
+        )
+        self.sync_checkpoints = SyncCheckpoints(commits, reads)
+        self.scan_cursors = ScanCursors(acceptor, commits, reads)
+        self._listings = ListingPages(acceptor, reads, self.rows)
+        self._deleted_buckets = DeletedBuckets(acceptor, commits, reads, self.rows)
+        self.repair_queue = RepairQueue(acceptor, commits, reads, self.rows.reply_when_durable)
+        self._comparison = RowComparison(self.rows, self._deleted_buckets, acceptor, commits, reads)
+
+    def _follow_layout(self) -> None:
+        self.rows.forget_departed()
+        self._on_layout()
+
+    async def _delete_system_rows(self) -> None:
+        """Durably deletes all system registers, which no request may be able to change. Raises DriveError."""
+        while heads := await self._reads.run(
+            lambda index: index.scan_heads(FIRST_ROW, AFTER_SYSTEM, _ROWS_AT_A_TIME)
+        ):
+            for head in heads:
+                self.rows.delete_stored(head)
+            if not await self._commits.committed(self._commits.newest):
+                raise DriveError(self._commits.failed)
+
+    @property
+    def holdings(self) -> Holdings:
+        """The drive's partitions under the layout that is in effect."""
+        return self._acceptor.holdings
+
+    @property
+    def is_in_sync(self) -> bool:
+        """See HostedDrive."""
+        return self.rows.hints.is_empty and not self.rows.missing and not self.rows.undecided
+
+    @property
+    def is_gc_paused(self) -> bool:
+        """Whether the drive's layout forbids the removal of garbage."""
+        return self._acceptor.is_gc_paused
+
+    def handle(self, request: Request, reply: ReplyTo) -> None:
+        """Handles one message, and replies once the state that the reply reflects is durable."""
+        if self._commits.is_full or self._reads.is_full:
+            reply(Failed("the drive is overloaded"))
+            return
+        if isinstance(request, _OF_A_ROW):
+            on_row = self._on_row[type(request)]
+            row = self._cache.get(request.row)
+            if row is not None:
+                on_row(request, reply, row)
+            else:
+                with_body = isinstance(request, Query) and request.bodies
+                then = partial(on_row, request, reply)
+                self.rows.with_row(request.row, then, reply, with_body=with_body)
+        elif isinstance(request, Scan | ScanUploads):
+            self._listings.handle(request, reply)
+        elif isinstance(request, ReadCounts):
+            self._listings.show_counts(request, reply)
+        elif isinstance(request, DropChanges):
+            self.rows.drop_changes(request)
+            reply(Done())
+        elif isinstance(request, Fence):
+            self._fence(request, reply)
+        elif isinstance(request, RepairRequest):
+            self.repair_queue.handle(request, reply)
+        else:
+            self._comparison.handle(request, reply)
+
+    async def sweep(self) -> bool:
+        """Writes pending chosen flags, deletes some rows of deleted buckets, and scans a page for undecided rows.
+
+        Returns whether more rows may remain to be deleted. Raises DriveError.
+        """
+        self.rows.chosen_flags.write()
+        is_more = not self.is_gc_paused and await self._deleted_buckets.sweep()
+        await self._comparison.find_undecided(self.scan_cursors)
+        return is_more
+
+    def drop_caches(self) -> None:
+        """See HostedDrive."""
+        self.rows.drop_caches()
+        self._acceptor.forget_promises()
+        self._comparison.forget_purges()
+
+    def _read_body(self, request: ReadBody, reply: ReplyTo, row: Row) -> None:
+        def on_read(data: bytes | None) -> None:
+            self.rows.reply_when_durable(row.seq, reply, Body(data))
+
+        self._cache.note_use(request.row)
+        self.rows.bodies.read(request.row, row, request.body, on_read)
+
+    def _query(self, request: Query, reply: ReplyTo, row: Row) -> None:
+        refusal = self._acceptor.check_request(request)
+        if refusal is not None:
+            reply(refusal)
+            return
+        register = row.register
+        if register is None:
+            reply(NotVoting("the row is corrupt"))
+            return
+        self._cache.note_use(request.row)
+        if not register.chosen:
+            register = self._acceptor.show(register)
+        live = register.state.live
+        wants_body = request.bodies and live is not None and live.tiered is None
+        if wants_body and live is not None and live.body is not None and not live.body.count:
+            body = live.body.id
+            self.rows.bodies.read(
+                request.row,
+                row,
+                body,
+                lambda data: self._answer_value(row, register, body, data, reply),
+            )
+        else:
+            self.rows.reply_when_durable(row.seq, reply, Value(register))
+
+    def _answer_value(
+        self, row: Row, register: Register, body: BodyId, data: bytes | None, reply: ReplyTo
+    ) -> None:
+        bodies: Mapping[BodyId, bytes] = {} if data is None else {body: data}
+        self.rows.reply_when_durable(row.seq, reply, Value(register, bodies))
+
+    def _prepare(self, request: Prepare, reply: ReplyTo, row: Row) -> None:
+        decision = self._acceptor.prepare(
+            request, CORRUPT if row.register is None else row.register
+        )
+        if not isinstance(decision, GivePromise):
+            reply(decision)
+            return
+        if decision.ceiling_ms is not None:
+            self.rows.put_ceiling(decision.ceiling_ms)
+            self._commits.schedule()
+        self.rows.reply_when_durable(max(row.seq, self.rows.ceiling_seq), reply, decision.reply)
+
+    def _accept(self, request: Accept, reply: ReplyTo, row: Row) -> None:
+        held = CORRUPT if row.register is None else row.register
+        decision = self._acceptor.accept(request, held, row.body_rowids.keys())
+        if isinstance(decision, WriteRow):
+            self.rows.write(request.row, row, decision)
+        elif not isinstance(decision, Accepted):
+            reply(decision)
+            return
+        seq = max(row.seq, self._commits.durable)
+        holdings = self._acceptor.holdings
+        place = (
+            decision.holding
+            if isinstance(decision, WriteRow)
+            else holdings.find(request.set_id, request.row)
+        )
+        counts = place is not None and place.role is not DriveRole.REBUILDING
+        self.rows.reply_when_durable(seq, reply, Accepted(seq) if counts else REBUILDING)
+        self._commits.launch_early()
+
+    def _learn(self, request: Learn, reply: ReplyTo, row: Row) -> None:
+        place = self._acceptor.holdings.find(request.set_id, request.row)
+        if place is None:
+            reply(Done())
+            return
+        held = CORRUPT if row.register is None else row.register
+        decision = self._acceptor.learn(request, held)
+        if isinstance(decision, MarkChosen):
+            self.rows.mark_chosen(request.row, row, decision)
+        elif row.register is not None and self._acceptor.misses(request, held):
+            self.rows.missing.add(request.row, place.set_id, request.ballot)
+        if request.acceptors != -1:
+            self._keep_hints(request, row.register)
+        reply(Done())
+
+    def _keep_hints(self, request: Learn, register: Register | None) -> None:
+        if register is not None and register.chosen and register.ballot > request.ballot:
+            return  # only the hint for the later state matters
+        self.rows.hints.put(request.row, ~request.acceptors & _ALL_DRIVES)
+        self.rows.chosen_flags.write()  # a hint is delivered only if its row is marked chosen
+
+    def _fence(self, request: Fence, reply: ReplyTo) -> None:
+        if self._acceptor.fence(request):
+            epoch = self._acceptor.control.fences[request.bucket]
+            self._commits.batch.fences[request.bucket] = (epoch, request.dead)
+            self._commits.schedule()
+        vote = (self._acceptor.check_vote(request.epoch) if request.epoch else None) or Done()
+        # An earlier fence may not be durable yet.
+        self._commits.when_durable(self._commits.newest, lambda ok: reply(vote if ok else LOST))

@@ -1,0 +1,49 @@
+"""The saved cursors of a drive's background scans, so that frequent restarts do not keep them from the last rows.
+
+A cursor only says where a scan goes on. No result depends on it, so it may be up to a minute old.
+"""
+
+import math
+
+import msgspec
+import trio
+
+from cluster.base.ids import RowKey
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.register.acceptor import Acceptor
+
+_NAME = "scans"
+_SAVE_SECONDS = 60.0  # between two commits, so that a scan does not keep an idle drive syncing
+_decoder = msgspec.msgpack.Decoder(dict[str, RowKey])
+
+
+class ScanCursors:
+    """The cursors of one drive, by the names of their scans. They are stored from feature level 2 on."""
+
+    def __init__(self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead) -> None:
+        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self._stored: dict[str, RowKey] | None = None
+        self._cursors: dict[str, RowKey] = {}
+        self._saved_at = -math.inf
+
+    async def load(self, scan: str) -> RowKey | None:
+        """Returns the row at which a scan goes on, or None if it begins a new pass. Raises DriveError."""
+        if self._stored is None:
+            data = await self._reads.run(lambda index: index.value(_NAME))
+            if self._stored is None:
+                self._stored = {} if data is None else _decoder.decode(data)
+                self._cursors = dict(self._stored)
+        return self._cursors.get(scan)
+
+    def note(self, scan: str, row: RowKey | None) -> None:
+        """Records where a scan goes on, which must have been loaded."""
+        if row is None:
+            self._cursors.pop(scan, None)
+        else:
+            self._cursors[scan] = row
+        is_due = trio.current_time() >= self._saved_at + _SAVE_SECONDS
+        if is_due and self._cursors != self._stored and self._acceptor.holdings.record is not None:
+            self._stored, self._saved_at = dict(self._cursors), trio.current_time()
+            self._commits.batch.ctl[_NAME] = msgspec.msgpack.encode(self._stored)
+            self._commits.schedule()

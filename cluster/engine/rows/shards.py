@@ -1,0 +1,238 @@
+"""The index rows that track a drive's shards as present, queued for repair, or garbage.
+
+A small shard is stored once its row is durable. A file is durable by itself, and its row may follow (ADR 34).
+"""
+
+import sys
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
+from typing import TypeAlias, TypeVar
+
+import trio
+from msgspec.structs import replace
+
+from cluster.base.ids import DataId, RowKey
+from cluster.base.meters import CounterMeter
+from cluster.drives.drive import SHARD_MISSING, Backlog, DriveError
+from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.rows import NOT_STAGED, IndexReads, ShardRow
+from cluster.engine.rows.partition_cleanup import PartitionCleanup
+from cluster.engine.rows.queues.repair_queue import measure_backlog
+from cluster.engine.rows.registers import Registers
+from cluster.erasure.shard_format import ShardHeader
+
+_T = TypeVar("_T")
+ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
+_DueGarbage: TypeAlias = tuple[DataId, int, list[ShardRow]]  # data id, due time, shards
+BEING_WRITTEN = "the shard is still being written, or removed again"
+
+_WRITTEN = CounterMeter(
+    "shard_written_bytes_total", "Bytes of shards that the node's drives have stored."
+)
+_COLLECTED = CounterMeter(
+    "shard_collected_bytes_total", "Bytes of shards that garbage collection has deleted."
+)
+_DAMAGED = CounterMeter(
+    "shard_read_failures_total",
+    "Reads of a shard that found it corrupt or missing, and queued it for repair.",
+)
+
+
+class ShardRows:
+    """Reads and modifies shard rows. They are committed in the same batches as the registers."""
+
+    def __init__(
+        self,
+        registers: Registers,
+        commits: GroupCommit,
+        reads: GroupRead,
+    ) -> None:
+        self._registers, self._commits, self._reads = registers, commits, reads
+        self._no_garbage = KnownEmpty(commits)
+        self._removing: set[ShardKey] = set()
+        self.on_damage: Callable[[str], None] = lambda _: None  # gets why a shard was unreadable
+        self.cleanup = PartitionCleanup(registers, commits, reads)
+        self._deferred_seq = 0  # the last batch with a deferred row
+
+    @property
+    def is_recoding(self) -> bool:
+        """Whether the drive works, and its layout has a change of the code."""
+        layout = self._registers.holdings.layout
+        return not self._commits.failed and layout is not None and layout.code_change is not None
+
+    async def read(self, work: Callable[[IndexReads], _T]) -> _T:
+        """Runs a read on the index. Raises DriveError."""
+        return await self._reads.run(work)
+
+    async def find(self, data_id: DataId, position: int) -> ShardRow | None:
+        """Returns the row of a durable shard, or None. Raises DriveError."""
+        await self.commit_deferred()
+        return await self.read(lambda index: index.shard(data_id, position))
+
+    async def add(
+        self, row: ShardRow, body: bytes | None, on_withdrawn: Callable[[], None] = lambda: None
+    ) -> None:
+        """Durably adds the row of a new shard. `body` is the data of a small shard. Raises DriveError.
+
+        On cancellation the row is withdrawn, and `on_withdrawn` is called once the withdrawal is durable. The file must
+        not be removed earlier, or a crash could leave a row for a shard that is neither present nor queued for repair.
+        """
+        commits = self._commits
+        if commits.failed:
+            raise DriveError(commits.failed)
+        if body is not None:
+            rowid = self._registers.rows.bodies.new_rowid()
+            commits.batch.bodies[rowid] = body
+            row = replace(row, body=rowid)
+        seq = commits.seq
+        self.restore(row, "")
+        try:
+            is_durable = await commits.committed(seq)
+        except trio.Cancelled:
+            self.withdraw(row, NOT_STAGED)
+            commits.when_durable(commits.seq, lambda ok: on_withdrawn() if ok else None)
+            raise
+        if not is_durable:
+            raise DriveError(commits.failed)
+
+    def add_deferred(self, row: ShardRow) -> None:
+        """Adds the row of a durable file to the next commit, usually that of the shard's record. Raises DriveError.
+
+        If a crash loses the row, the reconciler restores it from the file.
+        """
+        if self._commits.failed:
+            raise DriveError(self._commits.failed)
+        self._put(row, "")
+        self._deferred_seq = self._commits.seq
+        self._commits.defer()
+
+    async def commit_deferred(self) -> None:
+        """Waits until reads of the index see all shards that were reported as durable."""
+        if self._deferred_seq > self._commits.durable:
+            await self._commits.committed(self._deferred_seq)
+
+    def restore(self, row: ShardRow, corruption: str) -> None:
+        """Adds a shard's row to the open batch, and queues the shard for repair if `corruption` is not empty."""
+        self._put(row, corruption)
+        self._commits.schedule()
+
+    def _put(self, row: ShardRow, corruption: str) -> None:
+        batch = self._commits.batch
+        batch.shards.append(row)
+        _WRITTEN.add(row.payload_bytes)
+        if row.home is not None:
+            self._registers.reference_checks.on_staged(row, row.home)
+        batch.heal[row.data_id, row.position] = (row.owner, corruption) if corruption else None
+
+    def withdraw(self, row: ShardRow, reason: str) -> None:
+        """Deletes a shard's row in the open batch, and queues the shard for repair."""
+        batch = self._commits.batch
+        batch.drop_shards.append((row.data_id, row.position))
+        batch.heal[row.data_id, row.position] = (row.owner, reason)
+        if row.body is not None:
+            batch.drop_bodies.add(row.body)
+        self._commits.schedule()
+
+    def queue_repair(self, header: ShardHeader | ShardRow, reason: str) -> None:
+        """Queues a shard for repair in the open batch.
+
+        A shard that is being garbage collected is ignored, because its file is expected to disappear before its row.
+        SHARD_MISSING is no damage, because the shard may only be late. The read itself reports a file that is lost.
+        """
+        shard = header.data_id, header.position
+        if self._commits.failed or shard in self._removing:
+            return
+        if reason == SHARD_MISSING:
+            self.add_lacking(header.data_id, header.owner, header.position)
+        else:
+            _DAMAGED.add()
+            self.on_damage(reason)
+            self._commits.batch.heal[shard] = (header.owner, reason)
+            self._commits.schedule()
+
+    def add_lacking(self, data_id: DataId, owner: RowKey, position: int) -> None:
+        """Queues a shard for repair, unless it is present when the batch is committed."""
+        self._commits.batch.repair[data_id, position] = owner
+        self._commits.schedule()
+
+    async def count_missing_shards(self, without: Collection[DataId]) -> tuple[int, Backlog]:
+        """Returns the length of the repair queue, and the age of that queue and of the hints for other drives.
+
+        The bodies in `without` are not counted. Hints on system registers are ignored too, because these registers have
+        no shards, and the hints of a former system set are never requested. Raises DriveError.
+        """
+        await self.commit_deferred()
+        return await self.read(
+            lambda index: (index.count_missing_shards(without), measure_backlog(index, without))
+        )
+
+    async def collect(
+        self,
+        limit: int,
+        unlink: Callable[[Sequence[ShardKey]], Awaitable[None]],
+        *,
+        early_ms: int = 0,
+    ) -> float | None:
+        """Removes up to `limit` garbage bodies that are due within `early_ms`, and some other data that is not needed.
+
+        That is the rows of deleted buckets, and the rows and shards of partitions that have left the drive.
+
+        `unlink` is called to remove the shard files before their rows are deleted. Errors from it propagate.
+
+        Returns:
+            The number of seconds by which garbage collection is behind, or None if nothing more is due.
+
+        Raises:
+            DriveError: The index could not be read or written.
+        """
+        is_more = await self._registers.sweep()
+        is_more |= await self.cleanup.step(partial(self._remove, unlink=unlink))
+        if self._registers.is_gc_paused:
+            return 0.0 if is_more else None
+        now = self._registers.clock.now_ms() + early_ms
+        found = [] if self._no_garbage.is_known else await self._find_garbage(now, limit)
+        if found:
+            shards = [shard for _, _, some in found for shard in some]
+            await self._remove(shards, unlink, bodies=[data_id for data_id, _, _ in found])
+        if len(found) == limit:
+            return (now - found[-1][1]) / 1000
+        return 0.0 if is_more else None
+
+    async def _find_garbage(self, now: int, limit: int) -> list[_DueGarbage]:
+        def find(index: IndexReads) -> tuple[list[_DueGarbage], bool]:
+            due = [(d, at, index.shards_of(d)) for d, at in index.due_garbage(now, limit)]
+            return due, not index.due_garbage(sys.maxsize, 1)
+
+        end_read = self._no_garbage.begin_read()
+        found, is_empty = await self.read(find)
+        end_read(is_empty)
+        return found
+
+    async def _remove(
+        self,
+        shards: Sequence[ShardRow],
+        unlink: Callable[[Sequence[ShardKey]], Awaitable[None]],
+        bodies: Sequence[DataId] = (),
+    ) -> None:
+        """Removes shards, and the garbage entries, repairs and reference checks of `bodies`."""
+        removing = {(shard.data_id, shard.position) for shard in shards}
+        self._removing |= removing
+        try:
+            await unlink([(one.data_id, one.position) for one in shards if one.body is None])
+        except BaseException:
+            self._removing -= removing
+            raise
+        batch = self._commits.batch
+        batch.drop_garbage += bodies
+        for shard in shards:
+            _COLLECTED.add(shard.payload_bytes)
+            batch.drop_shards.append((shard.data_id, shard.position))
+            batch.heal[shard.data_id, shard.position] = None
+            if shard.body is not None:
+                batch.drop_bodies.add(shard.body)
+        seq = self._commits.seq
+        self._commits.schedule()
+        self._commits.when_durable(seq, lambda _: self._removing.difference_update(removing))
+        if not await self._commits.committed(seq):
+            raise DriveError(self._commits.failed)

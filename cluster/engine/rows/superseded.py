@@ -1,0 +1,179 @@
+"""Discards what a chosen state has replaced: old data, old part lists, and the part rows of closed uploads."""
+
+from collections.abc import Callable
+
+import msgspec
+
+from cluster.base.ids import DataId, RowKey, UploadId
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.row_cache import Row
+from cluster.engine.rows.drive_clock import DriveClock
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
+from cluster.register.keys import bucket_of, end_of, is_part, part_row
+from cluster.register.messages import ScanRow
+from cluster.register.mutations import record_data
+from cluster.register.records import BodyId, KeyState, Register, decode_parts, decode_state
+from cluster.register.spill import has_moved, may_have_moved
+from cluster.register.tiering import final_below
+
+ReadBodyOf = Callable[[RowKey, Row, BodyId, Callable[[bytes | None], None]], None]
+PARTS_AT_ONCE = 250  # part rows deleted per step; an upload may have 10,000
+# A download continues with the copy of a recoded body, so the original need not take its space for long.
+_RECODED_GRACE_MS = 200
+
+
+class SupersededData:
+    """Marks replaced data as garbage, which the drive removes after the grace period.
+
+    `on_deleted` is called for each part row that is deleted.
+    """
+
+    def __init__(
+        self,
+        commits: GroupCommit,
+        reads: GroupRead,
+        reference_checks: ReferenceChecks,
+        *,
+        clock: DriveClock,
+        grace_ms: int,
+        on_deleted: Callable[[RowKey], None],
+        read_body: ReadBodyOf,
+    ) -> None:
+        self._commits, self._reads, self._reference_checks = commits, reads, reference_checks
+        self._clock, self._grace_ms = clock, grace_ms
+        self._on_deleted, self._read_body = on_deleted, read_body
+
+    def discard_replaced(self, key: RowKey, row: Row, register: Register) -> None:
+        """Discards what the row's newly chosen state replaced. It does not block."""
+        state = register.state
+        is_simple = not (row.superseded or row.old_lists or row.closed_uploads or row.has_gap)
+        if is_simple and not (state.ring and state.ring[-1].removed):
+            return  # it replaced nothing, or a small object
+        still_open = {upload.upload_id for upload in state.uploads}
+        if not is_part(key):
+            referred = record_data(state)
+            # A superseded version was not necessarily deleted. It may have moved to a spill register.
+            gone = [version for version in row.superseded if not has_moved(version, state)]
+            removed = {part.data_id for version in gone for part in version.parts}
+            for applied in state.ring if row.has_gap else state.ring[-1:]:
+                removed.update(applied.removed)
+            recoded = _find_recoded(state)
+            self.discard(removed - referred - recoded)
+            self.discard(recoded, is_recoded=True)
+            for version, rowid in row.old_lists:
+                body, upload = version.body, version.upload_id
+                assert body is not None
+                if row.body_rowids.get(body.id) == rowid:
+                    continue  # the state that dropped the list was never chosen
+                # The parts must stay if the state that added the list was never chosen, or if the version moved.
+                is_needed = body.id in row.body_rowids or upload in still_open
+                if is_needed or has_moved(version, state):
+                    self._commits.batch.drop_bodies.add(rowid)
+                    self._commits.schedule()
+                else:
+                    self._discard_list(key, row, register, rowid, upload)
+        for upload in row.closed_uploads:
+            if upload not in still_open:  # the state that closed it was chosen
+                self._close_upload(key, upload, row, register)
+        row.superseded, row.old_lists, row.closed_uploads, row.has_gap = (), (), (), False
+
+    def discard(self, data: set[DataId], *, is_recoded: bool = False) -> None:
+        """Marks unreferenced data as garbage. The grace period lets reads in flight finish."""
+        grace_ms = min(self._grace_ms, _RECODED_GRACE_MS) if is_recoded else self._grace_ms
+        for data_id in data:
+            self._commits.batch.garbage[data_id] = self._clock.due_in(grace_ms)
+        if data:
+            self._commits.schedule()
+
+    def _discard_list(
+        self, key: RowKey, row: Row, chosen: Register, rowid: int, upload: UploadId | None
+    ) -> None:
+        """Drops an old part list and discards its parts, except those that the upload's object still uses.
+
+        The object has a different list if some of its parts were recoded. Earlier copies are left to their reference
+        checks, because a list with copies that was not chosen may be proposed again.
+        """
+        referred = set(record_data(chosen.state))
+        made = next((v for v in chosen.state.versions if upload and v.upload_id == upload), None)
+        has_list = made is not None and made.body is not None and made.body.count > 0
+
+        def on_old(data: bytes | None, _: str) -> None:
+            if data is not None:
+                parts = [
+                    p for p in decode_parts(data) if made is None or p.intro <= final_below(made)
+                ]
+                self.discard({part.data_id for part in parts} - referred, is_recoded=has_list)
+                self._reference_checks.on_unreferenced(
+                    key, row.tag, parts, referred, upload, chosen.ballot
+                )
+            self._commits.batch.drop_bodies.add(rowid)
+            self._commits.schedule()
+
+        def on_new(data: bytes | None) -> None:
+            if data is None:
+                # The new list may reference any part, so the scrubber must find the unused ones.
+                on_old(None, "")
+            else:
+                referred.update(part.data_id for part in decode_parts(data))
+                self._reads.submit(lambda index: index.body(rowid), on_old)
+
+        if made is not None and made.body is not None and made.body.count:
+            self._read_body(key, row, made.body.id, on_new)
+        else:
+            self._reads.submit(lambda index: index.body(rowid), on_old)
+
+    def _close_upload(self, key: RowKey, upload: UploadId, row: Row, register: Register) -> None:
+        """Deletes the part rows of a closed upload, and discards the parts that the object does not use.
+
+        If the object may have moved to a spill register, this is left to healing, which can read that register.
+        """
+        state, chosen = register.state, register.ballot
+        referred = set(record_data(state))
+        bucket = bucket_of(key)
+        # This is not always the newest version, since others may have been added before this state was chosen.
+        made = next((v for v in state.versions if v.upload_id == upload), None)
+        if made is None and may_have_moved(upload, state):
+            return
+        start, stop = part_row(bucket, upload, 0), end_of(bucket + b"p" + upload)
+
+        def on_read(rows: list[ScanRow] | None, _: str) -> None:
+            for found in rows or ():
+                try:
+                    part = decode_state(found.encoded)
+                except msgspec.DecodeError:
+                    continue
+                data = set(record_data(part)).union(*(applied.removed for applied in part.ring))
+                self.discard(data - referred)
+                parts = [part for version in part.versions for part in version.parts]
+                self._reference_checks.on_unreferenced(
+                    found.row, row.tag, parts, referred, upload, chosen
+                )
+                self._commits.batch.delete_head(found.row)
+                self._on_deleted(found.row)
+                self._commits.schedule()
+            if rows is not None and len(rows) == PARTS_AT_ONCE:
+                read_parts(RowKey(rows[-1].row + b"\0"))
+
+        def read_parts(cursor: RowKey) -> None:
+            self._reads.submit(lambda index: index.scan(cursor, stop, PARTS_AT_ONCE), on_read)
+
+        def on_list(data: bytes | None) -> None:
+            # An unreadable list may reference any of the parts. Healing then reads it from other drives and drops
+            # the part rows.
+            if data is not None:
+                referred.update(part.data_id for part in decode_parts(data))
+                read_parts(start)
+
+        if made is not None and made.body is not None and made.body.count:
+            self._read_body(key, row, made.body.id, on_list)
+        else:
+            read_parts(start)
+
+
+def _find_recoded(state: KeyState) -> set[DataId]:
+    """Returns the data that the last change of a state has replaced by a copy."""
+    if not state.ring or not (last := state.ring[-1]).removed:
+        return set()
+    is_copy = (p.intro == last.ballot > v.version_ballot for v in state.versions for p in v.parts)
+    return set(last.removed) if any(is_copy) else set()

@@ -1,0 +1,275 @@
+"""A proxy for a drive of another node, which turns each method of the drive interface into an RPC."""
+
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import NoReturn, TypeVar
+
+import trio
+
+from cluster.base.ids import DataId, DriveId
+from cluster.drives.drive import (
+    FULL,
+    STAGING,
+    UNLIMITED,
+    Blob,
+    DriveError,
+    DriveFullError,
+    DriveState,
+    DriveStatus,
+    LocalShard,
+    Stage,
+)
+from cluster.erasure.shard_format import ShardHeader, block_crcs
+from cluster.register.messages import ReplyTo, Request
+from cluster.register.remote_bodies import ReferenceCheck
+from cluster.rpc import messages as rpc
+from cluster.rpc.calls import Call
+from cluster.rpc.errors import CALL_ERRORS
+from cluster.rpc.node import RemoteNode
+from cluster.rpc.transfers import WRITE_SECONDS, transfer_shard
+from cluster.transport.base import PeerDownError, StreamBrokenError
+
+_FAILURE_SECONDS = 1.0  # time to wait for the peer's reason for ending a stage
+_ReplyT = TypeVar("_ReplyT", rpc.Stored, rpc.Blocks, rpc.Digests, rpc.Size, rpc.Status)
+
+
+class RemoteDrive:
+    """The Drive implementation for a drive of another node."""
+
+    def __init__(
+        self, node: RemoteNode, drive_id: DriveId, *, set_id: int = 0, position: int = 0
+    ) -> None:
+        self._node, self._drive_id = node, drive_id
+        self._set_and_position = set_id, position
+
+    @property
+    def drive_id(self) -> DriveId:
+        """The drive's identity, from the layout."""
+        return self._drive_id
+
+    @property
+    def state(self) -> DriveState:
+        """The state given in the latest reply, or MISSING while the node is down."""
+        return self._node.state(self._drive_id)
+
+    @property
+    def cost(self) -> float:
+        """See Drive."""
+        return self._node.cost
+
+    def submit(self, request: Request, reply: ReplyTo) -> None:
+        """See Drive."""
+        self._node.submit(self._drive_id, request, reply)
+
+    def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
+        """See Drive."""
+        if self.state in FULL:
+            raise DriveFullError("the drive is full")
+        if self.state not in STAGING:
+            raise DriveError(self._node.reason or f"the drive is {self.state.value}")
+        return _RemoteStage(self._node, self._drive_id, header, size_hint)
+
+    async def read_blocks(
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        into: Sequence[memoryview] | None = None,
+    ) -> Sequence[memoryview]:
+        """See Drive. The CRCs are verified here. If one is wrong, the peer is asked to verify its own copy."""
+        blocks = into or [memoryview(bytearray(length)) for length in lengths]
+        shard = rpc.pack_shard(header)
+        for verify in (False, True):
+            read = rpc.ReadBlocks(self._drive_id, shard, first, tuple(lengths), verify)
+            result = await transfer_shard(self._node, read, blocks)
+            reply = _check_reply(self._node, self._drive_id, result, rpc.Blocks)
+            if reply.crcs == block_crcs(header, first, blocks):
+                return blocks
+        raise DriveError("a block was corrupted in transit")
+
+    async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
+        """See Drive."""
+        request = rpc.ReadDigests(self._drive_id, rpc.pack_shard(header), stripes)
+        return (await self._ask(request, rpc.Digests)).digests
+
+    def find_local(self, header: ShardHeader) -> LocalShard | None:
+        """See Drive."""
+        del header
+        return None
+
+    async def stat_shard(self, data_id: DataId, position: int) -> int | None:
+        """See Drive."""
+        return (await self._ask(rpc.StatShard(self._drive_id, data_id, position), rpc.Size)).size
+
+    async def check_references(self, checks: Sequence[ReferenceCheck]) -> None:
+        """See Drive."""
+        await self._ask(rpc.CheckReferences(self._drive_id, tuple(checks)), rpc.Stored)
+
+    def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
+        """See Drive. If the node is unreachable, the report is lost and the shard is left to the drive's scrubber."""
+        request = rpc.ReportBadShard(self._drive_id, rpc.pack_shard(header), reason[:1024])
+
+        async def send() -> None:
+            with suppress(DriveError):
+                await self._ask(request, rpc.Stored)
+
+        self._node.spawn(send)
+
+    async def status(self) -> DriveStatus:
+        """See Drive. If the node is down, this reports the drive as MISSING without waiting."""
+        try:
+            with self._node.while_up():
+                reply = await self._ask(rpc.AskStatus(self._drive_id), rpc.Status)
+            return rpc.unpack_status(reply, self._drive_id)
+        except PeerDownError as error:
+            reason = str(error)
+        except DriveError as error:
+            reason = f"node {self._node.name}: {error}"
+        set_id, position = self._set_and_position
+        return DriveStatus(
+            drive=self._drive_id, path=f"node {self._node.name}", set_id=set_id, position=position,
+            state=DriveState.MISSING, reason=reason, usage=None, missing_shards=None,
+        )  # fmt: skip
+
+    async def _ask(self, request: rpc.NodeRequest, kind: type[_ReplyT]) -> _ReplyT:
+        try:
+            reply = await self._node.ask(request)
+        except CALL_ERRORS as error:
+            raise DriveError(str(error)) from error
+        return _check_reply(self._node, self._drive_id, reply, kind)
+
+
+def _check_reply(
+    node: RemoteNode, drive: DriveId, reply: rpc.NodeReply | rpc.ShardResult, kind: type[_ReplyT]
+) -> _ReplyT:
+    """Returns the reply if it has the expected type, or raises DriveError. Also records the drive's state."""
+    if isinstance(reply, rpc.DriveFailure):
+        node.set_state(drive, reply.state)
+        raise rpc.ERRORS[reply.kind](reply.reason)
+    if not isinstance(reply, kind):
+        raise DriveError(f"{type(reply).__name__} is not a valid reply to this RPC")
+    node.set_state(drive, reply.state)
+    return reply
+
+
+class _RemoteStage:
+    """The Stage implementation of a RemoteDrive. A shard that arrives in several writes has an RPC of its own."""
+
+    def __init__(
+        self, node: RemoteNode, drive: DriveId, header: ShardHeader, size_hint: int
+    ) -> None:
+        self._node, self._drive, self._header = node, drive, header
+        self._size_hint = size_hint
+        self._call: Call | None = None
+        self._written = 0  # blocks
+        self._is_busy = False
+        self._is_over = False
+
+    async def write(self, blocks: Sequence[Blob]) -> None:
+        """See Stage.
+
+        If these are the first blocks and more will follow, this waits until the drive has admitted the shard, so that
+        the caller can still encode the body for other drives if it is refused.
+        """
+        confirm = self._call is None and sum(map(len, blocks)) + 1 < self._size_hint
+        async with self._use_call(confirm=confirm) as call:
+            if confirm:
+                _check_reply(self._node, self._drive, await self._node.receive(call), rpc.Stored)
+            await self._send(call, blocks)
+
+    async def _send(self, call: Call, blocks: Sequence[Blob]) -> None:
+        for run in _split_runs(blocks):
+            crcs = block_crcs(self._header, self._written, run)
+            announcement = rpc.StageBlocks(tuple(map(len, run)), crcs)
+            await call.send(rpc.STAGES.encode(announcement), run)
+            self._written += len(run)
+
+    async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
+        """See Stage."""
+        if self._call is None and not self._is_over and len(list(_split_runs(last))) == 1:
+            await self._write_whole(digests, last)
+            return
+        async with self._use_call() as call:
+            await self._send(call, last)
+            await call.send(rpc.STAGES.encode(rpc.StageClose(digests)))
+            reply = await self._node.receive(call)
+            _check_reply(self._node, self._drive, reply, rpc.Stored)
+            call.note_all_received()
+        await self._abandon()
+
+    async def _write_whole(self, digests: bytes, blocks: Sequence[Blob]) -> None:
+        self._is_over = True
+        write = rpc.WriteShard(
+            self._drive, rpc.pack_shard(self._header), self._size_hint, tuple(map(len, blocks)),
+            block_crcs(self._header, 0, blocks), digests,
+        )  # fmt: skip
+        result = await transfer_shard(self._node, write, blocks)
+        _check_reply(self._node, self._drive, result, rpc.Stored)
+
+    def abort(self) -> None:
+        """See Stage."""
+        if self._is_over:
+            return
+        self._is_over = True
+        call = self._call
+        # A method that is still running is being cancelled, and resets the stream itself.
+        if call is not None and not self._is_busy:
+            self._node.spawn(call.abandon)
+
+    @asynccontextmanager
+    async def _use_call(self, *, confirm: bool = False) -> AsyncIterator[Call]:
+        """Yields the stage's RPC, starting it if necessary.
+
+        Any error in the block ends the stage. RPC errors are raised as DriveError.
+        """
+        if self._is_over:
+            raise DriveError("the stage has already ended")
+        self._is_busy = True
+        try:
+            if self._call is None:
+                shard = rpc.pack_shard(self._header)
+                request = rpc.OpenStage(self._drive, shard, self._size_hint, confirm)
+                # The hint of a body of unknown length is too small to be that of a shard with several writes.
+                size = self._size_hint if self._size_hint > 1 else UNLIMITED
+                self._call = await self._node.begin_call(request, seconds=WRITE_SECONDS, size=size)
+            try:
+                # Writes are not acknowledged before the close, so only the failure detector can notice a dead peer
+                # here.
+                with self._node.while_up():
+                    yield self._call
+            except StreamBrokenError:
+                await self._raise_failure(self._call)
+        except CALL_ERRORS as error:
+            await self._abandon()
+            raise DriveError(str(error)) from error
+        except BaseException:
+            await self._abandon()  # noqa: ASYNC102 - shielded in itself
+            raise
+        finally:
+            self._is_busy = False
+
+    async def _abandon(self) -> None:
+        self._is_over = True
+        if self._call is not None:
+            await self._call.abandon()
+
+    async def _raise_failure(self, call: Call) -> NoReturn:
+        """Raises the error with which the peer ended the stage, or a generic one if its reply is late."""
+        with trio.move_on_after(_FAILURE_SECONDS):
+            reply = await self._node.receive(call)
+            _check_reply(self._node, self._drive, reply, rpc.Stored)
+        raise DriveError("the stage was ended by its node")
+
+
+def _split_runs(blocks: Sequence[Blob]) -> Iterator[Sequence[Blob]]:
+    """Splits blocks into runs that are small enough for one StageBlocks message."""
+    run: list[Blob] = []
+    size = 0
+    for block in blocks:
+        if run and (size + len(block) > rpc.MAX_RUN or len(run) == rpc.MAX_BLOCKS):
+            yield run
+            run, size = [], 0
+        run.append(block)
+        size += len(block)
+    if run:
+        yield run

@@ -1,0 +1,148 @@
+"""Executes RPCs from other nodes on this node's drives."""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+import msgspec
+import trio
+
+from cluster.base.ids import DataId, DriveId
+from cluster.base.wire import CallRefused, Header
+from cluster.drives.drive import Drive, DriveError
+from cluster.register.messages import Failed, Page, Reply, ignore_reply
+from cluster.rpc import messages as rpc
+from cluster.rpc.calls import Call
+from cluster.rpc.framing import MAX_MESSAGE
+from cluster.rpc.register_codec import fit_page, pack_reply, unpack_request
+from cluster.transport.mux.stream import Waiter
+
+_GATHER_SECONDS = 0.003  # how long an answer waits for those of the node's other drives
+NO_SUCH_DRIVE = rpc.DriveFailure(rpc.FailureKind.FAILED, "the node has no such drive", None)
+
+
+class Caller(msgspec.Struct, frozen=True):
+    """The reply channel of one RPC. `header` creates a fresh header for each message."""
+
+    call: Call
+    header: Callable[[], Header]
+
+    def encode(self, reply: rpc.NodeReply) -> bytes:
+        """Encodes a reply with its header."""
+        return rpc.REPLIES.encode(rpc.ReplyMessage(self.header(), reply))
+
+    async def reply(
+        self, reply: rpc.NodeReply, body: Sequence[memoryview] = (), *, last: bool = False
+    ) -> None:
+        """Sends one reply and the body that it announces. With `last`, the stream is then closed."""
+        await self.call.send(self.encode(reply), body, last=last)
+
+    async def answer(self, answers: Sequence[rpc.Answer]) -> None:
+        """Sends the answers to register operations, split into several messages if they do not fit into one."""
+        message = self.encode(rpc.Answers(tuple(answers)))
+        if len(message) <= MAX_MESSAGE:
+            await self.call.send(message)
+        elif len(answers) > 1:
+            half = len(answers) // 2
+            await self.answer(answers[:half])
+            await self.answer(answers[half:])
+        else:
+            one = answers[0]
+            failed = pack_reply(Failed(f"the answer has {len(message)} bytes"))
+            await self.answer([rpc.Answer(one.number, one.state, failed)])
+
+
+class RegisterAnswers:
+    """Collects and sends the answers to the register operations of one RPC. `run` must be running.
+
+    The drives that got the same request share one message, unless one of them is late (ADR 34).
+    """
+
+    def __init__(self, caller: Caller, drives: Callable[[], Mapping[DriveId, Drive]]) -> None:
+        self._caller, self._drives = caller, drives
+        self._answers: list[rpc.Answer] = []
+        self._is_due = False  # `_answers` completes a request, or a refusal is to be sent
+        self._answered = Waiter()
+        self._refused: CallRefused | None = None
+        self.open = 0  # operations without an answer
+
+    def submit(self, submit: rpc.Submit) -> None:
+        """Submits operations to this node's drives. Raises WireError."""
+        # All operations are checked before the first one takes effect.
+        requests = [unpack_request(operation.request) for operation in submit.operations]
+        drives = self._drives()
+        for request, operation in zip(requests, submit.operations, strict=True):
+            pending = {number for _, number in operation.drives if number is not None}
+            for drive_id, number in operation.drives:
+                drive = drives.get(DriveId(drive_id))
+                if number is None:
+                    if drive is not None:
+                        drive.submit(request, ignore_reply)
+                    continue
+                self.open += 1
+                if drive is None:
+                    self._add(pending, number, None, Failed("the node has no such drive"))
+                else:
+                    drive.submit(request, partial(self._add, pending, number, drive))
+
+    def refuse(self, refused: CallRefused) -> None:
+        """Ends the RPC with a refusal."""
+        self._refused, self._is_due = refused, True
+        self._answered.wake()
+
+    async def run(self) -> None:
+        """Sends answers as they become available, batching those of one tick. Raises TransportError."""
+        while self._refused is None:
+            if not self._answers:
+                await self._answered.sleep()
+            if not self._is_due:
+                with trio.move_on_after(_GATHER_SECONDS):
+                    while not self._is_due:
+                        await self._answered.sleep()
+            answers, self._answers, self._is_due = self._answers, [], False
+            self.open -= len(answers)
+            if answers:
+                await self._caller.answer(answers)
+        await self._caller.reply(self._refused, last=True)
+
+    def _add(self, pending: set[int], number: int, drive: Drive | None, reply: Reply) -> None:
+        if isinstance(reply, Page):
+            reply = fit_page(reply, rpc.MAX_BATCH)
+        state = None if drive is None else drive.state
+        self._answers.append(rpc.Answer(number, state, pack_reply(reply)))
+        pending.discard(number)
+        self._is_due = self._is_due or not pending
+        self._answered.wake()
+
+
+# Requests with one small reply.
+_SimpleRequest = (
+    rpc.ReadDigests | rpc.StatShard | rpc.ReportBadShard | rpc.AskStatus | rpc.CheckReferences
+)
+
+
+async def serve_drive_request(caller: Caller, drive: Drive, request: _SimpleRequest) -> None:
+    """Executes a request on one drive and sends the reply. Raises WireError, FramingError or TransportError."""
+    try:
+        async with caller.call.while_wanted():
+            reply = await _answer_simple(drive, request)
+        await caller.reply(reply, last=True)
+    except DriveError as error:
+        await caller.reply(rpc.pack_error(error, drive.state), last=True)
+
+
+async def _answer_simple(drive: Drive, request: _SimpleRequest) -> rpc.NodeReply:
+    match request:
+        case rpc.ReadDigests():
+            digests = await drive.read_digests(request.shard.header, request.stripes)
+            return rpc.Digests(drive.state, digests)
+        case rpc.StatShard():
+            size = await drive.stat_shard(DataId(request.data_id), request.position)
+            return rpc.Size(drive.state, size)
+        case rpc.ReportBadShard():
+            drive.report_bad_shard(request.shard.header, request.reason)
+            return rpc.Stored(drive.state)
+        case rpc.CheckReferences():
+            await drive.check_references(request.checks)
+            return rpc.Stored(drive.state)
+        case rpc.AskStatus():
+            return rpc.pack_status(await drive.status())

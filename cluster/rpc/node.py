@@ -1,0 +1,321 @@
+"""The RPC client for one peer. It batches register operations, and pings the peer to track its state."""
+
+import math
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from itertools import count
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.clock import HybridClock
+from cluster.base.clock_trust import ClockReading
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.base.wire import CallRefused, Header, WireError, make_header, merge_clock
+from cluster.drives.distance import SmoothedLatency
+from cluster.drives.drive import DriveState
+from cluster.layout.document import EXCLUDED
+from cluster.membership.detector import DetectorSettings
+from cluster.membership.gossip import Rumors
+from cluster.membership.monitor import PeerMonitor
+from cluster.register.messages import Failed, ReplyTo, Request
+from cluster.rpc import messages as rpc
+from cluster.rpc.calls import Call
+from cluster.rpc.errors import CALL_ERRORS, TooLargeError
+from cluster.rpc.framing import MAX_MESSAGE
+from cluster.rpc.operations import OpenOperations
+from cluster.rpc.register_stream import RegisterStream, traffic_for
+from cluster.transport.base import (
+    PeerDownError,
+    PeerRefusedError,
+    Traffic,
+    Transport,
+    TransportError,
+)
+
+
+class RefusedError(TransportError):
+    """The peer refused the RPC without executing it."""
+
+    def __init__(self, refused: CallRefused) -> None:
+        super().__init__(f"{refused.kind.value}: {refused.detail}")
+        self.kind = refused.kind
+
+
+class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
+    """The identity of the calling process, and the callbacks through which it learns from replies."""
+
+    cluster: ClusterId
+    node: NodeId
+    epoch: Callable[[], int]
+    start: int  # random per process start, 63 bits
+    is_gateway: bool = False  # false in the node's storage process
+    on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
+    on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
+    on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
+    name_of: Callable[[NodeId], str] = str  # a node's display name
+
+
+@attrs.frozen(kw_only=True)
+class PeerSettings(DetectorSettings):
+    """The timeouts and limits for RPCs to one peer."""
+
+    call_seconds: float = 30.0
+    max_waiting: int = 4096  # register operations on one stream that are queued or unanswered
+
+
+class RemoteNode:
+    """The client for one peer and its drives. `run` must be running. The peer counts as down until it replies."""
+
+    def __init__(
+        self,
+        transport: Transport,
+        peer: NodeId,
+        *,
+        me: CallerIdentity,
+        clock: HybridClock,
+        runtime: Runtime,
+        numbers: "count[int]",
+        settings: PeerSettings | None = None,
+    ) -> None:
+        """`numbers` generates the RPC numbers, and must be shared by all clients for this peer in this process."""
+        self._transport, self.peer, self._me = transport, peer, me
+        self._clock, self._runtime, self._numbers = clock, runtime, numbers
+        self.settings = settings if settings is not None else PeerSettings()
+        self._streams = {
+            traffic: RegisterStream(
+                OpenOperations(self.set_state),
+                partial(self.open, traffic),
+                lambda submit: self.encode(submit, self.settings.call_seconds),
+                self._decode,
+            )
+            for traffic in Traffic
+        }
+        self._nursery: trio.Nursery | None = None
+        self._states: dict[DriveId, DriveState] = {}
+        self.dropped: set[DriveId] = set()  # requested drives that the peer no longer has
+        self.watermarks: rpc.Watermarks = {}  # replaced as a whole by each ping
+        self.monitor = PeerMonitor(lambda: self.name, self.settings, runtime.emit)
+        self.wait_up, self.while_up = self.monitor.wait_up, self.monitor.while_up
+        self.wall_clock: ClockReading | None = None  # None if the last ping failed
+        self.may_be_copy = True  # as of the last ping
+        self._clock_read_at = -math.inf
+        self._latency = SmoothedLatency()
+        self._refusal = ""
+
+    @property
+    def name(self) -> str:
+        """The peer's display name."""
+        return self._me.name_of(self.peer)
+
+    # -- the peer's state
+
+    @property
+    def is_up(self) -> bool:
+        """Whether the peer answers, according to the failure detector."""
+        return self.monitor.detector.is_up
+
+    @property
+    def reason(self) -> str:
+        """Why the peer is down; empty while it is up."""
+        return self.monitor.detector.reason
+
+    @property
+    def refusal(self) -> str:
+        """The reason if it is a refusal, or else empty. Unlike `reason`, it never quotes a stranger."""
+        return self._refusal if self._refusal == self.reason else ""
+
+    def state(self, drive: DriveId) -> DriveState:
+        """Returns the drive's state as of the latest reply, or MISSING if it is unknown or the peer is down."""
+        if not self.is_up:
+            return DriveState.MISSING
+        return self._states.get(drive, DriveState.MISSING)
+
+    @property
+    def drives(self) -> Collection[DriveId]:
+        """The peer's drives, whether or not they are in the layout. It is empty while the peer is down."""
+        return self._states.keys() if self.is_up else ()
+
+    @property
+    def cost(self) -> float:
+        """The average round-trip time in seconds, or infinity while the peer is down."""
+        return self._latency.seconds if self.is_up else math.inf
+
+    def set_state(self, drive: DriveId, state: DriveState | None) -> None:
+        """Records the drive state from a reply. None means that the peer has no such drive."""
+        if state is not None:
+            self._states[drive] = state
+        else:
+            self._states.pop(drive, None)
+            self.dropped.add(drive)
+
+    def _merge_watermarks(self, pong: rpc.Pong) -> None:
+        """Keeps each drive's highest commit number across all its incarnations, so that any rollback is detected.
+
+        The peer has already compared its drives with the old watermarks before replying.
+        """
+        known = self.watermarks
+        self.watermarks = {
+            drive: watermark._replace(
+                durable=max(watermark.durable, known.get(drive, watermark).durable)
+            )
+            for drive, watermark in (known | pong.watermarks).items()
+            if drive in pong.states
+        }
+
+    def _mark_down(self, problem: str, error: Exception) -> None:
+        reason = f"node {self.name} {problem}: {error}"
+        # Other errors may quote a server that has not been authenticated, such as its reason for closing a connection.
+        self._refusal = reason if isinstance(error, (PeerRefusedError, RefusedError)) else ""
+        if EXCLUDED in self._refusal:
+            self._me.on_excluded()
+        self.monitor.mark_down(reason, is_refusal=isinstance(error, PeerRefusedError))
+
+    def _note_clock(self, reading: ClockReading) -> None:
+        self.wall_clock, self._clock_read_at = reading, trio.current_time()
+
+    # -- RPCs
+
+    @asynccontextmanager
+    async def open_call(self, request: rpc.NodeRequest, *, seconds: float) -> AsyncIterator[Call]:
+        """Sends a request without a payload, and yields the RPC for receiving replies. Raises CALL_ERRORS."""
+        call = await self.begin_call(request, seconds=seconds)
+        try:
+            yield call
+        finally:
+            await call.abandon()  # noqa: ASYNC102 - shielded in itself
+
+    async def begin_call(self, request: rpc.NodeRequest, *, seconds: float, size: int = 0) -> Call:
+        """Sends a request and returns the open RPC, which the caller must end. See `open`. Raises CALL_ERRORS."""
+        call = await self.open(rpc.traffic_of(request), size)
+        try:
+            # An RPC that was numbered before a slow dial could fall out of the peer's replay window.
+            await call.send(self.encode(request, seconds))
+        except BaseException:
+            await call.abandon()  # noqa: ASYNC102 - shielded in itself
+            raise
+        return call
+
+    def encode(self, request: rpc.NodeRequest, seconds: float) -> bytes:
+        """Encodes a request with a new header and a timeout of `seconds`. Raises TooLargeError."""
+        message = rpc.REQUESTS.encode(rpc.RequestMessage(self._header(seconds), request))
+        if len(message) > MAX_MESSAGE:
+            raise TooLargeError(f"a request of {len(message)} bytes")
+        return message
+
+    async def open(self, traffic: Traffic, size: int = 0) -> Call:
+        """Opens an RPC with about `size` bytes of shards, which the caller must end. Raises PeerDownError."""
+        try:
+            return Call(await self._transport.open_stream(self.peer, traffic, size))
+        except PeerDownError as error:
+            if isinstance(error, PeerRefusedError) and error.wall_ms is not None:
+                self._note_clock(ClockReading(error.wall_ms - self._runtime.steady_ms()))
+            self._mark_down("cannot be reached", error)
+            raise
+
+    async def ask(self, request: rpc.NodeRequest) -> rpc.NodeReply:
+        """Sends a request and returns its single reply. Raises CALL_ERRORS."""
+        with trio.move_on_after(self.settings.call_seconds):
+            async with self.open_call(request, seconds=self.settings.call_seconds) as call:
+                return await self.receive(call)
+        raise TransportError(f"node {self.name} did not answer in time")
+
+    async def refresh_drives(self) -> None:
+        """Refreshes the peer's drive states without waiting for the next ping. Errors leave them unchanged."""
+        with suppress(*CALL_ERRORS), self.while_up():
+            reply = await self.ask(rpc.Ping(self.watermarks, self._me.is_gateway))
+            if isinstance(reply, rpc.Pong):
+                self._states = {DriveId(drive): state for drive, state in reply.states.items()}
+
+    async def invalidate_documents(self, names: Sequence[bytes]) -> None:
+        """Makes the peer drop its cached copies of these system documents. Raises CALL_ERRORS."""
+        await self.ask(rpc.InvalidateDocuments(tuple(names)))
+
+    async def receive(self, call: Call) -> rpc.NodeReply:
+        """Returns the next reply. Raises CALL_ERRORS, which include RefusedError if the peer refused the RPC."""
+        return self._decode(await call.receive_message())
+
+    def _decode(self, data_untrusted: bytes) -> rpc.NodeReply:
+        message = rpc.REPLIES.decode(data_untrusted)
+        is_ours = message.header.cluster == self._me.cluster
+        if is_ours:
+            merge_clock(message.header, self._clock)
+            if message.header.epoch > self._me.epoch():
+                self._me.on_newer(self.peer)
+        if isinstance(message.reply, CallRefused):
+            raise RefusedError(message.reply)
+        if not is_ours:
+            raise WireError("the reply comes from another cluster")
+        self.monitor.detector.reset_silence(trio.current_time())
+        return message.reply
+
+    def _header(self, seconds: float) -> Header:
+        me = self._me
+        return make_header(
+            cluster=me.cluster, epoch=me.epoch(), source=me.node, now=self._clock.tick(),
+            start=me.start, number=next(self._numbers), timeout_ms=int(seconds * 1000),
+        )  # fmt: skip
+
+    def spawn(self, work: Callable[[], object]) -> bool:
+        """Runs an async function in the background. Returns False, and does nothing, if `run` is not running."""
+        if self._nursery is None or self._nursery.cancel_scope.cancel_called:
+            return False
+        self._nursery.start_soon(work)  # type: ignore[arg-type]
+        return True
+
+    # -- register operations
+
+    def submit(self, drive: DriveId, request: Request, reply: ReplyTo) -> None:
+        """See Drive. All operations of one Trio tick are sent in one message."""
+        stream = self._streams[traffic_for(request)]
+        if not self.is_up:
+            reply(Failed(self.reason))
+        elif len(stream) >= self.settings.max_waiting:
+            reply(Failed(f"{len(stream)} operations wait for node {self.name}"))
+        else:
+            stream.submit(drive, request, reply)
+
+    async def run(self) -> None:
+        """Sends submitted operations and pings the peer, until cancelled."""
+        try:
+            async with trio.open_nursery() as self._nursery:
+                self._nursery.start_soon(self.monitor.run, self._ping, self._after_ping)
+                for stream in self._streams.values():
+                    self._nursery.start_soon(stream.run)
+        finally:
+            self._nursery = None
+
+    # -- pings
+
+    async def _ping(self) -> None:
+        asked_at, asked_ms = trio.current_time(), self._runtime.steady_ms()
+        try:
+            pong = await self.ask(rpc.Ping(self.watermarks, self._me.is_gateway))
+            if not isinstance(pong, rpc.Pong):
+                raise WireError(f"{type(pong).__name__} is not a valid reply to a ping")
+        except PeerDownError:
+            return  # `open` has marked the peer down
+        except CALL_ERRORS as error:
+            self._mark_down("does not answer", error)
+            return
+        self._latency.add(trio.current_time() - asked_at)
+        # Assume that the peer read its clock halfway through the round trip.
+        offset_ms = pong.wall_ms - (asked_ms + self._runtime.steady_ms()) // 2
+        self._note_clock(ClockReading(offset_ms, pong.jumped_ms))
+        self._states = {DriveId(drive): state for drive, state in pong.states.items()}
+        self._merge_watermarks(pong)
+        self.may_be_copy = pong.may_be_copy
+        self._me.on_rumors(self.peer, pong.rumors)
+        self.monitor.detector.suspects = pong.rumors.suspects
+        self.monitor.mark_up()
+
+    def _after_ping(self, sent_at: float) -> None:
+        if not self.is_up:
+            self._transport.disconnect_silent(self.peer, sent_at)
+        if self._clock_read_at < sent_at:
+            self.wall_clock = None
+        for stream in self._streams.values():
+            stream.expire(trio.current_time() - self.settings.call_seconds)

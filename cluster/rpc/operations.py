@@ -1,0 +1,121 @@
+"""The pure bookkeeping of unanswered register operations for one peer. RegisterStream does the I/O."""
+
+from collections.abc import Callable, Iterator, Sequence
+
+import attrs
+
+from cluster.base.ids import DriveId
+from cluster.base.wire import WireError
+from cluster.drives.drive import DriveState
+from cluster.register.messages import Failed, ReplyTo, Request
+from cluster.rpc import messages as rpc
+from cluster.rpc.register_codec import pack_request, unpack_reply
+
+
+@attrs.define
+class _Operation:
+    drive: DriveId
+    request: Request
+    reply: ReplyTo
+    since: float
+
+
+class OpenOperations:
+    """The outstanding operations, numbered in order of submission. Each gets one reply or expires."""
+
+    def __init__(self, set_state: Callable[[DriveId, DriveState | None], None]) -> None:
+        """`set_state` is called with the drive state that each answer carries."""
+        self._set_state = set_state
+        self._open: dict[int, _Operation] = {}
+        self._one_way: list[tuple[DriveId, Request]] = []  # operations that need no answer
+        self._next = self._unsent = 0  # numbers from `_unsent` on are not yet taken
+        self._seen = 0  # `_next` at the last call of `is_idle`
+
+    def __len__(self) -> int:
+        """Returns the number of queued and unanswered operations."""
+        return len(self._open) + len(self._one_way)
+
+    def add(self, drive: DriveId, request: Request, reply: ReplyTo, now: float) -> None:
+        """Queues an operation whose answer is passed to `reply`."""
+        self._open[self._next] = _Operation(drive, request, reply, now)
+        self._next += 1
+
+    def tell(self, drive: DriveId, request: Request) -> None:
+        """Queues an operation that needs no answer, and may therefore be delayed for batching."""
+        self._one_way.append((drive, request))
+
+    def is_idle(self) -> bool:
+        """Returns whether no operation is outstanding and none was added since the previous call."""
+        seen, self._seen = self._seen, self._next
+        return seen == self._next and not len(self)
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether any operation has yet to be sent."""
+        return self.is_urgent or bool(self._one_way)
+
+    @property
+    def awaits_answers(self) -> bool:
+        """Whether an operation that was sent has yet to be answered."""
+        return next(iter(self._open), self._unsent) < self._unsent
+
+    @property
+    def is_urgent(self) -> bool:
+        """Whether an operation that needs an answer has yet to be sent."""
+        return self._unsent < self._next
+
+    def take(self) -> list[rpc.RegisterCall]:
+        """Returns the operations added since the last call. A request for several drives is listed once."""
+        # A proposer submits the same message object to all drives.
+        groups: dict[int, tuple[Request, list[tuple[bytes, int | None]]]] = {}
+        one_way, self._one_way = self._one_way, []
+        for drive, request in one_way:
+            groups.setdefault(id(request), (request, []))[1].append((drive, None))
+        for number in range(self._unsent, self._next):
+            operation = self._open.get(number)
+            if operation is not None:
+                request = operation.request
+                _, drives = groups.setdefault(id(request), (request, []))
+                drives.append((operation.drive, number))
+        self._unsent = self._next
+        return [
+            rpc.RegisterCall(tuple(drives), pack_request(request))
+            for request, drives in groups.values()
+        ]
+
+    def answer(self, answer: rpc.Answer) -> None:
+        """Passes an answer to its operation's callback. Raises WireError if it is invalid or unsolicited."""
+        operation = self._open.get(answer.number)
+        if operation is not None:
+            reply = unpack_reply(answer.reply)
+            del self._open[answer.number]
+            self._set_state(operation.drive, answer.state)
+            operation.reply(reply)
+        elif answer.number >= self._unsent:  # a lower number belongs to an expired operation
+            raise WireError("an answer to an unknown operation")
+
+    def fail(self, reason: str, calls: Sequence[rpc.RegisterCall] | None = None) -> None:
+        """Answers the given operations with Failed or, if `calls` is None, all operations including unsent ones.
+
+        The operations may nevertheless have taken effect.
+        """
+        if calls is None:
+            self._unsent = self._next
+            self._one_way.clear()
+        numbers = list(self._open) if calls is None else list(_numbers(calls))
+        for number in numbers:
+            operation = self._open.pop(number, None)
+            if operation is not None:
+                operation.reply(Failed(reason))
+
+    def forget(self, before: float) -> None:
+        """Expires the operations submitted before the given time, without replying, since their callers gave up."""
+        while self._open:
+            number = next(iter(self._open))
+            if self._open[number].since >= before:
+                break
+            del self._open[number]
+
+
+def _numbers(calls: Sequence[rpc.RegisterCall]) -> Iterator[int]:
+    return (number for call in calls for _, number in call.drives if number is not None)

@@ -1,0 +1,138 @@
+"""One long RPC to a peer that carries register operations in batches, and their answers.
+
+A client has one such stream for each class of traffic. QUIC costs by the packet in Python, so the operations that move
+pages of rows use the connection for shards, which prefers TCP (ADR 71).
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+import trio
+
+from cluster.base.ids import DriveId
+from cluster.base.supervision import run_together
+from cluster.base.wire import WireError
+from cluster.register.anti_entropy import (
+    FindLacking,
+    GetBallots,
+    ListMissingShards,
+    ListRows,
+    Sync,
+)
+from cluster.register.messages import ReplyTo, Request, Scan, ScanUploads, ignore_reply
+from cluster.rpc import messages as rpc
+from cluster.rpc.calls import Call
+from cluster.rpc.errors import CALL_ERRORS, TooLargeError
+from cluster.rpc.operations import OpenOperations
+from cluster.transport.base import Traffic
+from cluster.transport.mux.stream import Waiter
+
+# How long an operation that needs no answer may be delayed, so that it can share a message with others.
+_LINGER_SECONDS = 0.005
+_BULK_ROWS = 32  # fewer rows fit into a few packets
+_PAGES = (Scan, ScanUploads, Sync, ListRows, ListMissingShards)
+_BATCHES = (GetBallots, FindLacking)
+
+
+def traffic_for(request: Request) -> Traffic:
+    """Returns SHARDS for a read whose request or reply may have many rows, and CALLS otherwise.
+
+    Writes stay on one stream whatever their size, so that a LEARN does not overtake its ACCEPT.
+    """
+    rows = 0
+    if isinstance(request, _PAGES):
+        rows = request.limit
+    elif isinstance(request, _BATCHES):
+        rows = len(request.rows if isinstance(request, GetBallots) else request.data)
+    return Traffic.SHARDS if rows >= _BULK_ROWS else Traffic.CALLS
+
+
+class RegisterStream:
+    """Sends operations while `run` is running. It opens the RPC when there are any, and again after it has broken."""
+
+    def __init__(
+        self,
+        operations: OpenOperations,
+        open_call: Callable[[], Awaitable[Call]],
+        encode: Callable[[rpc.Submit], bytes],
+        decode: Callable[[bytes], rpc.NodeReply],
+    ) -> None:
+        """The three functions may raise CALL_ERRORS."""
+        self._operations, self._open_call = operations, open_call
+        self._encode, self._decode = encode, decode
+        self._submitted = Waiter()
+        self._exchanging = trio.CancelScope()
+
+    def __len__(self) -> int:
+        """Returns the number of queued and unanswered operations."""
+        return len(self._operations)
+
+    def submit(self, drive: DriveId, request: Request, reply: ReplyTo) -> None:
+        """Queues an operation. All those of one Trio tick are sent in one message."""
+        if reply is ignore_reply:
+            self._operations.tell(drive, request)
+        else:
+            self._operations.add(drive, request, reply, trio.current_time())
+        self._submitted.wake()
+
+    def expire(self, before: float) -> None:
+        """Forgets the operations from before this time, and ends the RPC if it has been idle since the last call."""
+        self._operations.forget(before)
+        if self._operations.is_idle():  # lets an unused connection close
+            self._exchanging.cancel()
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            if not self._operations.has_unsent:
+                await self._submitted.sleep()
+            try:  # an idle RPC is cancelled; later operations start a new one
+                with trio.CancelScope() as self._exchanging:
+                    await self._exchange()
+            except CALL_ERRORS as error:
+                self._operations.fail(str(error))  # proposers treat this as no answer
+
+    async def _exchange(self) -> None:
+        """Sends operations and receives their answers on one stream, until it breaks. Raises CALL_ERRORS."""
+        call = await self._open_call()
+        try:
+            await run_together(partial(self._send, call), partial(call.deliver, self._take_answers))
+        finally:
+            await call.abandon()  # noqa: ASYNC102 - shielded in itself
+
+    async def _send(self, call: Call) -> None:
+        while True:
+            if not self._operations.is_urgent:
+                with trio.move_on_after(_LINGER_SECONDS):
+                    while not self._operations.is_urgent:
+                        await self._submitted.sleep()
+            if call.is_superseded and not self._operations.awaits_answers:
+                self._exchanging.cancel()  # `run` continues on the better connection
+            # a cancelled RPC must not dequeue operations
+            await trio.lowlevel.checkpoint_if_cancelled()
+            operations = self._operations.take()
+            for start in range(0, len(operations), rpc.MAX_OPERATIONS):
+                await self._send_some(call, operations[start : start + rpc.MAX_OPERATIONS])
+            if not self._operations.has_unsent:
+                await self._submitted.sleep()
+
+    async def _send_some(self, call: Call, operations: Sequence[rpc.RegisterCall]) -> None:
+        """Sends operations in one message, or in several if they do not fit."""
+        try:
+            message = self._encode(rpc.Submit(tuple(operations)))
+        except TooLargeError as error:
+            half = len(operations) // 2
+            if half:
+                await self._send_some(call, operations[:half])
+                await self._send_some(call, operations[half:])
+            else:
+                self._operations.fail(str(error), operations)
+        else:
+            await call.send(message)
+
+    def _take_answers(self, message: bytes) -> None:
+        reply = self._decode(message)
+        if not isinstance(reply, rpc.Answers):
+            raise WireError(f"{type(reply).__name__} is not a valid reply to register operations")
+        for answer in reply.answers:
+            self._operations.answer(answer)

@@ -1,0 +1,268 @@
+"""The server for RPCs from other nodes, most of which address this node's drives.
+
+Each RPC has its own stream and is executed at most once.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.clock import HybridClock
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.meters import CounterMeter
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import run_together
+from cluster.base.wire import (
+    CallRefused,
+    Header,
+    Refusal,
+    WireError,
+    make_header,
+    merge_clock,
+    refuse_header,
+)
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.layout.document import EXCLUDED, NOT_A_MEMBER
+from cluster.membership.gossip import Rumors
+from cluster.rpc import messages as rpc
+from cluster.rpc.calls import Call
+from cluster.rpc.drive_requests import (
+    NO_SUCH_DRIVE,
+    Caller,
+    RegisterAnswers,
+    serve_drive_request,
+)
+from cluster.rpc.framing import FramingError
+from cluster.rpc.replay import ReplayGuard
+from cluster.rpc.shard_requests import serve_stage, serve_transfers
+from cluster.transport.base import CallStream, TransportError
+
+OnStop = Callable[[NodeId, rpc.AnnounceStop], Awaitable[rpc.StopOutlook]]
+OnForward = Callable[[NodeId, rpc.Forward], Awaitable[rpc.Forwarded]]
+_SERVED = CounterMeter(
+    "rpc_requests_total",
+    "RPCs that the node has accepted from peers and from its own gateways.",
+    "method",
+)
+
+
+class CallMalformed(msgspec.Struct, frozen=True):
+    """Event: a peer has violated the protocol."""
+
+    peer: NodeId
+    reason: str
+
+
+class _RefusedError(Exception):
+    """Ends a peer's stream of register operations with a refusal."""
+
+    def __init__(self, refused: CallRefused) -> None:
+        super().__init__(refused.detail)
+        self.refused = refused
+
+
+@attrs.frozen(kw_only=True)
+class ServingSettings:
+    """The limits on incoming RPCs."""
+
+    max_calls: int = 1024  # concurrent RPCs from all peers together
+    max_operations: int = 8192  # unanswered register operations per stream
+    first_message_seconds: float = 10.0
+
+
+async def _refuse_forward(_peer: NodeId, _request: rpc.Forward) -> rpc.Forwarded:
+    return rpc.Forwarded(503, b"the node is still starting; try again in a moment", 0)
+
+
+class DriveServer:
+    """The RPC server of a node. Pass its `handle` method to Transport.serve."""
+
+    def __init__(
+        self,
+        *,
+        cluster: ClusterId,
+        node: NodeId,
+        epoch: Callable[[], int],
+        drives: Callable[[], Mapping[DriveId, HostedDrive]],
+        clock: HybridClock,
+        runtime: Runtime,
+        is_member: Callable[[NodeId], bool] = lambda _: True,
+        is_excluded: Callable[[NodeId], bool] = lambda _: False,
+        on_newer: Callable[[NodeId], None] = lambda _: None,
+        on_ping: Callable[[NodeId], None] = lambda _: None,
+        jumped_ms: Callable[[], int] = lambda: 0,
+        may_be_copy: Callable[[], bool] = lambda: False,
+        rumors_for: Callable[[int], Rumors] = lambda _: Rumors(),
+        on_stop: OnStop | None = None,
+        settings: ServingSettings | None = None,
+        invalidate: Callable[[Sequence[bytes]], Awaitable[None]] | None = None,
+    ) -> None:
+        """Creates the server.
+
+        `on_newer` is called with each peer that has a newer layout, `on_ping` with each peer that pings this node, and
+        `invalidate` with the names of system documents that have changed. See ClockReading for `jumped_ms`, Pong for
+        `may_be_copy`, and Gossip for `rumors_for`.
+        """
+        self._is_member, self._on_newer, self._rumors_for = is_member, on_newer, rumors_for
+        self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
+        self._jumped_ms, self._may_be_copy = jumped_ms, may_be_copy
+        self.invalidate = invalidate
+        self.gateway_starts = 0  # of all nodes; the first RPC of a gateway is a ping
+        self.on_forward: OnForward = _refuse_forward  # until the node serves admin operations
+        self.share_secrets: Callable[[], Awaitable[rpc.Secrets]] | None = None
+        self._cluster, self._node, self._epoch = cluster, node, epoch
+        self._drives, self._clock, self._runtime = drives, clock, runtime
+        self._settings = settings if settings is not None else ServingSettings()
+        self._guards: dict[NodeId, ReplayGuard] = {}
+        self._active_calls = 0
+
+    async def handle(self, peer: NodeId, stream: CallStream) -> None:
+        """Serves the RPC on one stream. No input from a peer can make it raise."""
+        call = Call(stream)
+        try:
+            message = None
+            with trio.move_on_after(self._settings.first_message_seconds):
+                message = rpc.REQUESTS.decode(await call.receive_message())
+            if message is not None:
+                await self._answer(peer, call, message)
+        except (FramingError, WireError) as error:
+            self._runtime.emit(CallMalformed(peer, str(error)))
+        except TransportError:
+            pass  # the caller is gone, so no reply is needed
+        finally:
+            await call.abandon()  # noqa: ASYNC102 - shielded in itself
+
+    async def _answer(self, peer: NodeId, call: Call, message: rpc.RequestMessage) -> None:
+        caller = Caller(call, partial(self._header, message.header))
+        refused = self._refuse(peer, message)
+        if refused is not None:
+            await caller.reply(refused, last=True)
+            return
+        request = message.request
+        if isinstance(request, rpc.Submit):
+            await self._serve_registers(peer, caller, request)
+            return
+        is_counted = (
+            peer != self._node
+            # RPCs from this node's own gateways are already bounded by the limit on client connections.
+        )
+        self._active_calls += is_counted
+        try:
+            with trio.move_on_after(message.header.timeout_ms / 1000):
+                await self._serve(peer, caller, request, message.header.epoch)
+        finally:
+            self._active_calls -= is_counted
+
+    async def _serve_registers(self, peer: NodeId, caller: Caller, submit: rpc.Submit) -> None:
+        """Serves a peer's register operations, one batch after another, until the peer ends the stream."""
+        answers = RegisterAnswers(caller, self._drives)
+
+        def take(data_untrusted: bytes) -> None:
+            message = rpc.REQUESTS.decode(data_untrusted)
+            refused = self._refuse(peer, message)
+            if answers.open > self._settings.max_operations:
+                refused = CallRefused(Refusal.OVERLOADED, f"{answers.open} operations wait")
+            if refused is not None:
+                raise _RefusedError(refused)
+            if not isinstance(message.request, rpc.Submit):
+                raise WireError(f"{type(message.request).__name__} among register operations")
+            answers.submit(message.request)
+
+        async def listen() -> None:
+            answers.submit(submit)
+            try:
+                await caller.call.deliver(take)
+            except _RefusedError as error:
+                answers.refuse(error.refused)
+
+        await run_together(listen, answers.run)
+
+    def _refuse(self, peer: NodeId, message: rpc.RequestMessage) -> CallRefused | None:
+        """Returns the reason for refusing an RPC, or None if it may be served."""
+        # Membership comes first, so that neither the clock nor the layout of a former member has any effect.
+        if self._is_excluded(peer):
+            return CallRefused(Refusal.STRANGER, EXCLUDED)
+        if not self._is_member(peer):
+            return CallRefused(Refusal.STRANGER, f"node {peer} {NOT_A_MEMBER}")
+        header = message.header
+        refused = refuse_header(header, cluster=self._cluster)
+        if header.cluster == self._cluster:
+            merge_clock(header, self._clock)
+        if refused is not None:
+            return refused
+        if header.source != peer:
+            return CallRefused(Refusal.MALFORMED, f"the header names node {header.source}")
+        guard = self._guards.setdefault(peer, ReplayGuard())
+        if isinstance(message.request, rpc.Ping) and message.request.is_from_gateway:
+            self.gateway_starts += not guard.knows(header.start)
+        if not guard.is_new(header.start, header.number):
+            return CallRefused(Refusal.REPEATED, "duplicate RPC")
+        is_limited = peer != self._node and not isinstance(message.request, (rpc.Submit, rpc.Ping))
+        if is_limited and self._active_calls >= self._settings.max_calls:
+            return CallRefused(Refusal.OVERLOADED, f"{self._active_calls} calls are under way")
+        if header.epoch > self._epoch():
+            self._on_newer(peer)
+        _SERVED.add(1, (type(message.request).__name__,))
+        return None
+
+    def _header(self, request: Header) -> Header:
+        return make_header(
+            cluster=self._cluster, epoch=self._epoch(), source=self._node, now=self._clock.tick(),
+            start=request.start, number=request.number,
+        )  # fmt: skip
+
+    async def _serve(
+        self, peer: NodeId, caller: Caller, request: rpc.SingleRequest, epoch: int
+    ) -> None:
+        if isinstance(request, rpc.Ping):
+            await caller.reply(self._answer_ping(request, epoch), last=True)
+            if not request.is_from_gateway:
+                self._on_ping(peer)
+        elif isinstance(request, rpc.AnnounceStop):
+            if self._on_stop is None:
+                raise WireError("this node does not accept stop announcements")
+            await caller.reply(await self._on_stop(peer, request), last=True)
+        elif isinstance(request, rpc.Forward):
+            await caller.reply(await self.on_forward(peer, request), last=True)
+        elif isinstance(request, rpc.InvalidateDocuments):
+            if self.invalidate is not None:
+                await self.invalidate(request.names)
+            await caller.reply(rpc.Invalidated(), last=True)
+        elif isinstance(request, rpc.FetchSecrets):
+            secrets = await self.share_secrets() if self.share_secrets else rpc.Secrets()
+            await caller.reply(secrets, last=True)
+        elif isinstance(request, rpc.TransferShards):
+            await serve_transfers(caller, self._drives(), request)
+        else:
+            drive = self._drives().get(DriveId(request.drive))
+            if drive is None:
+                await caller.reply(NO_SUCH_DRIVE, last=True)
+            elif isinstance(request, rpc.OpenStage):
+                await serve_stage(caller, drive, request)
+            else:
+                await serve_drive_request(caller, drive, request)
+
+    def _answer_ping(self, ping: rpc.Ping, epoch: int) -> rpc.Pong:
+        """Checks this node's drives against the peer's watermarks, and then reports their states."""
+        drives = self._drives()
+        for drive_id, watermark in ping.watermarks.items():
+            drive = drives.get(DriveId(drive_id))
+            if drive is not None:
+                drive.check_rollback(watermark)
+        states = {bytes(drive_id): drive.state for drive_id, drive in drives.items()}
+        watermarks = {
+            bytes(i): drive.incarnations.report()
+            for i, drive in drives.items()
+            if drive.incarnations is not None
+        }
+        return rpc.Pong(
+            states,
+            watermarks,
+            self._runtime.wall_ms(),
+            self._jumped_ms(),
+            self._rumors_for(epoch),
+            self._may_be_copy(),
+        )

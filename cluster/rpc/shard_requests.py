@@ -1,0 +1,186 @@
+"""Executes the RPCs of other processes that read and write the blocks of this node's shards (ADR 32)."""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import trio
+
+from cluster.base.ids import DriveId
+from cluster.base.wire import WireError
+from cluster.drives.drive import Drive, DriveError
+from cluster.erasure.shard_format import block_crcs
+from cluster.rpc import messages as rpc
+from cluster.rpc.drive_requests import NO_SUCH_DRIVE, Caller
+from cluster.rpc.framing import FramingError
+from cluster.transport.base import TransportError
+
+# Buffers for blocks of the usual size are reused, because zeroing new ones costs as much as filling them.
+_BLOCK_BYTES: Final = 64 << 10
+_MAX_SPARE_BLOCKS: Final = 64
+_SMALL_BYTES: Final = 16 << 10  # a shard of up to this size is in the index, and not in a file
+_spare: list[memoryview] = []
+
+
+def _take_blocks(lengths: Sequence[int]) -> list[memoryview]:
+    return [
+        _spare.pop() if _spare and length == _BLOCK_BYTES else memoryview(bytearray(length))
+        for length in lengths
+    ]
+
+
+def _recycle(blocks: list[memoryview]) -> None:
+    """Empties `blocks`, and keeps some for reuse. It must not follow an error, after which a thread may use them."""
+    _spare.extend(block for block in blocks if len(block) == _BLOCK_BYTES)
+    del _spare[:-_MAX_SPARE_BLOCKS]
+    blocks.clear()
+
+
+async def serve_transfers(
+    caller: Caller, drives: Mapping[DriveId, Drive], request: rpc.TransferShards
+) -> None:
+    """Executes the operations, and sends each result as soon as it is known.
+
+    Reads that the page cache serves are done at once, and the other operations concurrently. Raises WireError,
+    FramingError or TransportError.
+    """
+    operations = request.operations
+    if not rpc.fit_one_transfer(operations):
+        raise WireError(f"{len(operations)} shard operations exceed the limits of one RPC")
+    bodies: dict[int, list[memoryview]] = {}
+    for index, operation in enumerate(operations):
+        if isinstance(operation, rpc.WriteShard):
+            bodies[index] = _take_blocks(operation.lengths)
+            await caller.call.receive_body(bodies[index])
+    transfers = _Transfers(caller, drives, operations)
+    for index in range(len(operations)):
+        if index not in bodies and not await transfers.send_cached(index):
+            bodies[index] = []
+    if bodies:
+        await transfers.run(bodies)
+
+
+class _Transfers:
+    """The operations of one TransferShards, whose request has been received completely."""
+
+    def __init__(
+        self,
+        caller: Caller,
+        drives: Mapping[DriveId, Drive],
+        operations: Sequence[rpc.ShardOperation],
+    ) -> None:
+        self._caller, self._drives, self._operations = caller, drives, operations
+        self._unanswered = len(operations)
+        self._error: Exception | None = None
+
+    async def send_cached(self, index: int) -> bool:
+        """Answers a read from the page cache, or returns False. The caller of the RPC verifies the CRCs."""
+        read = self._operations[index]
+        assert isinstance(read, rpc.ReadBlocks)
+        drive = self._drives.get(DriveId(read.drive))
+        if drive is None or read.verify or sum(read.lengths) <= _SMALL_BYTES:
+            return False
+        shard = drive.find_local(read.shard.header)
+        if shard is None:
+            return False
+        blocks = _take_blocks(read.lengths)
+        crcs = shard.read_cached(read.first, blocks)
+        if crcs is not None:
+            await self._send(index, rpc.Blocks(drive.state, read.lengths, crcs), blocks)
+        _recycle(blocks)
+        return crcs is not None
+
+    async def run(self, bodies: Mapping[int, list[memoryview]]) -> None:
+        """Executes the operations with these indexes and bodies, until they are answered or the caller is gone."""
+        sending = trio.Lock()
+
+        async def serve(index: int) -> None:
+            try:
+                result, blocks = await self._execute(self._operations[index], bodies[index])
+                try:
+                    sending.acquire_nowait()
+                except trio.WouldBlock:
+                    await sending.acquire()
+                try:
+                    await self._send(index, result, blocks)
+                finally:
+                    sending.release()
+            except (TransportError, WireError) as error:
+                self._error = self._error or error
+                nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for index in bodies:
+                nursery.start_soon(serve, index)
+            try:
+                await self._caller.call.wait_ended()  # the last result ends the stream, too
+            except (TransportError, FramingError) as error:
+                self._error = self._error or error
+            nursery.cancel_scope.cancel()
+        if self._error is not None:
+            raise self._error
+
+    async def _execute(
+        self, operation: rpc.ShardOperation, body: list[memoryview]
+    ) -> tuple[rpc.ShardResult, Sequence[memoryview]]:
+        """Returns the result of one operation, and the blocks that were read."""
+        drive = self._drives.get(DriveId(operation.drive))
+        if drive is None:
+            return NO_SUCH_DRIVE, ()
+        header = operation.shard.header
+        try:
+            if isinstance(operation, rpc.ReadBlocks):
+                blocks = await drive.read_blocks(header, operation.first, operation.lengths)
+                crcs = block_crcs(header, operation.first, blocks)
+                return rpc.Blocks(drive.state, tuple(map(len, blocks)), crcs), blocks
+            rpc.check_block_crcs(header, 0, body, operation.crcs)
+            stage = drive.open_stage(header, operation.size_hint)
+            try:
+                await stage.close(operation.digests, body)
+            finally:
+                stage.abort()
+        except DriveError as error:
+            return rpc.pack_error(error, drive.state), ()
+        _recycle(body)
+        return rpc.Stored(drive.state), ()
+
+    async def _send(
+        self, index: int, result: rpc.ShardResult, blocks: Sequence[memoryview]
+    ) -> None:
+        self._unanswered -= 1
+        if not self._unanswered:
+            self._caller.call.note_all_received()
+        await self._caller.reply(rpc.Transferred(index, result), blocks, last=not self._unanswered)
+
+
+async def serve_stage(caller: Caller, drive: Drive, request: rpc.OpenStage) -> None:
+    """Writes a shard as it arrives. Nothing is received during a write, so a slow drive slows its sender down.
+
+    Raises WireError, FramingError or TransportError.
+    """
+    try:
+        await _write_shard(caller, drive, request)
+    except DriveError as error:
+        await caller.reply(rpc.pack_error(error, drive.state), last=True)
+
+
+async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> None:
+    header, written, call = request.shard.header, 0, caller.call
+    stage = drive.open_stage(header, request.size_hint)
+    try:
+        if request.confirm:
+            await caller.reply(rpc.Stored(drive.state))
+        while isinstance(run := rpc.STAGES.decode(await call.receive_message()), rpc.StageBlocks):
+            if sum(run.lengths) > rpc.MAX_RUN:
+                raise WireError(f"{len(run.lengths)} blocks of {sum(run.lengths)} bytes")
+            blocks = _take_blocks(run.lengths)
+            await call.receive_body(blocks)
+            rpc.check_block_crcs(header, written, blocks, run.crcs)
+            await stage.write(blocks)
+            written += len(blocks)
+            _recycle(blocks)  # a slow client may take a long time to send the next ones
+        async with call.while_wanted():
+            await stage.close(run.digests)
+        call.note_all_received()
+        await caller.reply(rpc.Stored(drive.state), last=True)
+    finally:
+        stage.abort()

@@ -1,0 +1,149 @@
+"""Reads and writes shards on a peer's drives, with one RPC for all of the peer's shards of a chunk (ADR 32).
+
+Operations on the same chunk that start in the same Trio tick share an RPC. The peer answers each one as soon as its
+drive is done, so a slow drive does not delay the others. The RPC is cancelled once no caller waits for it.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import trio
+
+from cluster.base.wire import MAX_TIMEOUT_MS, WireError
+from cluster.drives.drive import Blob, DriveError
+from cluster.rpc import messages as rpc
+from cluster.rpc.calls import Call
+from cluster.rpc.errors import CALL_ERRORS
+from cluster.rpc.node import RemoteNode
+from cluster.transport.base import StreamBrokenError
+from cluster.transport.mux.stream import Waiter
+
+WRITE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
+# An unwanted read gets this long to end by itself, because cancelling it would close a dedicated connection.
+_DRAIN_SECONDS = 0.5
+
+
+@attrs.define(eq=False)
+class _Transfer:
+    """One operation. `blocks` are the bytes to write, or the buffers to read into."""
+
+    operation: rpc.ShardOperation
+    blocks: Sequence[Blob]
+    result: rpc.ShardResult | DriveError | None = None
+    done: Waiter = attrs.field(factory=Waiter)
+
+    def finish(self, result: rpc.ShardResult | DriveError) -> None:
+        if self.result is None:
+            self.result = result
+            self.done.wake()
+
+
+@attrs.define(eq=False)
+class _Batch:
+    """The operations of one RPC. They are all reads or all writes."""
+
+    transfers: list[_Transfer] = attrs.field(factory=list)
+    scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
+    waiting: int = 0  # callers
+    is_sent: bool = False
+
+    def admits(self, operation: rpc.ShardOperation) -> bool:
+        operations = [transfer.operation for transfer in self.transfers]
+        is_new = all(other.drive != operation.drive for other in operations)
+        return is_new and self.waiting > 0 and rpc.fit_one_transfer([*operations, operation])
+
+
+# The batches that have not been sent yet, by peer, data id and first block. The first block of a write is None.
+_Key = tuple[RemoteNode, bytes, int | None]
+_unsent: dict[_Key, _Batch] = {}
+
+
+async def transfer_shard(
+    node: RemoteNode, operation: rpc.ShardOperation, blocks: Sequence[Blob]
+) -> rpc.ShardResult:
+    """Writes `blocks` or reads into them, and returns the drive's answer. Raises DriveError if the RPC fails.
+
+    After a cancellation, the RPC may still access `blocks`, and a write may still take effect.
+    """
+    first = operation.first if isinstance(operation, rpc.ReadBlocks) else None
+    key = node, operation.shard.data_id, first
+    batch = _unsent.get(key)
+    if batch is None or not batch.admits(operation):
+        batch = _Batch()
+        if not node.spawn(partial(_run, key, batch)):
+            raise DriveError("this node is stopping")
+        _unsent[key] = batch
+    transfer = _Transfer(operation, blocks)
+    batch.transfers.append(transfer)
+    batch.waiting += 1
+    try:
+        await transfer.done.sleep()
+    finally:
+        batch.waiting -= 1
+        if not batch.waiting and any(one.result is None for one in batch.transfers):
+            if first is None or not batch.is_sent:
+                batch.scope.cancel()
+            else:
+                batch.scope.deadline = min(
+                    batch.scope.deadline, trio.current_time() + _DRAIN_SECONDS
+                )
+    assert transfer.result is not None
+    if isinstance(transfer.result, DriveError):
+        raise transfer.result
+    return transfer.result
+
+
+async def _run(key: _Key, batch: _Batch) -> None:
+    node, _, first = key
+    if _unsent.get(key) is batch:
+        del _unsent[key]
+    reason = f"node {node.name} did not answer in time"
+    try:
+        with batch.scope:
+            await trio.lowlevel.checkpoint_if_cancelled()
+            batch.is_sent = True
+            if first is None:
+                with node.while_up():
+                    await _exchange(node, batch.transfers, WRITE_SECONDS)
+            else:
+                batch.scope.relative_deadline = node.settings.call_seconds
+                await _exchange(node, batch.transfers, node.settings.call_seconds)
+    except (*CALL_ERRORS, MemoryError) as error:
+        reason = str(error) or repr(error)
+    finally:
+        for transfer in batch.transfers:
+            if transfer.result is None:
+                transfer.finish(DriveError(reason))
+
+
+async def _exchange(node: RemoteNode, transfers: Sequence[_Transfer], seconds: float) -> None:
+    request = rpc.TransferShards(tuple(transfer.operation for transfer in transfers))
+    writes = (one for one in transfers if isinstance(one.operation, rpc.WriteShard))
+    body = [block for transfer in writes for block in transfer.blocks]
+    size = sum(sum(operation.lengths) for operation in request.operations)
+    call = await node.open(rpc.traffic_of(request), size)
+    try:
+        with suppress(StreamBrokenError):  # if the peer has refused the RPC, its reply says why
+            await call.send(node.encode(request, seconds), body)
+        for _ in transfers:
+            await _receive_result(node, call, transfers)
+        call.note_all_received()
+    finally:
+        await call.abandon()  # noqa: ASYNC102 - shielded in itself
+
+
+async def _receive_result(node: RemoteNode, call: Call, transfers: Sequence[_Transfer]) -> None:
+    reply = await node.receive(call)
+    if not isinstance(reply, rpc.Transferred) or reply.index >= len(transfers):
+        raise WireError(f"{type(reply).__name__} is not a valid reply to this RPC")
+    transfer, result = transfers[reply.index], reply.result
+    if transfer.result is not None:  # its buffers may already be in use again
+        raise WireError("a second answer to one operation")
+    if isinstance(result, rpc.Blocks):
+        operation = transfer.operation
+        if not isinstance(operation, rpc.ReadBlocks) or result.lengths != operation.lengths:
+            raise WireError("the reply does not match the requested blocks")
+        await call.receive_body([memoryview(block) for block in transfer.blocks])
+    transfer.finish(result)

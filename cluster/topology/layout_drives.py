@@ -1,0 +1,145 @@
+"""Resolves the drive references in a layout to local and remote Drive objects."""
+
+from collections.abc import Callable, Mapping, Sequence
+
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import DriveId, NodeId, PartitionId
+from cluster.drive_lifecycle.absent_drive import AbsentDrive
+from cluster.drive_lifecycle.lost_drive import LostDrive
+from cluster.drives.drive import ANSWERING, Drive, DriveState, DriveStatus
+from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.layout.document import SYSTEM, DriveRef, Layout, Partition, set_of
+from cluster.layout.votes import voters_of
+from cluster.rpc.drive import RemoteDrive
+from cluster.rpc.node import RemoteNode
+
+
+class LayoutDrives:
+    """A cache of each partition's drives. A change builds new lists, so requests in flight keep using the old ones."""
+
+    def __init__(
+        self,
+        me: NodeId | None,
+        layout: Callable[[], Layout],
+        own: Callable[[], Mapping[DriveId, Drive]],
+        peer: Callable[[NodeId], RemoteNode],
+        make_remote: Callable[..., Drive] = RemoteDrive,
+    ) -> None:
+        """`own` returns this node's drives, and must return a new mapping after each change.
+
+        `me` is None in a gateway, for which all drives are remote. `make_remote` takes the arguments of RemoteDrive.
+        """
+        self._make_remote = make_remote
+        self._me, self._layout, self._own, self._peer = me, layout, own, peer
+        self._made_for: tuple[Layout, Mapping[DriveId, Drive]] | None = None
+        self._lists: dict[PartitionId, Sequence[Drive]] = {}
+        self._positions: dict[PartitionId, Sequence[Drive]] = {}
+        self._lost: set[DriveId] = set()
+
+    def members_of(self, partition: PartitionId) -> Sequence[Drive]:
+        """Returns the drives that accept the states of a partition or of the system set, as in `Voters.refs`.
+
+        Raises UnavailableError if the partition is not in this node's layout yet.
+        """
+        layout = self._refresh()
+        drives = self._lists.get(partition)
+        if drives is None:
+            try:
+                refs = voters_of(layout, partition).refs
+            except KeyError:
+                raise UnavailableError(f"set {set_of(partition)} is not known here yet") from None
+            drives = [self._find(ref, set_of(partition), index) for index, ref in enumerate(refs)]
+            self._lists[partition] = drives
+        return drives
+
+    def drives_of(self, partition: PartitionId) -> Sequence[Drive]:
+        """Returns the drives that hold the shards of a partition, by position. Raises as `members_of` does."""
+        members = self.members_of(partition)
+        drives = self._positions.get(partition)
+        if drives is None:
+            drives = self._positions[partition] = (
+                members
+                if partition == SYSTEM
+                else self._join_former(self._layout().partition(partition), members)
+            )
+        return drives
+
+    def _join_former(self, partition: Partition, drives: Sequence[Drive]) -> list[Drive]:
+        """Wraps each drive that may still lack shards, so that reads fall back to its predecessor."""
+        return [
+            SucceedingDrive(drive, self._find(position.previous, partition.set_id, index))
+            if position.previous is not None and not position.data_complete
+            else drive
+            for index, (position, drive) in enumerate(
+                zip(partition.positions, drives, strict=False)
+            )
+        ]
+
+    def drive(self, ref: DriveRef, set_id: int = 0, position: int = 0) -> Drive:
+        """Returns the drive for a reference, which may come from any layout."""
+        return self._find(ref, set_id, position)
+
+    def free_drives(self) -> dict[NodeId, list[DriveId]]:
+        """Returns, for each active node, the drives that it has reported and that are not in the layout yet."""
+        layout = self._layout()
+        placed = {ref.drive for ref in layout.all_drives()}
+        free = {}
+        for entry in layout.nodes:
+            is_own = entry.node == self._me
+            drives = self._own().keys() if is_own else self._peer(entry.node).drives
+            if entry.state == "active":
+                free[entry.node] = sorted(drive for drive in drives if drive not in placed)
+        return {node: drives for node, drives in free.items() if drives}
+
+    def find_down(self) -> set[DriveId]:
+        """Returns the drives of the layout that are out of service or unreachable."""
+        refs = self._layout().all_drives()
+        return {ref.drive for ref in refs if self.drive(ref).state not in ANSWERING}
+
+    def find_dropped(self) -> set[DriveId]:
+        """Returns the drives of the layout that their nodes are known to have removed permanently."""
+        own, me, layout = self._own(), self._me, self._layout()
+        return {
+            ref.drive
+            for ref in (*layout.all_drives(), *(entry.ref for entry in layout.drives))
+            if (
+                ref.drive not in own
+                if ref.node == me
+                else ref.drive in self._peer(ref.node).dropped
+            )
+        }
+
+    def _refresh(self) -> Layout:
+        layout, own = self._layout(), self._own()
+        made_for = self._made_for
+        if made_for is None or made_for[0] is not layout or made_for[1] is not own:
+            self._made_for = layout, own
+            self._lists.clear()
+            self._positions.clear()
+            self._lost = layout.given_up
+        return layout
+
+    def _find(self, ref: DriveRef, set_id: int, position: int) -> Drive:
+        self._refresh()
+        drive = self._connect(ref, set_id, position)
+        return LostDrive(drive, set_id, position) if ref.drive in self._lost else drive
+
+    def _connect(self, ref: DriveRef, set_id: int, position: int) -> Drive:
+        if ref.node != self._me:
+            return self._make_remote(
+                self._peer(ref.node), ref.drive, set_id=set_id, position=position
+            )
+        drive = self._own().get(ref.drive)
+        if drive is not None:
+            return drive
+        status = DriveStatus(
+            drive=ref.drive,
+            path="-",
+            set_id=set_id,
+            position=position,
+            usage=None,
+            missing_shards=None,
+            state=DriveState.MISSING,
+            reason="the layout names a drive of this node that it does not have",
+        )
+        return AbsentDrive(status)

@@ -1,1 +1,0 @@
-"""Remote procedure calls, one per stream: framing, flow control and replay detection."""
