@@ -1,0 +1,92 @@
+"""The interface between S3 and the object store: buckets, objects, uploads, listings, and the operations on them."""
+
+from cluster.objects.model.buckets import Bucket, Quota, Sharing, Versioning
+from cluster.objects.model.listings import (
+    Entry,
+    Listing,
+    PartInfo,
+    UploadInfo,
+    VersionEntry,
+    VersionListing,
+    VersionPosition,
+)
+from cluster.objects.model.operations import Objects
+from cluster.objects.model.reads import NULL_VERSION, Object, Reader
+from cluster.objects.model.writes import (
+    Digest,
+    Imported,
+    PartChoice,
+    PutRequest,
+    Seal,
+    SealParts,
+    Source,
+)
+from cluster.register.changes import Cause, Resubscribe, Subscription
+from cluster.register.mutations import (
+    Absent,
+    AttributesAre,
+    ETagIn,
+    ETagNotIn,
+    HeadIs,
+    HeadIsNot,
+    ModifiedAt,
+    Precondition,
+    Present,
+    SizeIs,
+)
+from cluster.register.order import MAX_FOREIGN_ORDER
+from cluster.register.records import (
+    ChangeKind,
+    Part,
+    PartOutline,
+    Tiered,
+    Upload,
+    Version,
+    VersionOutline,
+)
+
+__all__ = [  # The S3 layer imports only this module, so it re-exports types of lower layers.
+    "MAX_FOREIGN_ORDER",
+    "NULL_VERSION",
+    "Absent",
+    "AttributesAre",
+    "Bucket",
+    "Cause",
+    "ChangeKind",
+    "Digest",
+    "ETagIn",
+    "ETagNotIn",
+    "Entry",
+    "HeadIs",
+    "HeadIsNot",
+    "Imported",
+    "Listing",
+    "ModifiedAt",
+    "Object",
+    "Objects",
+    "Part",
+    "PartChoice",
+    "PartInfo",
+    "PartOutline",
+    "Precondition",
+    "Present",
+    "PutRequest",
+    "Quota",
+    "Reader",
+    "Resubscribe",
+    "Seal",
+    "SealParts",
+    "Sharing",
+    "SizeIs",
+    "Source",
+    "Subscription",
+    "Tiered",
+    "Upload",
+    "UploadInfo",
+    "Version",
+    "VersionEntry",
+    "VersionListing",
+    "VersionOutline",
+    "VersionPosition",
+    "Versioning",
+]  # fmt: skip

@@ -1,0 +1,62 @@
+"""A bucket as the object store knows it, with its versioning mode, its quota and its shared bodies."""
+
+import enum
+
+import msgspec
+
+from cluster.base.ids import BucketId
+from cluster.register.changes import Subscription
+
+
+class Versioning(enum.Enum):
+    """The versioning mode of a bucket. A bucket that has left UNVERSIONED never returns to it."""
+
+    UNVERSIONED = "unversioned"  # a PUT replaces the version; a deletion removes it
+    ENABLED = "enabled"  # a PUT adds a version with an id; a deletion adds a marker
+    SUSPENDED = "suspended"  # a PUT or a delete marker replaces the null version
+
+
+class Quota(msgspec.Struct, frozen=True, array_like=True):
+    """The storage limits of a bucket, an account or a user's buckets. Zero means no limit."""
+
+    bytes: int = 0
+    objects: int = 0
+
+    def __bool__(self) -> bool:
+        return bool(self.bytes or self.objects)
+
+
+class Sharing(msgspec.Struct, frozen=True, array_like=True):
+    """Where a bucket keeps shared bodies (ADR 50). A bucket that has it keeps it, because references may remain."""
+
+    space: bytes  # random, and common to the buckets of one account
+    index_sets: tuple[int, ...]  # the sets over which the index of the space is spread; immutable
+    is_on: bool = True  # new data is deduplicated
+
+
+class Bucket(msgspec.Struct, frozen=True, kw_only=True):
+    """A snapshot of a bucket's record. `epoch` increases with every fence."""
+
+    name: str
+    bucket_id: BucketId
+    epoch: int
+    placement_sets: tuple[int, ...]  # placement sets, which hold the keys' registers; immutable
+    created_ms: int
+    owner: str
+    attributes: bytes  # opaque to the cluster: S3's bucket settings
+    versioning: Versioning = Versioning.UNVERSIONED
+    quota: Quota | None = None  # None: no quota applies, not even its account's or creator's
+    creator: str = ""  # the user whose quota it counts towards; "" if the account created it
+    sharing: Sharing | None = None  # None if the bucket has never deduplicated
+    is_cached: bool = False  # it is a result of Objects.cached_bucket, and may be stale
+    subscriptions: tuple[Subscription, ...] = ()  # to the change feed
+
+    @property
+    def names_versions(self) -> bool:
+        """Whether a new version gets an id and is added to the older versions, instead of replacing one."""
+        return self.versioning is Versioning.ENABLED
+
+    @property
+    def deduplicates(self) -> bool:
+        """Whether new data is stored in shared bodies."""
+        return self.sharing is not None and self.sharing.is_on

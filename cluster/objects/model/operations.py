@@ -1,0 +1,256 @@
+"""The operations that the S3 layer can run against the object store."""
+
+import sys
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from cluster.base.ids import UploadId
+from cluster.objects.model.buckets import Bucket, Quota, Versioning
+from cluster.objects.model.listings import (
+    Listing,
+    PartInfo,
+    UploadInfo,
+    VersionListing,
+    VersionPosition,
+)
+from cluster.objects.model.reads import Object
+from cluster.objects.model.writes import Imported, PartChoice, PutRequest, SealParts
+from cluster.register.changes import NO_CAUSE, Cause, Resubscribe
+from cluster.register.mutations import Precondition
+from cluster.register.records import Part, Upload, Version
+
+
+class Objects(Protocol):
+    """The operations of the object store. The errors are defined in cluster.base.errors.
+
+    A `bucket` argument is a result of `get_bucket`. Every operation raises NotFoundError("bucket") if that bucket has
+    since been deleted. The `cause` of a write is reported to the subscribers of the bucket.
+    """
+
+    async def create_bucket(
+        self,
+        name: str,
+        owner: str,
+        attributes: bytes,
+        versioning: Versioning = Versioning.UNVERSIONED,
+        quota: Quota | None = None,
+        creator: str = "",
+    ) -> Bucket:
+        """Creates a bucket. `quota` should be the result of `first_quota`. Raises ExistsError."""
+        ...
+
+    async def first_quota(self, owner: str, creator: str) -> Quota | None:
+        """Returns the quota with which a new bucket starts.
+
+        This is an unlimited Quota if the bucket must be counted for a quota of its account or creator, and otherwise
+        None.
+        """
+        ...
+
+    async def get_bucket(self, name: str) -> Bucket:
+        """Looks up a bucket, linearizably. Raises NotFoundError("bucket") or BucketDeletedError."""
+        ...
+
+    def known_bucket(self, name: str) -> Bucket | None:
+        """Returns this process's cached copy of a bucket, which may be stale, or None."""
+        ...
+
+    def cached_bucket(self, name: str) -> Bucket | None:
+        """Returns a cached copy of a bucket that the quorum round of a key can validate, or None (ADR 33).
+
+        It may be passed to `get`, `check` and `put`. If the bucket has been changed or deleted, they raise
+        StaleBucketError and have no effect. The copy is proved to be current only by their success, or by the
+        NotFoundError of `get`; see also PutRequest. The result is None if there is no such copy, or if `get_bucket`
+        needs no round.
+        """
+        ...
+
+    async def list_buckets(
+        self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
+    ) -> Sequence[Bucket]:
+        """Lists the first `limit` buckets, in order, whose names begin with `prefix` and sort after `after`."""
+        ...
+
+    async def delete_bucket(self, bucket: Bucket) -> None:
+        """Deletes a bucket and its open uploads.
+
+        Raises:
+            NotEmptyError: The bucket has versions or delete markers.
+            BucketDeletedError: Another request had already begun to delete it.
+        """
+        ...
+
+    async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
+        """Enables or suspends versioning, and returns the changed bucket. No write that begins later uses the old mode.
+
+        After an UnavailableError the new mode may already be in effect. Repeating the call completes the change.
+        """
+        ...
+
+    async def change_bucket(
+        self,
+        bucket: Bucket,
+        change: Callable[[bytes], bytes],
+        resubscribe: Resubscribe | None = None,
+    ) -> Bucket:
+        """Replaces the attributes of a bucket with `change(attributes)`, and atomically some of its subscriptions.
+
+        `change` is called again after each conflicting write. New subscriptions apply to every write that takes effect
+        after the call has returned, even if it began earlier.
+
+        Raises UnavailableError, also if one of the bucket's placement sets has no write quorum. The change may then be
+        in effect, except for writes that had begun. Repeating the call completes it.
+        """
+        ...
+
+    async def review_quota(self, bucket: Bucket) -> None:
+        """Completes what a crash or a race has left undone in the quotas of a bucket. Raises UnavailableError.
+
+        It starts or stops enforcing the quota of an account or user that was changed while the bucket was being
+        created, and counts parts that were stored without being counted.
+        """
+        ...
+
+    async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:
+        """Stores a body under a key, and returns the version as committed.
+
+        Raises PreconditionError, TooManyVersionsError, QuotaExceededError, StorageFullError, UnavailableError.
+        """
+        ...
+
+    async def get(self, bucket: Bucket, key: bytes, version_id: bytes | None = None) -> Object:
+        """Finds the version `version_id`, or the current version if that is None.
+
+        Raises NotFoundError("key"), NotFoundError("version") or DeleteMarkerError.
+        """
+        ...
+
+    async def delete(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        expect: tuple[Precondition, ...] = (),
+        *,
+        version_id: bytes | None = None,
+        imported: Imported | None = None,
+        cause: Cause = NO_CAUSE,
+    ) -> Version | None:
+        """Deletes the version `version_id`, or the object if that is None.
+
+        In a versioned bucket, deleting the object inserts a delete marker. `expect` is checked against the current
+        version. If there is none, the call succeeds without effect, as in S3, unless `version_id` names an existing
+        version. `imported` describes a marker that is imported from another store.
+
+        Returns:
+            The inserted marker or the removed version. None if nothing was removed, or if a retried proposal found that
+                it had already taken effect.
+
+        Raises:
+            PreconditionError: `expect` does not hold.
+            TooManyVersionsError: The key cannot take another marker.
+        """
+        ...
+
+    async def check(self, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]) -> None:
+        """Checks preconditions against the key's current state. Raises PreconditionError."""
+        ...
+
+    async def change_attributes(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version_id: bytes | None,
+        change: Callable[[bytes], bytes],
+        *,
+        cause: Cause = NO_CAUSE,
+    ) -> Version:
+        """Replaces the attributes of a version with `change(attributes)`.
+
+        `change` is called again after each conflicting write. Raises UnavailableError and the errors of `get`.
+        """
+        ...
+
+    async def merge_attributes(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        order: bytes,
+        merge: Callable[[bytes], bytes],
+        *,
+        cause: Cause = NO_CAUSE,
+    ) -> Version:
+        """Like `change_attributes`, for changes from another cluster to the version with this order key.
+
+        A delete marker is returned unchanged. Raises NotFoundError("version") and UnavailableError.
+        """
+        ...
+
+    async def list(
+        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int
+    ) -> Listing:
+        """Lists the live keys from `start` on that begin with `prefix`, in byte order.
+
+        `limit` must be at least 1, and counts keys and common prefixes alike.
+        """
+        ...
+
+    async def list_versions(
+        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPosition, limit: int
+    ) -> VersionListing:
+        """Lists the versions and delete markers, from `start` on, of the keys that begin with `prefix`.
+
+        `limit` must be at least 1, and also counts common prefixes.
+        """
+        ...
+
+    async def create_upload(self, bucket: Bucket, key: bytes, attributes: bytes) -> UploadId:
+        """Opens a multipart upload. Raises TooManyUploadsError."""
+        ...
+
+    async def get_upload(self, bucket: Bucket, key: bytes, upload: UploadId) -> Upload:
+        """Finds an open upload. Raises NotFoundError("upload")."""
+        ...
+
+    async def put_part(
+        self, bucket: Bucket, key: bytes, upload: UploadId, number: int, request: PutRequest
+    ) -> Part:
+        """Stores a part. Of several with the same number, the last to finish wins. Raises NotFoundError("upload")."""
+        ...
+
+    async def list_parts(
+        self, bucket: Bucket, key: bytes, upload: UploadId, *, after: int, limit: int
+    ) -> tuple[Sequence[PartInfo], bool]:
+        """Returns the parts numbered above `after`, and whether more follow. Raises NotFoundError("upload")."""
+        ...
+
+    async def complete_upload(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        upload: UploadId,
+        choices: Sequence[PartChoice],
+        seal: SealParts,
+        expect: tuple[Precondition, ...] = (),
+        *,
+        cause: Cause = NO_CAUSE,
+    ) -> Version:
+        """Assembles the object from the chosen parts. A repeated call returns the same version.
+
+        Raises:
+            NotFoundError: The upload is not open ("upload"), or a part is missing or has a different ETag ("part").
+            PreconditionError: `expect` does not hold.
+        """
+        ...
+
+    async def abort_upload(self, bucket: Bucket, key: bytes, upload: UploadId) -> None:
+        """Aborts an upload and discards its parts. Raises NotFoundError("upload")."""
+        ...
+
+    async def list_uploads(
+        self, bucket: Bucket, *, prefix: bytes, start: bytes, limit: int
+    ) -> tuple[Sequence[UploadInfo], bool]:
+        """Returns the open uploads of the keys from `start` on, by key and creation time, and whether more follow.
+
+        The uploads of one key are never split across pages, so a page may exceed `limit`.
+        """
+        ...
