@@ -32,7 +32,7 @@ from cluster.node.gateways.messages import (
     StorageReply,
 )
 from cluster.node.queries import EncodedQuery
-from cluster.node.running import core_settings
+from cluster.node.settings import core_settings
 from cluster.objects.write_counts import WriteCounts
 from cluster.state.config import Config
 from cluster.transport.base import PeerDownError, TransportError

@@ -44,7 +44,9 @@ from cluster.drives.drive import DriveStatus
 from cluster.node.health import NodeHealth
 from cluster.node.join.admission import StartOptions
 from cluster.node.join.server import JoinServer
-from cluster.node.running import Node, find_state_directory, open_node
+from cluster.node.preparation import find_state_directory
+from cluster.node.running import Node
+from cluster.node.startup import open_node
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
 from ext.api import Extension, connect_consumers, connect_queries

@@ -38,8 +38,8 @@ from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.rejoining import prepare_rejoin
-from cluster.node.preparation import open_state_directory
-from cluster.node.running import RETRY_SECONDS, NodeWaits, find_state_directory
+from cluster.node.preparation import find_state_directory, open_state_directory
+from cluster.node.running import RETRY_SECONDS, NodeWaits
 from cluster.state.config import Config, expand_drives, expand_range, load_config
 from cluster.state.directory import NODE_FILE, StateDirectory
 from cluster.state.locations import DriveLocation, only_directories

@@ -34,9 +34,26 @@ from cluster.engine.local.format import (
     repair_format_copies,
 )
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import FORK_FILE, NodeRecord, StateDirectory
+from cluster.state.directory import DEFAULT_STATE, FORK_FILE, NodeRecord, StateDirectory
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation
+
+
+def find_state_directory(config: Config, paths: Sequence[DriveLocation]) -> Path:
+    """Returns the directory for the node's identity, keys and sockets. Raises ConfigError if it is on a drive."""
+    if config.state:
+        state = Path(config.state).absolute()
+    elif isinstance(paths[0], Path):
+        state = paths[0].parent / DEFAULT_STATE
+    else:
+        raise ConfigError(
+            f"the node's master key is not stored in {paths[0]}: name a directory for it with --state DIR"
+        )
+    if set(paths) & {state, *state.parents}:
+        raise ConfigError(
+            f"node.state: {state} is on a drive, so its keys would be lost or stolen with it: choose another directory"
+        )
+    return state
 
 
 def open_state_directory(path: Path) -> StateDirectory:

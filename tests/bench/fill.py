@@ -22,7 +22,7 @@ from cluster.engine.index.sqlite import Index
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import block_bytes
 from cluster.erasure.shard_format import digest_root, stripe_digest
-from cluster.node.running import open_node
+from cluster.node.startup import open_node
 from cluster.register.counts import count_register
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, LIVE

@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from cluster.node.running import open_node
+from cluster.node.startup import open_node
 from cluster.state.config import Config
 from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all
 

@@ -12,7 +12,7 @@ import trio
 
 from cluster.admin.index_renewal import IndexRenewal
 from cluster.admin.service import AdminService
-from cluster.node.running import open_node
+from cluster.node.startup import open_node
 from cluster.rpc.messages import Forward
 from cluster.state.config import Config
 from tests.cluster.test_admin_operations import OPERATIONS, call_admin

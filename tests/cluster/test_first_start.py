@@ -5,7 +5,7 @@ import trio
 
 from cluster.access.keyring import ROOT
 from cluster.metadata.table import Table
-from cluster.node.running import open_node
+from cluster.node.startup import open_node
 from cluster.state.config import Config
 from cluster.topology.agreement import LAYOUT_DOCUMENT
 from tests.objects.local_store import ThreadRuntime

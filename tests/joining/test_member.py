@@ -8,9 +8,10 @@ from msgspec.structs import replace
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.start_plan import Plan
 from cluster.layout.document import encode_layout
+from cluster.node.initial_layout import find_layout
 from cluster.node.join.address import check_address
 from cluster.node.join.messages import JoinError
-from cluster.node.running import _find_layout, open_node
+from cluster.node.startup import open_node
 from cluster.state.config import Config
 from cluster.state.key_shares import KEY_SHARE_FILE
 from tests.cluster.test_clock_ahead import ShiftedRuntime
@@ -27,7 +28,7 @@ def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():
     drives = [SimpleNamespace(layout=SimpleNamespace(data=copy)) for copy in copies]
     slots = SimpleNamespace(drives=[SimpleNamespace(layout=None), *drives])
     plan = Plan(cluster=old.cluster, node=1, code="4+2", slots=(), forming=False, directories=())
-    assert _find_layout(plan, slots, None, Config()) == new
+    assert find_layout(plan, slots, None, Config()) == new
 
 
 @pytest.mark.parametrize("address", ["node7", "node7:port", "a..b:1", "a" * 200 + ":1"])

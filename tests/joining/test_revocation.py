@@ -10,7 +10,7 @@ from cluster.base.errors import ConfigError
 from cluster.membership.addresses import AddressBook
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.key_copies import KEY_COPY_FILE
-from cluster.node.running import open_node
+from cluster.node.startup import open_node
 from cluster.state.backup import create_authority
 from cluster.state.config import Config
 from cluster.state.directory import AUTHORITY_FILE, CERTIFICATE_KEY_FILE, StateDirectory

@@ -7,7 +7,7 @@ import trio
 
 from cluster.membership.detector import DetectorSettings, FailureDetector
 from cluster.membership.monitor import PeerChanged, PeerMonitor
-from cluster.node.running import core_settings
+from cluster.node.settings import core_settings
 from cluster.rpc import messages as rpc
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import PeerSettings

@@ -9,7 +9,7 @@ from cli.serve.machine import Machine
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.traffic import MAX_GROWTH_DAYS, GetGrowth
 from cluster.admin.service import AdminContext
-from cluster.node.running import open_node
+from cluster.node.startup import open_node
 from cluster.state.config import load_config
 from ext.metrics.growth import DailySize, SizeHistory, get_growth, record_growth
 from tests.e2e.node import NO_RESERVE

@@ -15,7 +15,7 @@ from cluster.base.errors import ConfigError, SealedError
 from cluster.base.meters import METERS
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.rotation import fetch_master_keys
-from cluster.node.running import open_node
+from cluster.node.startup import open_node
 from cluster.state.backup import collect_backup, judge_last_backup, note_backup, restore_backup
 from cluster.state.config import Config
 from cluster.state.directory import derive_members_secret

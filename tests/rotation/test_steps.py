@@ -15,7 +15,7 @@ from cluster.base.errors import ConfigError, ExistsError
 from cluster.base.meters import METERS
 from cluster.layout.levels import FeatureLevelError
 from cluster.node.rotation import RotationAdvanced
-from cluster.node.running import open_node
+from cluster.node.startup import open_node
 from cluster.state.backup import (
     collect_backup,
     decrypt_backup,

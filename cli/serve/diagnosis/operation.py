@@ -23,7 +23,8 @@ from cluster.admin.handlers.status import describe_cluster
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.layout.names import name_of
-from cluster.node.running import Node, find_state_directory
+from cluster.node.preparation import find_state_directory
+from cluster.node.running import Node
 from cluster.node.space_warnings import describe_unequal, list_narrow_sets
 from cluster.state.config import Config, expand_drives
 

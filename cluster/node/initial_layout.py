@@ -1,0 +1,74 @@
+"""Finds the layout with which a node starts, and then compares it with the layout register."""
+
+from cluster.base.errors import ConfigError, UnavailableError
+from cluster.drive_lifecycle.slots import DriveSlots
+from cluster.drive_lifecycle.start_plan import Plan
+from cluster.erasure.codec import CODEC
+from cluster.erasure.profile import parse_profile
+from cluster.layout.document import Layout, NodeEntry as LayoutNode
+from cluster.layout.forks import inherit_layout
+from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.names import name_of
+from cluster.node.core import Core
+from cluster.node.join.admission import Admission
+from cluster.state.config import Config
+from cluster.topology import agreement
+from cluster.topology.changes.code import check_requested_code
+from cluster.topology.formation import first_layout
+from storectl import __version__
+
+
+def find_layout(
+    plan: Plan, slots: DriveSlots, admission: Admission | None, config: Config
+) -> Layout:
+    """Returns the newest layout on the drives, or else that of the cluster being joined, or else a new one.
+
+    Raises ConfigError if there is none and a new one cannot be made, or if `config` asks for another code.
+    """
+    copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
+    held = [found for copy in copies if (found := agreement.read_copy(copy)) is not None]
+    if held:
+        newest = max(held, key=lambda layout: layout.epoch)
+        check_requested_code(newest, config.erasure)
+        return inherit_layout(newest, plan.cluster, plan.ancestors)
+    if admission is not None:
+        return admission.layout
+    if not plan.forming:
+        raise ConfigError(
+            "cannot start, because none of the drives that are open holds the cluster's layout: mount the other drives "
+            "of this node, or run `storectl drive readmit --all` to see why they are out"
+        )
+    entry = LayoutNode(
+        node=plan.node,
+        address="",
+        name=config.node_name,
+        version=__version__,
+        supported_level=SUPPORTED_LEVEL,
+    )
+    drives = [slot.member.drive for slot in plan.slots]
+    return first_layout(plan.cluster, {entry: drives}, parse_profile(plan.code))
+
+
+async def agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
+    """Reads the layout register, or writes it at the first start.
+
+    Raises ConfigError if the layout is missing or names another codec.
+    """
+    table = core.table
+    if await table.read_document(agreement.LAYOUT_DOCUMENT) is None:
+        if not plan.forming:
+            raise ConfigError(
+                "these drives were in use, but have no layout: were they rolled back? Restore them."
+            )
+        if not is_first:
+            first = name_of(core.layout, core.layout.nodes[0].node)
+            raise UnavailableError(
+                f"the cluster is still being formed: node {first} has to finish its first start"
+            )
+        if await table.create_document(agreement.LAYOUT_DOCUMENT, core.agreement.encoded):
+            return
+    agreed = await core.agreement.refresh(table)
+    if agreed.codec != CODEC:
+        raise ConfigError(
+            f"the cluster uses the erasure codec {agreed.codec}, but this program uses {CODEC}"
+        )

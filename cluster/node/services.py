@@ -1,0 +1,43 @@
+"""The background services that a node runs beside those of its core. See docs/internals/mechanisms.md."""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from cluster.node.join.own_entry import keep_own_entry
+from cluster.node.join.peer_watermarks import PeerWatermarks
+from cluster.node.key_deletion import delete_due_keys
+from cluster.node.running import Node
+from cluster.node.space_warnings import log_unequal_drives
+from cluster.state.config import Config
+
+
+def list_services(
+    node: Node, config: Config, peer_watermarks: PeerWatermarks
+) -> dict[str, Callable[[], Awaitable[object]]]:
+    """Returns the services by the names under which their failures are logged."""
+    core, member = node.core, node.member
+    services: dict[str, Callable[[], Awaitable[object]]] = {
+        "root credentials": node.keyring.follow,
+        "key shares": node.keep_key_shares,
+        "rotation": partial(node.rotation.run, lambda: not node.describe_absence()),
+        "deletion of encryption keys": partial(delete_due_keys, core, node.is_assigned),
+        "exclusion": node.stop_when_excluded,
+        "suspicion of a copy": partial(node.suspicion.keep, lambda: node.waits is None),
+        "drives that left": node.node_drives.follow_layout,
+        "outages of drives": node.recent_writes.watch,
+        "unequal drives": partial(log_unequal_drives, core, core.runtime),
+    }
+    if member is not None:
+        services |= {
+            "joining": member.serve_joining,
+            "key shares": partial(member.with_each_identity, node.keep_key_shares),
+            "own entry": partial(member.with_each_identity, member.keep_entry),
+            "certificate": partial(member.with_each_identity, member.renew),
+            "watermarks of peers": partial(peer_watermarks.keep, core),
+            "refusal as a copy": node.stop_while_refused,
+        }
+    else:
+        services["own entry"] = partial(
+            keep_own_entry, core, name=config.node_name, zone=config.zone
+        )
+    return services

@@ -1,0 +1,178 @@
+"""Starts a node: opens its drives, loads or creates the layout, and reads the keys.
+
+This is the composition root of the `cluster` package.
+"""
+
+import mmap
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+import msgspec
+import trio
+
+from cluster.access.keyring import ClusterKeys
+from cluster.base.errors import ConfigError
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import keep_all_running
+from cluster.drive_lifecycle.slots import DriveSlots, open_slots
+from cluster.drives.throttle import BackgroundSwitch
+from cluster.engine.local.file_ops import FileOps
+from cluster.erasure.codec import codec_for
+from cluster.erasure.profile import parse_profile
+from cluster.membership.addresses import AddressBook
+from cluster.metadata.write_locks import ProcessLocks
+from cluster.node.activation import Activation
+from cluster.node.copy_suspicion import CopySuspicion
+from cluster.node.core import Core
+from cluster.node.drive_return import wait_for_open_drive
+from cluster.node.drives import NodeDrives
+from cluster.node.initial_layout import find_layout
+from cluster.node.join.admission import StartOptions
+from cluster.node.join.copy_refusal import inquire_of_peers
+from cluster.node.join.first_start import enter_cluster
+from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
+from cluster.node.join.peer_watermarks import PeerWatermarks
+from cluster.node.preparation import (
+    find_state_directory,
+    open_state_directory,
+    prepare_drives,
+)
+from cluster.node.rotation import fetch_master_keys
+from cluster.node.running import Node, NodeWaits
+from cluster.node.services import list_services
+from cluster.node.settings import core_settings, drive_settings
+from cluster.objects.write_counts import WriteCounts
+from cluster.state.config import Config, expand_drives
+from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory
+from cluster.state.key_shares import KeyShares
+from cluster.state.secrets import read_root_key_pair
+from cluster.transport.base import NoTransport
+
+
+class DirectoryLeftOut(msgspec.Struct, frozen=True):
+    """Event: a configured directory holds no drive of this node. It is ignored, and never written to."""
+
+    path: str
+    reason: str
+
+
+@asynccontextmanager
+async def open_node(
+    config: Config,
+    runtime: Runtime,
+    environment: Mapping[str, str],
+    options: StartOptions | None = None,
+    *,
+    write_counters: mmap.mmap | None = None,
+    write_locks: ProcessLocks | None = None,
+) -> AsyncIterator[Node]:
+    """Runs the node for the duration of the block.
+
+    After a restart, the block may begin while the node is still waiting for its master key or for a quorum of drives.
+    `Node.ready` reports that. `write_counters` and `write_locks` are shared with the node's gateways, if it has any.
+
+    Raises:
+        ConfigError: The configuration or the drives need the operator's attention.
+        QuorumError: A new single-node store has too few working drives.
+    """
+    options = options if options is not None else StartOptions()
+    paths = expand_drives(config.drives)
+    state = open_state_directory(find_state_directory(config, paths))
+    given = read_root_key_pair(environment, allow_well_known=config.allow_well_known_keys)
+    files = FileOps()
+    admission = await enter_cluster(config, options, paths, state, runtime)
+    names = admission.names if admission is not None else None
+    plan = await runtime.offload(
+        partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)
+    )
+    for found in plan.left_out:
+        runtime.emit(DirectoryLeftOut(str(found.path), found.detail))
+    profile = parse_profile(plan.code)
+    codec_for(profile.k, profile.m)
+    async with AsyncExitStack() as stack:
+        background, counted = BackgroundSwitch(), WriteCounts(plan.node, write_counters)
+        settings = await runtime.offload(partial(drive_settings, config, plan, background, counted))
+        slots = await stack.enter_async_context(
+            open_slots(plan, runtime, settings=settings, files=files, state=state.path)
+        )
+        await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
+        layout = await runtime.offload(partial(find_layout, plan, slots, admission, config))
+        addresses = AddressBook(plan.node, lambda: layout, options.seeds)
+        peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
+        port = await stack.enter_async_context(
+            open_peer_port(
+                config, state, plan.node, addresses, runtime, slots.find_open_directories()
+            )
+        )
+        nursery = await stack.enter_async_context(trio.open_nursery())
+        stack.callback(nursery.cancel_scope.cancel)
+        core = Core(
+            plan.node,
+            layout,
+            own=lambda: slots.by_id,
+            addresses=addresses,
+            transport=port.transport if port is not None else NoTransport(),
+            runtime=runtime,
+            nursery=nursery,
+            settings=core_settings(config, write_locks, is_restart=not plan.is_new),
+            background=background,
+            writes=counted,
+        )
+        # No task has run since the port was opened, so no peer has connected without a challenge.
+        await _guard_port(core, port, peer_watermarks, options.take_over_from)
+        suspicion = await _start_core(core, config, state, slots, nursery)
+        shares = KeyShares(slots.find_open_directories, profile.k, runtime.rng)
+        keyring = ClusterKeys(
+            state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
+            state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,
+            ask_peers=partial(fetch_master_keys, core), key_server=options.key_server,
+        )  # fmt: skip
+        await keyring.recall()
+        member = (
+            ClusterMember(port, config, state, core, options.secret) if port is not None else None
+        )
+        node_drives = NodeDrives(slots, state, core.agreement, runtime)
+        node = Node(slots, node_drives, core, keyring, member, suspicion, runtime.emit)
+        if member is not None and admission is not None and state.has_key:
+            # The first nodes of a cluster need each other to finish their starts.
+            member.open(await runtime.offload(state.read_key))
+        services = list_services(node, config, peer_watermarks)
+        activation = Activation(node, state, runtime, files, options.bootstrap, admission)
+        if not await activation.attempt():
+            services["start"] = activation.retry
+        nursery.start_soon(keep_all_running, services, runtime.emit)
+        yield node
+
+
+async def _guard_port(
+    core: Core, port: PeerPort | None, peer_watermarks: PeerWatermarks, take_over_from: str
+) -> None:
+    """Makes the transport refuse copies of other nodes. Raises ConfigError if this process is a copy itself."""
+    if port is None:
+        return
+    if take_over_from and take_over_from == core.addresses.own:
+        raise ConfigError(
+            f"--take-over-from names this node's own address, {take_over_from}: a node that answers at the original's "
+            "address takes its place without that option"
+        )
+    core.copies.takes_over_from = take_over_from
+    peer_watermarks.recall(core)
+    port.transport.use_claims(core.copies.claim, core.copies)
+    await inquire_of_peers(core, port.transport)
+
+
+async def _start_core(
+    core: Core, config: Config, state: StateDirectory, slots: DriveSlots, nursery: trio.Nursery
+) -> CopySuspicion:
+    """Starts the core's services, but first turns outbound work off if the drives were copied or moved."""
+    suspicion, record = CopySuspicion(core, slots), await core.runtime.offload(state.read_record)
+    await suspicion.examine(record.drives if record else {}, is_enabled=config.suspect_copies)
+    await core.agreement.open()
+    for drive in slots.drives:
+        if drive.incarnations is not None:
+            drive.incarnations.record()  # so that the first ping already learns of all commits
+    await core.clock_watch.persist_jumps_in(state.path / CLOCK_JUMP_FILE)
+    nursery.start_soon(core.run)
+    nursery.start_soon(core.agreement.fail_when_too_old)
+    return suspicion
