@@ -7,14 +7,12 @@ begun, or restores the quorum by itself.
 
 from functools import partial
 
-import trio
-
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, DriveStatus
 from cluster.healing.gc.outdated_buckets import catch_up_with_fences, retry_while_unavailable
-from cluster.layout.document import EXCLUDED, DriveRef, encode_layout
-from cluster.node.core import Core, ask_status
+from cluster.layout.document import EXCLUDED, encode_layout
+from cluster.node.core import Core, ask_statuses
 from cluster.topology.changes.forced_recovery import ForcedRecovery, Survivors, plan_recovery
 
 
@@ -25,14 +23,9 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
     """
     if core.excluded.is_set():
         raise ConfigError(EXCLUDED)
-    layout, statuses = core.layout, dict[DriveId, DriveStatus]()
-
-    async def ask(ref: DriveRef) -> None:
-        statuses[ref.drive] = await ask_status(core.layout_drives.drive(ref))
-
-    async with trio.open_nursery() as nursery:
-        for ref in layout.all_drives():
-            nursery.start_soon(ask, ref)
+    layout = core.layout
+    drives = [core.layout_drives.drive(ref) for ref in layout.all_drives()]
+    statuses = {status.drive: status for status in await ask_statuses(drives)}
     nodes = frozenset(n for n in layout.members if n == core.me or core.peers.node(n).is_up)
     reachable = [ref.drive for ref in layout.all_drives() if ref.node in nodes]
     rolled_back = frozenset(drive for drive in reachable if statuses[drive].is_quarantined)

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from typing import Literal, TypeAlias
 
 import msgspec
-import trio
 
 from cluster.admin.api.drives import DriveInfo, ScrubProgress
 from cluster.base.errors import ConfigError, NotFoundError
@@ -12,7 +11,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import DriveState, DriveStatus
 from cluster.layout.document import DriveRef, Layout
 from cluster.layout.names import node_names, with_node_names
-from cluster.node.core import ask_status
+from cluster.node.core import ask_statuses
 from cluster.node.running import Node
 from cluster.state.locations import is_url, parse_location
 from cluster.topology.changes.positions import PositionRef
@@ -66,12 +65,9 @@ async def known_drives(node: Node) -> list[KnownDrive]:
         )
         return refs | {ref for ref in kept if ref.drive not in dropped}
 
-    async def ask(ref: DriveRef) -> None:
-        statuses[ref] = await ask_status(core.layout_drives.drive(ref))
-
-    async with trio.open_nursery() as nursery:
-        for ref in find_others() - listed:
-            nursery.start_soon(ask, ref)
+    others = list(find_others() - listed)
+    answers = await ask_statuses([core.layout_drives.drive(ref) for ref in others])
+    statuses.update(zip(others, answers, strict=True))
     # Meanwhile, a peer may have reported that it has removed a drive, or a new one may have got a position.
     listed |= find_others()
     listed |= {ref for ref in node.layout.all_drives() if ref.drive not in in_layout}

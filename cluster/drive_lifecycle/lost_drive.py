@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
-from cluster.drives.drive import Drive, DriveState, DriveStatus
+from cluster.drives.drive import Drive, DriveStatus
 
 _REASON = (
     "the drive was given up by a forced recovery, and does not return by itself: `storectl drive replace` gives its "
@@ -14,12 +14,8 @@ _REASON = (
 class LostDrive(AbsentDrive):
     """An AbsentDrive that consults the real drive only for its path."""
 
-    def __init__(self, drive: Drive, set_id: int, position: int) -> None:
-        status = DriveStatus(
-            drive=drive.drive_id, path="-", set_id=set_id, position=position, usage=None,
-            missing_shards=None, state=DriveState.MISSING, reason=_REASON,
-        )  # fmt: skip
-        super().__init__(status)
+    def __init__(self, drive: Drive) -> None:
+        super().__init__(DriveStatus.missing(drive.drive_id, _REASON))
         self._drive = drive
 
     async def status(self) -> DriveStatus:

@@ -104,7 +104,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     drive: DriveId
     path: str
-    set_id: int
+    set_id: int  # with `position`, only for the RPC of version 1.0; use Layout.positions_of
     position: int
     state: DriveState
     reason: str  # why the drive is not ACTIVE, and what to do
@@ -114,6 +114,14 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     backlog: Backlog = Backlog()
     scrub: ScrubStatus | None = None  # None if unknown
     is_quarantined: bool = False  # rolled back; a forced recovery can readmit it
+
+    @classmethod
+    def missing(cls, drive: DriveId, reason: str) -> "DriveStatus":
+        """Returns the status of a drive about which nothing is known."""
+        return cls(
+            drive=drive, path="-", set_id=0, position=0, usage=None, missing_shards=None,
+            state=DriveState.MISSING, reason=reason,
+        )  # fmt: skip
 
 
 class CommitWatermark(NamedTuple):

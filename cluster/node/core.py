@@ -10,12 +10,11 @@ from itertools import count
 from typing import TypeVar
 
 import trio
-from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running, run_together
-from cluster.drives.drive import Drive, DriveState, DriveStatus
+from cluster.drives.drive import Drive, DriveStatus
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.feed.service import ChangeFeed
@@ -27,7 +26,7 @@ from cluster.healing.recoding.recoder import Recoder
 from cluster.healing.repair.completion import Completion
 from cluster.healing.repair.shards import ShardRepair
 from cluster.healing.scheduler import Healing
-from cluster.layout.document import DriveRef, Layout
+from cluster.layout.document import Layout
 from cluster.membership.addresses import AddressBook
 from cluster.node.clock_watch import ClockWatch
 from cluster.node.coordinator import Coordinator, CoreSettings
@@ -173,30 +172,16 @@ class Core(Coordinator):
         All drives are queried concurrently.
         """
         layout, own = self.layout, self._own()
-        first: dict[DriveRef, tuple[int, int]] = {}
-        for partition in layout.representatives:
-            for number, position in enumerate(partition.positions):
-                first.setdefault(position.ref, (partition.set_id, number))
+        holders = (p.ref for partition in layout.representatives for p in partition.positions)
         dropped = self.layout_drives.find_dropped()
         # The health of a retired drive that holds nothing does not matter.
         idle = {one.drive for one in layout.drives if one.state == "retiring"} | dropped
         idle -= {ref.drive for ref in layout.all_drives()} - dropped
         listed = (entry.ref for entry in layout.drives if entry.drive not in idle)
-        first = dict.fromkeys((*first, *listed), (0, 0)) | first
-        located = [(*place, self.layout_drives.drive(ref, *place)) for ref, place in first.items()]
-        placed = {drive.drive_id for _, _, drive in located}
-        located += [(0, 0, drive) for drive_id, drive in own.items() if drive_id not in placed]
-        found: dict[DriveId, DriveStatus] = {}
-
-        async def ask(set_id: int, number: int, drive: Drive) -> None:
-            # Take the position from the layout, because a drive that is out of service cannot read its own copy.
-            status = await ask_status(drive)
-            found[drive.drive_id] = replace(status, set_id=set_id, position=number)
-
-        async with trio.open_nursery() as nursery:
-            for entry in located:
-                nursery.start_soon(ask, *entry)
-        return [found[drive.drive_id] for _, _, drive in located]
+        drives = [self.layout_drives.drive(ref) for ref in dict.fromkeys((*holders, *listed))]
+        placed = {drive.drive_id for drive in drives}
+        drives += [drive for drive_id, drive in own.items() if drive_id not in placed]
+        return await ask_statuses(drives)
 
     async def ask_processes(self, query: ProcessQuery[_R]) -> dict[int, _R]:
         """Returns the answers of this process (0) and its gateways (from 1). See GatewayGroup.ask."""
@@ -302,11 +287,15 @@ class Core(Coordinator):
             self.peers.ping_now(peer)
 
 
-async def ask_status(drive: Drive) -> DriveStatus:
-    """Returns the status of a drive, or the state MISSING if it does not answer within STATUS_SECONDS."""
-    with trio.move_on_after(STATUS_SECONDS):
-        return await drive.status()
-    return DriveStatus(
-        drive=drive.drive_id, path="-", set_id=0, position=0, usage=None, missing_shards=None,
-        state=DriveState.MISSING, reason="it does not answer",
-    )  # fmt: skip
+async def ask_statuses(drives: Sequence[Drive]) -> list[DriveStatus]:
+    """Asks the drives concurrently. One that does not answer within STATUS_SECONDS has the state MISSING."""
+    statuses = [DriveStatus.missing(drive.drive_id, "it does not answer") for drive in drives]
+
+    async def ask(index: int) -> None:
+        with trio.move_on_after(STATUS_SECONDS):
+            statuses[index] = await drives[index].status()
+
+    async with trio.open_nursery() as nursery:
+        for index in range(len(drives)):
+            nursery.start_soon(ask, index)
+    return statuses

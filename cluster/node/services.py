@@ -25,7 +25,7 @@ def list_services(
         "suspicion of a copy": partial(node.suspicion.keep, lambda: node.waits is None),
         "drives that left": node.node_drives.follow_layout,
         "outages of drives": node.recent_writes.watch,
-        "unequal drives": partial(log_unequal_drives, core, core.runtime),
+        "unequal drives": partial(log_unequal_drives, core),
     }
     if member is not None:
         services |= {

@@ -6,10 +6,9 @@ import msgspec
 import trio
 
 from cluster.base.ids import DriveId
-from cluster.base.runtime import Runtime
 from cluster.drives.drive import FULL, DriveStatus
 from cluster.layout.document import Layout, Partition
-from cluster.node.core import Core, ask_status
+from cluster.node.core import Core, ask_statuses
 
 _EQUAL_ENOUGH = 0.9  # disks of one nominal size differ by less than this ratio
 _NOTABLE_RATIO = 0.02  # of a drive; an index keeps a fifth of that as free pages on purpose
@@ -67,7 +66,7 @@ def describe_unequal(drives: Sequence[DriveStatus]) -> str:
     )
 
 
-async def log_unequal_drives(core: Core, runtime: Runtime) -> None:
+async def log_unequal_drives(core: Core) -> None:
     """Logs drives of unequal size in this node's sets, at startup and whenever the drives of a set change.
 
     Runs until cancelled.
@@ -80,9 +79,11 @@ async def log_unequal_drives(core: Core, runtime: Runtime) -> None:
             members = frozenset(position.drive for position in partition.positions)
             if members in checked or all(p.node != core.me for p in partition.positions):
                 continue
-            drives = await _ask_drives(core, partition)
+            drives = await ask_statuses(
+                [core.layout_drives.drive(p.ref) for p in partition.positions]
+            )
             if unequal := describe_unequal(drives):
-                runtime.emit(UnequalDrives(unequal))
+                core.runtime.emit(UnequalDrives(unequal))
             if unequal or all(drive.usage is not None for drive in drives):
                 checked.add(members)
             else:
@@ -91,7 +92,3 @@ async def log_unequal_drives(core: Core, runtime: Runtime) -> None:
             with trio.move_on_after(float("inf") if is_complete else pause):
                 await core.agreement.wait_changed()
         pause = _FIRST_RETRY_SECONDS if is_complete else min(2 * pause, _LAST_RETRY_SECONDS)
-
-
-async def _ask_drives(core: Core, partition: Partition) -> list[DriveStatus]:
-    return [await ask_status(core.layout_drives.drive(p.ref)) for p in partition.positions]

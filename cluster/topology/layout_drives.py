@@ -6,7 +6,7 @@ from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.lost_drive import LostDrive
-from cluster.drives.drive import ANSWERING, Drive, DriveState, DriveStatus
+from cluster.drives.drive import ANSWERING, Drive, DriveStatus
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.layout.document import SYSTEM, DriveRef, Layout, Partition, set_of
 from cluster.layout.votes import voters_of
@@ -75,9 +75,9 @@ class LayoutDrives:
             )
         ]
 
-    def drive(self, ref: DriveRef, set_id: int = 0, position: int = 0) -> Drive:
+    def drive(self, ref: DriveRef) -> Drive:
         """Returns the drive for a reference, which may come from any layout."""
-        return self._find(ref, set_id, position)
+        return self._find(ref, 0, 0)
 
     def free_drives(self) -> dict[NodeId, list[DriveId]]:
         """Returns, for each active node, the drives that it has reported and that are not in the layout yet."""
@@ -122,7 +122,7 @@ class LayoutDrives:
     def _find(self, ref: DriveRef, set_id: int, position: int) -> Drive:
         self._refresh()
         drive = self._connect(ref, set_id, position)
-        return LostDrive(drive, set_id, position) if ref.drive in self._lost else drive
+        return LostDrive(drive) if ref.drive in self._lost else drive
 
     def _connect(self, ref: DriveRef, set_id: int, position: int) -> Drive:
         if ref.node != self._me:
@@ -132,14 +132,5 @@ class LayoutDrives:
         drive = self._own().get(ref.drive)
         if drive is not None:
             return drive
-        status = DriveStatus(
-            drive=ref.drive,
-            path="-",
-            set_id=set_id,
-            position=position,
-            usage=None,
-            missing_shards=None,
-            state=DriveState.MISSING,
-            reason="the layout names a drive of this node that it does not have",
-        )
-        return AbsentDrive(status)
+        reason = "the layout names a drive of this node that it does not have"
+        return AbsentDrive(DriveStatus.missing(ref.drive, reason))
