@@ -37,7 +37,8 @@ from tests.sim.mutants import replaced
 def add_pool(layout, name, drives_of, profile=None):
     """Returns the layout with a pool of new sets that are already in use. Raises LayoutRefusedError."""
     _refuse_in_flight(layout)
-    if any(pool.name == name for pool in layout.all_pools):
+    pools = layout.pools or (Pool("", tuple(layout.by_set)),)
+    if any(pool.name == name for pool in pools):
         raise DriveInUseError(f"there is a pool named {name!r}")
     for node, drives in drives_of.items():
         for drive in drives:
@@ -52,7 +53,7 @@ def add_pool(layout, name, drives_of, profile=None):
         )
     )
     pool = Pool(name, tuple(one.set_id for one in sets))
-    return next_epoch(layout, partitions=layout.partitions + sets, pools=(*layout.all_pools, pool))
+    return next_epoch(layout, partitions=layout.partitions + sets, pools=(*pools, pool))
 
 
 def _refuse_in_flight(layout):

@@ -508,11 +508,6 @@ class Layout(_Document, frozen=True, dict=True):
             return self.system
         return tuple(p.ref for p in self.partition(self.system_set).positions)
 
-    @property
-    def all_pools(self) -> tuple[Pool, ...]:
-        """The pools, or a single unnamed pool of all sets if the layout lists none."""
-        return self.pools or (Pool("", tuple(self.by_set)),)
-
     def all_drives(self) -> tuple[DriveRef, ...]:
         """Returns every drive that holds or is about to hold rows, without duplicates, in document order."""
         return self._all_drives

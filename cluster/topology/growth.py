@@ -1,9 +1,9 @@
 """Plans a system set that spans more machines as the cluster grows."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
-from cluster.base.ids import DriveId, NodeId
+from cluster.base.ids import DriveId
 from cluster.layout.document import DriveRef, Layout, system_sizes
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.refusals import NotInLayoutError
@@ -12,8 +12,6 @@ from cluster.topology.tolerance import Threshold, machines_to_lose
 
 # The system set grows no further unless the code has more parity. More drives would slow down all of its writes.
 _LARGEST_SIZE = 5
-
-FreeDrives = Mapping[NodeId, Sequence[DriveId]]
 
 
 def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | None:

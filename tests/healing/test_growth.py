@@ -51,5 +51,5 @@ async def test_a_drive_that_has_held_rows_is_left_alone(autojump_clock):
         world.drives[drive_ref(1, 12).drive].disk.index = world.drives[
             world.layout.system[0].drive
         ].disk.index
-        drives = [drive_ref(1, number).drive for number in (10, 11, 12)]
-        assert await driver.choose_fresh({ME: drives}) == {ME: drives[:2]}
+        fresh = [await driver.is_fresh(drive_ref(1, number)) for number in (10, 11, 12)]
+        assert fresh == [True, True, False]

@@ -1,4 +1,4 @@
-"""Spreads the system set over machines automatically, and finds the unused drives that can take a position.
+"""Spreads the system set over machines automatically, and checks whether an unused drive can take a position.
 
 The first reachable node spreads the system set. It is safe for two nodes to do so concurrently, because each change is
 a compare-and-set on the layout register.
@@ -11,9 +11,9 @@ from functools import partial
 import trio
 
 from cluster.base.errors import ClusterError
-from cluster.base.ids import DriveId, NodeId
+from cluster.base.ids import NodeId
 from cluster.drives.drive import VOTING
-from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM, DriveRef
 from cluster.metadata.table import Table
@@ -22,7 +22,7 @@ from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.system_set import begin_system_change
-from cluster.topology.growth import FreeDrives, find_system_size
+from cluster.topology.growth import find_system_size
 from cluster.topology.layout_drives import LayoutDrives
 
 _CHECK_SECONDS = 2.0  # between two checks of the layout
@@ -69,38 +69,24 @@ class ClusterGrowth:
                 with suppress(ClusterError):  # no quorum: the next check tries again
                     await self._spread_system_set()
 
-    async def choose_fresh(self, free: FreeDrives) -> FreeDrives:
-        """Returns the unused drives that respond and hold no rows. Old rows could resurrect deleted data."""
-        copier = Copier(self._table, SYSTEM, self._settings)
-        fresh: set[DriveId] = set()
-
-        async def ask(ref: DriveRef) -> bool:
-            reply = None
-            for _ in range(_ADOPTION_TRIES):
-                request = ListRows(
-                    kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=1, epoch=copier.epoch
-                )
-                reply = await copier.ask(self._layout_drives.drive(ref), request)
-                if not isinstance(reply, StaleEpoch):
-                    break
-                await trio.sleep(_ADOPTION_SECONDS)  # the layout has just changed
-            if isinstance(reply, RowPage) and not reply.rows and reply.next is None:
-                fresh.add(ref.drive)
-            return True
-
-        refs = [DriveRef(drive, node) for node, drives in free.items() for drive in drives]
-        await for_each(refs, self._settings.at_once, ask)
-        return {node: [d for d in drives if d in fresh] for node, drives in free.items()}
-
-    def is_first(self) -> bool:
-        """Returns whether this node is the first reachable node of the layout."""
-        nodes = (entry.node for entry in self._agreement.current.nodes)
-        return next((node for node in nodes if self._is_routable(node)), None) == self._me
+    async def is_fresh(self, ref: DriveRef) -> bool:
+        """Returns whether an unused drive responds and holds no rows. Old rows could resurrect deleted data."""
+        copier, reply = Copier(self._table, SYSTEM, self._settings), None
+        for _ in range(_ADOPTION_TRIES):
+            request = ListRows(
+                kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=1, epoch=copier.epoch
+            )
+            reply = await copier.ask(self._layout_drives.drive(ref), request)
+            if not isinstance(reply, StaleEpoch):
+                break
+            await trio.sleep(_ADOPTION_SECONDS)  # the layout has just changed
+        return isinstance(reply, RowPage) and not reply.rows and reply.next is None
 
     async def _spread_system_set(self) -> None:
-        if not self.is_first():
-            return
         layout = self._agreement.current
+        reachable = (entry.node for entry in layout.nodes if self._is_routable(entry.node))
+        if next(reachable, None) != self._me:
+            return
         # An unused set gets no system registers, so that version 1.0 can still remove it.
         unused = {p.drive for one in layout.partitions if not one.is_used for p in one.positions}
         down = [
