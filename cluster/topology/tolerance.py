@@ -156,7 +156,7 @@ def _threshold(refs: Sequence[DriveRef], needed: int, down: Collection[DriveId])
 def _drives_to_lose(thresholds: Sequence[Threshold], disks: Mapping[DriveId, int] | None) -> int:
     if disks:
         return min(
-            _groups_to_lose([disks.get(ref.drive, ref.drive) for ref in t.refs], t.needed)
+            groups_to_lose([disks.get(ref.drive, ref.drive) for ref in t.refs], t.needed)
             for t in thresholds
         )
     return max(-1, min(len(t.refs) - t.needed for t in thresholds))
@@ -164,10 +164,10 @@ def _drives_to_lose(thresholds: Sequence[Threshold], disks: Mapping[DriveId, int
 
 def machines_to_lose(threshold: Threshold, machines: Machines) -> int:
     """Returns how many machines may fail in the worst case, or -1 if the threshold is already broken."""
-    return _groups_to_lose([machines[ref.node] for ref in threshold.refs], threshold.needed)
+    return groups_to_lose([machines[ref.node] for ref in threshold.refs], threshold.needed)
 
 
-def _groups_to_lose(groups: Sequence[object], needed: int) -> int:
+def groups_to_lose(groups: Sequence[object], needed: int) -> int:
     """Returns how many groups of drives may fail in the worst case. `groups` names the group of each drive."""
     left = len(groups)
     if left < needed:

@@ -11,7 +11,7 @@ from typing import Literal
 
 import attrs
 
-from cluster.layout.quorum import Quorum, adaptive_data_shards
+from cluster.layout.quorum import Quorum
 from cluster.topology.planner.domains import Domains, too_few_drives
 from cluster.topology.planner.model import (
     Disk,
@@ -22,6 +22,7 @@ from cluster.topology.planner.model import (
     Shortage,
 )
 from cluster.topology.planner.water_filling import shard_bytes, usable_bound
+from cluster.topology.tolerance import fewest_live_for_a_put, groups_to_lose
 
 LITTLE_STRANDED = 0.05  # the part of the raw capacity that is not worth a purchase
 SITES_TRIED = 3  # a purchase is tried in this many zones, and in this many machines of each
@@ -83,26 +84,14 @@ def tolerance(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> PlannedToler
 def drives_needed(space: KeySpace) -> tuple[int, int]:
     """Returns how many drives of a partition a read needs, and how many a write needs, for data and metadata."""
     quorum = Quorum(space.n)
-    writable = (
-        live
-        for live in range(quorum.accept, space.n + 1)
-        if adaptive_data_shards(space.k, space.m, live) is not None
-    )
-    return max(space.k, quorum.read), next(writable)
+    return max(space.k, quorum.read), max(fewest_live_for_a_put(space.k, space.m), quorum.accept)
 
 
 def _losses(domains: Domains, disks: Sequence[int], needed: int) -> Losses:
-    def survived(domain_of: Sequence[int]) -> int:
-        spare, lost = len(disks) - needed, -1
-        for shards in sorted(Counter(domain_of[disk] for disk in disks).values(), reverse=True):
-            if spare >= 0:
-                spare, lost = spare - shards, lost + 1
-        return lost
-
     return Losses(
         drives=max(-1, len(disks) - needed),
-        machines=survived(domains.machine_of),
-        zones=survived(domains.zone_of),
+        machines=groups_to_lose([domains.machine_of[disk] for disk in disks], needed),
+        zones=groups_to_lose([domains.zone_of[disk] for disk in disks], needed),
     )
 
 
