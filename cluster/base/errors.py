@@ -40,7 +40,6 @@ class QuorumError(UnavailableError):
 
     def __init__(self, needed: int, answered: int, what: str = "answered") -> None:
         super().__init__(f"{answered} of {needed} needed drives {what}")
-        self.needed, self.answered = needed, answered
 
 
 class OutcomeUnknownError(UnavailableError):

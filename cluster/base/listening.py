@@ -8,11 +8,12 @@ from ipaddress import IPv6Address, ip_address
 
 import trio
 
+_BACKLOG = 1024  # connections that may wait to be accepted
 _PORT_TRIES = 20  # attempts to find an ephemeral port that is free on every address
 _NO_SUCH_FAMILY = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL})
 
 
-async def open_listeners(host: str, port: int, backlog: int = 1024) -> list[trio.SocketListener]:
+async def open_listeners(host: str, port: int) -> list[trio.SocketListener]:
     """Opens one listener for each address of `host`, all with the same port.
 
     Each family has a socket of its own, so that IPv4 clients never appear under IPv4-mapped addresses (RFC 4291,
@@ -22,7 +23,6 @@ async def open_listeners(host: str, port: int, backlog: int = 1024) -> list[trio
         host: A name or an address. "" and "::" stand for all addresses of both families, "0.0.0.0" for those of IPv4.
             An address that this machine lacks, for example because IPv6 is turned off, is left out.
         port: 0 takes a free port.
-        backlog: How many connections may wait to be accepted.
 
     Raises:
         OSError: The port is in use, or none of the addresses can be used.
@@ -33,11 +33,11 @@ async def open_listeners(host: str, port: int, backlog: int = 1024) -> list[trio
     addresses = list(dict.fromkeys(_numeric_host(sockaddr) for *_, sockaddr in found))
     for _ in range(0 if port else _PORT_TRIES):
         try:
-            return await _open_each(addresses, port, backlog)
+            return await _open_each(addresses, port)
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
                 raise
-    return await _open_each(addresses, port, backlog)
+    return await _open_each(addresses, port)
 
 
 def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
@@ -80,15 +80,13 @@ def _numeric_host(sockaddr: tuple[str | int | bytes, ...]) -> str:
     return f"{sockaddr[0]!s}%{zone!s}" if zone else str(sockaddr[0])
 
 
-async def _open_each(
-    addresses: Sequence[str], port: int, backlog: int
-) -> list[trio.SocketListener]:
+async def _open_each(addresses: Sequence[str], port: int) -> list[trio.SocketListener]:
     listeners: list[trio.SocketListener] = []
     lacking: list[OSError] = []
     with ExitStack() as on_error:
         for address in addresses:
             try:
-                (listener,) = await trio.open_tcp_listeners(port, host=address, backlog=backlog)
+                (listener,) = await trio.open_tcp_listeners(port, host=address, backlog=_BACKLOG)
             except OSError as error:
                 if error.errno not in _NO_SUCH_FAMILY:
                     raise

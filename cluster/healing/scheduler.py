@@ -76,7 +76,7 @@ class Healing:
         count_outages: Callable[[], int] = lambda: 0,
     ) -> None:
         """Creates the scheduler. `count_outages` returns the number of known outages of this node and its peers."""
-        self._me, self._agreement, self._table = me, agreement, table
+        self._agreement, self._table = agreement, table
         self._is_routable = is_routable
         self._own, self._emit, self._settings = own, emit, settings
         self._throttle, self._count_outages = throttle, count_outages

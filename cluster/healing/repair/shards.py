@@ -235,7 +235,7 @@ class ShardRepair:
         switch: BackgroundSwitch | None = None,
     ) -> None:
         """Creates the worker. `after_round` is called with the queued bodies to which no record refers yet."""
-        self._me, self._store, self._context = me, store, store.context
+        self._me, self._context = me, store.context
         self._layout, self._runtime, self._settings = layout, runtime, settings
         self._after_round = after_round
         self._switch = switch or BackgroundSwitch(BackgroundSettings())

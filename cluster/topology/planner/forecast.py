@@ -44,12 +44,6 @@ def usable_bytes(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> int:
     return round(min((d.capacity / share[d.id] for d in disks if share[d.id]), default=0))
 
 
-def stranded_bytes(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> int:
-    """Returns the raw capacity that is still free when the first disk is full."""
-    stored = usable_bytes(disks, spaces) * fsum(shares(disks, spaces).values())
-    return max(0, sum(disk.capacity for disk in disks) - round(stored))
-
-
 def moved_share(before: Sequence[KeySpace], after: Sequence[KeySpace]) -> float:
     """Returns the stored bytes that move, per byte of user data. Either side may be split further than the other."""
     moved = []

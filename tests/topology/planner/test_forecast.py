@@ -9,7 +9,6 @@ from cluster.topology.planner.forecast import (
     next_purchase,
     shares,
     shortage,
-    stranded_bytes,
     tolerance,
     usable_bytes,
 )
@@ -24,7 +23,6 @@ def test_the_smallest_disk_of_a_set_limits_the_space():
     spaces = [erasure_set(disks[:6])]
     assert list(shares(disks, spaces).values()) == [0.25] * 6 + [0]
     assert usable_bytes(disks, spaces) == 8 * TB
-    assert stranded_bytes(disks, spaces) == 19 * TB
 
 
 def test_key_spaces_count_by_their_weight_and_code():
