@@ -45,6 +45,11 @@ def order_by_distance(drives: Sequence[Drive], among: Sequence[int]) -> Sequence
     return among
 
 
+def order_by_node(drives: Sequence[Drive], among: Sequence[int]) -> Sequence[int]:
+    """Like `order_by_distance`, but keeps the drives of a node together, because they can share a message."""
+    return sorted(among, key=lambda index: drives[index].cost)
+
+
 def prefer_data_shards(drives: Sequence[Drive], nearest: Sequence[int], k: int) -> Sequence[int]:
     """Moves data positions ahead in `nearest`, unless they are much farther away than the k nearest drives.
 

@@ -167,7 +167,7 @@ class Attempt:
             raise
         assert self._ended is not None
         if self._sent is not None and isinstance(self._ended, Committed | Declined):
-            self._send_learn(ballot, straggler_seconds)
+            self._send_learn(self._sent, straggler_seconds)
         else:
             self._round.close()
         return self._ended
@@ -248,15 +248,14 @@ class Attempt:
             else:
                 self._round.ask(index, replace(self._sent, bodies=fetched))
 
-    def _send_learn(self, ballot: Ballot, straggler_seconds: float) -> None:
+    def _send_learn(self, sent: Accept, straggler_seconds: float) -> None:
         """Tells all drives that the state is chosen, and later tells its acceptors which drives missed it.
 
         The messages are not acknowledged. If one is lost, the drive later finds the outcome through a quorum read.
         """
         drives = self._members.drives
         # Sharing one message object lets it be sent only once to each node.
-        set_id = self._proposer.operation.set_id
-        chosen = Learn(row=self._row, ballot=ballot, set_id=set_id)
+        chosen = Learn(row=self._row, ballot=sent.ballot, set_id=sent.set_id, is_bulk=sent.is_bulk)
         for drive in drives:
             drive.submit(chosen, ignore_reply)
 
@@ -265,7 +264,7 @@ class Attempt:
             accepted = self._proposer.accepted
             if accepted.bit_count() < len(drives):
                 complete = self._members.complete_positions(accepted)
-                learn = Learn(row=self._row, ballot=ballot, acceptors=complete, set_id=set_id)
+                learn = replace(chosen, acceptors=complete)
                 for index, drive in enumerate(drives):
                     if accepted >> index & 1:
                         drive.submit(learn, ignore_reply)

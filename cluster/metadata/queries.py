@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 import attrs
 import trio
 
-from cluster.drives.distance import order_by_distance
+from cluster.drives.distance import order_by_distance, order_by_node
 from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
@@ -18,6 +18,8 @@ from cluster.register.messages import (
     StaleEpoch,
     Value,
 )
+
+_SHARD_PATIENCE_SECONDS = 0.5
 
 
 @attrs.define
@@ -54,12 +56,19 @@ class QuorumQuery:
         timer: RoundTimer,
         *,
         beside: Request | None = None,
+        shards: int = 0,
     ) -> None:
-        """Prepares the query. The nearest drive gets `request`, and the rest of its quorum the smaller `beside`."""
+        """Prepares the query. The nearest drive gets `request`, and the rest of its quorum the smaller `beside`.
+
+        `shards` is the number of drives whose shards a small body needs. That many are asked, but those beyond the
+        quorum are awaited only if the replies carry shards.
+        """
         self._request, self._beside = request, beside or request
         self.members = members
         self.needed = members.electorate.read.needed
-        readers = order_by_distance(members.drives, members.readers)
+        self._wanted = max(self.needed, shards)
+        order = order_by_node if shards else order_by_distance
+        readers = order(members.drives, members.readers)
         self._order = iter(readers)
         self._pending = self._answered = 0
         self._unasked = len(readers)
@@ -75,11 +84,11 @@ class QuorumQuery:
             self._ask_rest()
         else:
             self._ask_next(self._request)
-            while self._answered + self._pending < self.needed and self._unasked:
+            while self._answered + self._pending < self._wanted and self._unasked:
                 self._ask_next(self._beside)
         if not self._round.done and not self._is_enough():
             self._round.hedge_at = trio.current_time() + hedge_seconds
-            self._round.on_hedge = self._ask_rest
+            self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds)
         self._round.close()
 
@@ -93,13 +102,24 @@ class QuorumQuery:
             return True
         if self._asks_all and self._pending:
             return False
-        return self._answered >= self.needed or (not self._unasked and not self._pending)
+        return self._answered >= self._wanted or (not self._unasked and not self._pending)
 
     def _ask_next(self, request: Request) -> None:
         index = next(self._order)
         self._unasked -= 1
         self._pending += 1
         self._round.ask(index, request)
+
+    def _hedge(self) -> None:
+        """Asks the other drives. If that does not help soon, the query ends as soon as it has its quorum."""
+        if self._unasked:
+            self._round.hedge_at = trio.current_time() + _SHARD_PATIENCE_SECONDS
+            self._round.on_hedge = self._hedge
+            self._ask_rest()
+            return
+        self._wanted = self.needed
+        if self._is_enough():
+            self._round.expire()
 
     def _ask_rest(self) -> None:
         while self._unasked:
@@ -110,9 +130,11 @@ class QuorumQuery:
         if isinstance(reply, Value):
             self.values[index] = reply
             self._answered += 1
+            if not reply.shards:
+                self._wanted = self.needed
         else:
             self.refusals.add(reply)
-            if self._unasked and self._answered + self._pending < self.needed:
+            if self._unasked and self._answered + self._pending < self._wanted:
                 self._ask_next(self._request)
         return self._is_enough()
 

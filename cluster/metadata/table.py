@@ -31,6 +31,7 @@ from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import Drive
 from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Committer, Revise, TableSettings, UnreleasedError, date_version
 from cluster.metadata.cover import AskCover, Cover, CoverQuery
@@ -78,11 +79,13 @@ class RegisterRef(msgspec.Struct, frozen=True):
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """A state that is known to be chosen, and the body rows that came with it."""
+    """A state that is known to be chosen, and the data that came with it."""
 
     ballot: Ballot
     state: KeyState
     bodies: Mapping[BodyId, bytes]
+    # By position, shards of the newest version's `small_part`. They have not been verified against its digest.
+    shards: Mapping[int, bytes] = {}
 
 
 class _Newest(msgspec.Struct, frozen=True):
@@ -156,36 +159,47 @@ class Table:
 
     # -- reading
 
-    async def read(self, ref: RegisterRef, *, bodies: bool = False) -> Reading:
+    async def read(
+        self, ref: RegisterRef, *, bodies: bool = False, shards: bool = False
+    ) -> Reading:
         """Reads a register linearizably. This takes one round trip if the state is known to be chosen.
+
+        `bodies` asks for the inline data of the newest version, and `shards` for its shards if they are small. The
+        result may lack either.
 
         Raises:
             QuorumError: Too few drives replied.
             StaleBucketError: The bucket is fenced at a higher epoch.
         """
-        newest = await self._read_newest(ref, bodies=bodies, ask_all=False)
+        newest = await self._read_newest(ref, bodies=bodies, shards=shards, ask_all=False)
         if not newest.is_chosen:
             await trio.sleep(self._settings.reread_seconds)  # the write may be about to finish
-            newest = await self._read_newest(ref, bodies=bodies, ask_all=True)
+            newest = await self._read_newest(ref, bodies=bodies, shards=shards, ask_all=True)
         chosen = newest.register if newest.is_chosen else await self.confirm(ref)
+        found: dict[int, bytes] = {}
         for value in newest.query.values.values():
-            if value.bodies and value.register.ballot == chosen.ballot:
-                return Reading(chosen.ballot, chosen.state, value.bodies)
-        return Reading(chosen.ballot, chosen.state, {})
+            if value.register.ballot == chosen.ballot:
+                if value.bodies:
+                    return Reading(chosen.ballot, chosen.state, value.bodies)
+                found.update(value.shards)
+        return Reading(chosen.ballot, chosen.state, {}, found)
 
-    async def _read_newest(self, ref: RegisterRef, *, bodies: bool, ask_all: bool) -> _Newest:
+    async def _read_newest(
+        self, ref: RegisterRef, *, bodies: bool, shards: bool, ask_all: bool
+    ) -> _Newest:
         settings, tried = self._settings, 0
         while True:
             members, tried = self.members_for(ref), tried + 1
+            k = self._count_data_shards(ref) if shards else 0
             request = Query(
                 row=ref.row, epoch=members.epoch, bucket_epoch=ref.bucket_epoch, bodies=bodies,
-                set_id=ref.set_id,
+                set_id=ref.set_id, with_shards=k > 0,
             )  # fmt: skip
             beside = (
                 replace(request, bodies=False) if bodies else None
             )  # one drive's copy is enough
             query, begun = (
-                QuorumQuery(members, request, self.timer, beside=beside),
+                QuorumQuery(members, request, self.timer, beside=beside, shards=k),
                 trio.current_time(),
             )
             await query.run(
@@ -201,6 +215,11 @@ class Table:
             raise QuorumError(query.needed, len(query.values))
         registers = {index: value.register for index, value in query.values.items()}
         return _Newest(query, *newest_register(registers, members.electorate))
+
+    def _count_data_shards(self, ref: RegisterRef) -> int:
+        """Returns how many drives to ask for small shards, which is none before feature level 2."""
+        layout = self.layout()
+        return layout.code_of(ref.set_id).k if layout.feature_level >= SECOND_LEVEL else 0
 
     async def query_set(
         self, set_id: int, ask: AskCover, owner: RowKey | None = None
@@ -375,6 +394,7 @@ class Table:
             epoch=members.epoch,
             bucket_epoch=ref.bucket_epoch,
             set_id=ref.set_id,
+            is_bulk=True,
         )
         return EarlyPrepare(members, self.timer, message)
 

@@ -119,6 +119,7 @@ class Coordinator(abc.ABC):
             start=runtime.rng.getrandbits(63), on_newer=self.gossip.fetch_layout,
             on_rumors=self.gossip.receive, is_gateway=own is None,
             name_of=lambda node: name_of(self.layout, node), on_excluded=self.excluded.set,
+            feature_level=lambda: self.layout.feature_level,
         )  # fmt: skip
         self.peers = Peers(host, lambda: self.layout, self._make_peer)
         self.layout_drives = LayoutDrives(

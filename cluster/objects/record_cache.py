@@ -25,8 +25,10 @@ _VERSION_BYTES = 1000  # for a version without its inline data, roughly
 class ReadRegister(Protocol):
     """A quorum read of a register, such as Table.read."""
 
-    async def __call__(self, ref: RegisterRef, *, bodies: bool = False) -> Reading:
-        """Reads the register. With `bodies`, the result includes the inline data of the newest version."""
+    async def __call__(
+        self, ref: RegisterRef, *, bodies: bool = False, shards: bool = False
+    ) -> Reading:
+        """Reads the register. See Table.read."""
         ...
 
 
@@ -35,6 +37,7 @@ class _Entry(msgspec.Struct, frozen=True):
     counters: WriteCounters | None
     reading: Reading
     cost: int
+    has_small_shards: bool
 
 
 @attrs.define
@@ -59,14 +62,19 @@ class RecordCache:
         self._entries: OrderedDict[RowKey, _Entry | int] = OrderedDict()
         self._shared: dict[RowKey, _SharedRead] = {}  # the latest shared read of each register
 
-    async def read_object(self, ref: RegisterRef) -> Reading:
-        """Reads the register of an object key, usually with the inline data of its newest version."""
+    async def read_object(self, ref: RegisterRef, *, shards: bool = False) -> Reading:
+        """Reads the register of an object key, usually with the inline data of its newest version.
+
+        With `shards`, a version with small shards is read from the drives, which send them along. They are not cached.
+        """
         counters, entry = self._counters_of(ref), self._find(ref.row)
+        if entry is not None and shards and entry.has_small_shards:
+            entry = None
         if entry is not None and counters is not None and entry.counters == counters:
             return entry.reading
         if entry is None or counters is not None:
-            reading = await self._read(ref, bodies=True)
-            if counters is not None or reading.bodies:
+            reading = await self._read(ref, bodies=True, shards=shards)
+            if (counters is not None or reading.bodies) and not reading.shards:
                 self._admit(ref.row, _new_entry(counters, reading))
             return reading
         reading = await self._read(ref)
@@ -142,7 +150,7 @@ def _new_entry(counters: WriteCounters | None, reading: Reading) -> _Entry:
     cost = _VERSION_BYTES + sum(map(len, reading.bodies.values()))
     cost += sum(_VERSION_BYTES + len(version.attributes) for version in state.versions)
     cost += sum(_VERSION_BYTES + len(upload.attributes) for upload in state.uploads)
-    return _Entry(counters, reading, cost)
+    return _Entry(counters, reading, cost, bool(state.live and state.live.small_part))
 
 
 def _cost_of(row: RowKey, entry: _Entry | int) -> int:

@@ -255,9 +255,16 @@ class ObjectStore:
         """See Objects."""
         return await put_body(self.context, bucket, key, request)
 
-    async def get(self, bucket: Bucket, key: bytes, version_id: bytes | None = None) -> Object:
+    async def get(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version_id: bytes | None = None,
+        *,
+        for_reading: bool = False,
+    ) -> Object:
         """See Objects."""
-        return await self._run(find_object, bucket, key, version_id)
+        return await self._run(find_object, bucket, key, version_id, for_reading=for_reading)
 
     async def check(self, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]) -> None:
         """See Objects."""

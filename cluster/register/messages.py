@@ -7,6 +7,8 @@ or 0 for system registers. A drive that may not vote replies NotVoting, and neve
 `set_id` is the set of the rows, which a drive cannot tell from their keys. Version 1.0 does not send it, and means the
 only set that the drive has at feature level 1. A request for a range concerns all of the set's partitions in which the
 drive votes.
+
+`is_bulk` is not transmitted. It marks the messages of a write that has data, so that they follow its path (ADR 76).
 """
 
 import enum
@@ -50,6 +52,8 @@ from cluster.register.changes import DropChanges
 from cluster.register.counts import DriveCounts, ReadCounts
 from cluster.register.records import BodyId, KeyState, Register, encode_state
 
+_FEW_PACKETS = 3 * 1200  # bytes
+
 
 class Prepare(msgspec.Struct, frozen=True, kw_only=True):
     """Paxos phase 1: asks the drive to promise to accept nothing below `ballot`, and to return its accepted state."""
@@ -59,6 +63,7 @@ class Prepare(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
     bucket_epoch: int
     set_id: int = -1
+    is_bulk: bool = False
 
 
 class StoredState(msgspec.Struct, frozen=True):
@@ -93,6 +98,12 @@ class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
             Register(self.ballot, state), encode_state(state), state.body_ids(), state.names_data
         )
 
+    @functools.cached_property
+    def is_bulk(self) -> bool:
+        """Whether the state refers to shards, or the message is longer than a few packets."""
+        size = len(self.stored.encoded) + sum(map(len, self.bodies.values()))
+        return self.stored.names_data or size > _FEW_PACKETS
+
 
 class Learn(msgspec.Struct, frozen=True, kw_only=True):
     """Announces that the state at `ballot` is chosen. The drive stores hints for the positions not in `acceptors`."""
@@ -102,6 +113,7 @@ class Learn(msgspec.Struct, frozen=True, kw_only=True):
     # Bitmap of the partition's positions. -1 means that more drives may still accept, so no hints are stored yet.
     acceptors: int = -1
     set_id: int = -1
+    is_bulk: bool = False
 
 
 class Query(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,6 +124,7 @@ class Query(msgspec.Struct, frozen=True, kw_only=True):
     bucket_epoch: int
     bodies: bool = False
     set_id: int = -1
+    with_shards: bool = False  # level 2; see Value
 
 
 class ReadBody(msgspec.Struct, frozen=True, kw_only=True):
@@ -262,6 +275,8 @@ class Value(msgspec.Struct, frozen=True):
 
     register: Register
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
+    # By position, the shards of the newest version's `small_part` that are in the drive's index.
+    shards: Mapping[int, bytes] = {}
 
 
 class Body(msgspec.Struct, frozen=True):

@@ -22,6 +22,8 @@ BodyId = NewType("BodyId", bytes)
 
 # Objects up to this size in bytes are stored inline, beside their record on all n drives of the home set.
 INLINE_LIMIT = 4096
+# A shard of one block with up to this many bytes is stored in the index, and is read along with its record (ADR 75).
+SMALL_SHARD_BYTES = 64 * 1024
 # A longer part list is stored as a body row, so that HEAD and LIST do not read it.
 PARTS_IN_RECORD = 16
 # The set of a part that has no shards of its own.
@@ -127,6 +129,14 @@ class Version(VersionOutline, frozen=True):
     def order(self) -> bytes:
         """The order key: 16 bytes that sort the versions of a key in the same way in every cluster."""
         return self.version_id or self.null_order or self.version_ballot.pack()
+
+    @property
+    def small_part(self) -> Part | None:
+        """The version's only part if its shards are small, or else None."""
+        if len(self.parts) != 1:
+            return None
+        part = self.parts[0]
+        return part if 0 < part.size <= part.k * min(part.block, SMALL_SHARD_BYTES) else None
 
     @property
     def is_cold(self) -> bool:

@@ -21,12 +21,13 @@ from cluster.drives.drive import (
 )
 from cluster.erasure.shard_format import ShardHeader, block_crcs
 from cluster.register.messages import ReplyTo, Request
+from cluster.register.records import SMALL_SHARD_BYTES
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
-from cluster.rpc.transfers import WRITE_SECONDS, transfer_shard
+from cluster.rpc.transfers import WRITE_SECONDS, store_small_shard, transfer_shard
 from cluster.transport.base import PeerDownError, StreamBrokenError
 
 _FAILURE_SECONDS = 1.0  # time to wait for the peer's reason for ending a stage
@@ -199,10 +200,13 @@ class _RemoteStage:
 
     async def _write_whole(self, digests: bytes, blocks: Sequence[Blob]) -> None:
         self._is_over = True
-        write = rpc.WriteShard(
-            self._drive, rpc.pack_shard(self._header), self._size_hint, tuple(map(len, blocks)),
-            block_crcs(self._header, 0, blocks), digests,
-        )  # fmt: skip
+        shard, crcs = rpc.pack_shard(self._header), block_crcs(self._header, 0, blocks)
+        lengths = tuple(map(len, blocks))
+        if len(blocks) == 1 and lengths[0] <= SMALL_SHARD_BYTES and self._node.takes_small_shards:
+            small = rpc.StoreShard(shard, bytes(blocks[0]), crcs, digests)
+            await store_small_shard(self._node, self._drive, small)
+            return
+        write = rpc.WriteShard(self._drive, shard, self._size_hint, lengths, crcs, digests)
         result = await transfer_shard(self._node, write, blocks)
         _check_reply(self._node, self._drive, result, rpc.Stored)
 

@@ -7,9 +7,10 @@ import msgspec
 import trio
 
 from cluster.base.ids import DataId, DriveId
-from cluster.base.wire import CallRefused, Header
-from cluster.drives.drive import Drive, DriveError
-from cluster.register.messages import Failed, Page, Reply, ignore_reply
+from cluster.base.wire import CallRefused, Header, WireError
+from cluster.drives.drive import Blob, Drive, DriveError
+from cluster.erasure.shard_format import ShardHeader
+from cluster.register.messages import Failed, Page, Reply, Request, ignore_reply
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.framing import MAX_MESSAGE
@@ -57,8 +58,11 @@ class RegisterAnswers:
     The drives that got the same request share one message, unless one of them is late (ADR 34).
     """
 
-    def __init__(self, caller: Caller, drives: Callable[[], Mapping[DriveId, Drive]]) -> None:
-        self._caller, self._drives = caller, drives
+    def __init__(
+        self, caller: Caller, drives: Callable[[], Mapping[DriveId, Drive]], nursery: trio.Nursery
+    ) -> None:
+        """`nursery` runs the writes of small shards."""
+        self._caller, self._drives, self._nursery = caller, drives, nursery
         self._answers: list[rpc.Answer] = []
         self._is_due = False  # `_answers` completes a request, or a refusal is to be sent
         self._answered = Waiter()
@@ -68,19 +72,23 @@ class RegisterAnswers:
     def submit(self, submit: rpc.Submit) -> None:
         """Submits operations to this node's drives. Raises WireError."""
         # All operations are checked before the first one takes effect.
-        requests = [unpack_request(operation.request) for operation in submit.operations]
-        drives = self._drives()
+        requests = [_unpack(operation) for operation in submit.operations]
+        drives, storing = self._drives(), set[int]()
         for request, operation in zip(requests, submit.operations, strict=True):
             pending = {number for _, number in operation.drives if number is not None}
             for drive_id, number in operation.drives:
                 drive = drives.get(DriveId(drive_id))
                 if number is None:
-                    if drive is not None:
+                    if drive is not None and not isinstance(request, ShardHeader):
                         drive.submit(request, ignore_reply)
                     continue
                 self.open += 1
                 if drive is None:
                     self._add(pending, number, None, Failed("the node has no such drive"))
+                elif isinstance(request, ShardHeader):
+                    storing.add(number)
+                    done = partial(self._add, storing, number, drive)
+                    self._nursery.start_soon(_store_small, drive, request, operation.request, done)
                 else:
                     drive.submit(request, partial(self._add, pending, number, drive))
 
@@ -104,14 +112,53 @@ class RegisterAnswers:
                 await self._caller.answer(answers)
         await self._caller.reply(self._refused, last=True)
 
-    def _add(self, pending: set[int], number: int, drive: Drive | None, reply: Reply) -> None:
+    def _add(
+        self, pending: set[int], number: int, drive: Drive | None, reply: Reply | rpc.ShardStored
+    ) -> None:
         if isinstance(reply, Page):
             reply = fit_page(reply, rpc.MAX_BATCH)
         state = None if drive is None else drive.state
-        self._answers.append(rpc.Answer(number, state, pack_reply(reply)))
+        packed = reply if isinstance(reply, rpc.ShardStored) else pack_reply(reply)
+        self._answers.append(rpc.Answer(number, state, packed))
         pending.discard(number)
         self._is_due = self._is_due or not pending
         self._answered.wake()
+
+
+def _unpack(operation: rpc.RegisterCall) -> Request | ShardHeader:
+    """Returns the register message, or the header of a StoreShard. Raises WireError."""
+    request = operation.request
+    if not isinstance(request, rpc.StoreShard):
+        return unpack_request(request)
+    if len(operation.drives) != 1 or operation.drives[0][1] is None:
+        raise WireError("a shard must go to one drive, and ask for an answer")
+    return request.shard.header
+
+
+async def _store_small(
+    drive: Drive,
+    header: ShardHeader,
+    request: rpc.StoreShard,
+    done: Callable[[rpc.ShardStored], None],
+) -> None:
+    try:
+        await write_whole(drive, header, [request.block], request.crc, request.digest)
+    except DriveError as error:
+        done(rpc.ShardStored(rpc.pack_error(error, drive.state)))
+    else:
+        done(rpc.ShardStored())
+
+
+async def write_whole(
+    drive: Drive, header: ShardHeader, blocks: Sequence[Blob], crcs: bytes, digests: bytes
+) -> None:
+    """Verifies a shard that has been received completely, and makes it durable. Raises DriveError."""
+    rpc.check_block_crcs(header, 0, blocks, crcs)
+    stage = drive.open_stage(header, sum(map(len, blocks)))
+    try:
+        await stage.close(digests, blocks)
+    finally:
+        stage.abort()
 
 
 # Requests with one small reply.

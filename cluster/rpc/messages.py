@@ -38,6 +38,7 @@ from cluster.drives.drive import (
 )
 from cluster.erasure.shard_format import CRC_BYTES, ShardHeader, block_crcs
 from cluster.membership.gossip import Rumors
+from cluster.register.records import SMALL_SHARD_BYTES
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc.framing import MAX_MESSAGE
 from cluster.rpc.register_codec import MAX_ROW, ReplyTwin, RequestTwin
@@ -112,13 +113,22 @@ def pack_shard(header: ShardHeader) -> ShardName:
 # -- requests
 
 
+class StoreShard(Wire, frozen=True, tag=50):
+    """A shard of one small block that travels with the register operations (level 2). It is answered by ShardStored."""
+
+    shard: ShardName
+    block: Annotated[bytes, msgspec.Meta(max_length=SMALL_SHARD_BYTES)]
+    crc: _Crcs
+    digest: Bytes16
+
+
 class RegisterCall(Wire, frozen=True):
     """One register message for several drives, each with a number for its answer, or None if none is wanted."""
 
     drives: Annotated[
         tuple[tuple[Bytes16, Uint63 | None], ...], msgspec.Meta(min_length=1, max_length=256)
     ]
-    request: RequestTwin
+    request: RequestTwin | StoreShard
 
 
 class Submit(Wire, frozen=True, tag=1):
@@ -275,12 +285,18 @@ class StageClose(Wire, frozen=True, tag=2):
 # -- replies; those from a drive include its state, which saves the caller a request
 
 
+class ShardStored(Wire, frozen=True, tag=50):
+    """The shard of a StoreShard is durable, unless there is a failure."""
+
+    failure: "DriveFailure | None" = None
+
+
 class Answer(Wire, frozen=True):
     """A drive's answer to one operation."""
 
     number: Uint63  # the number given in RegisterCall
     state: DriveState | None  # None: the node has no such drive
-    reply: ReplyTwin
+    reply: ReplyTwin | ShardStored
 
 
 class Answers(Wire, frozen=True, tag=1):

@@ -18,15 +18,16 @@ from cluster.base.wire import CallRefused, Header, WireError, make_header, merge
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import DriveState
 from cluster.layout.document import EXCLUDED
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from cluster.membership.detector import DetectorSettings
 from cluster.membership.gossip import Rumors
 from cluster.membership.monitor import PeerMonitor
-from cluster.register.messages import Failed, ReplyTo, Request
+from cluster.register.messages import Failed, Query
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS, TooLargeError
 from cluster.rpc.framing import MAX_MESSAGE
-from cluster.rpc.operations import OpenOperations
+from cluster.rpc.operations import OnAnswer, OpenOperations, StreamRequest
 from cluster.rpc.register_stream import RegisterStream, traffic_for
 from cluster.transport.base import (
     PeerDownError,
@@ -35,6 +36,8 @@ from cluster.transport.base import (
     Transport,
     TransportError,
 )
+
+_MAX_SMALL_SHARDS = 256
 
 
 class RefusedError(TransportError):
@@ -52,6 +55,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     node: NodeId
     epoch: Callable[[], int]
     start: int  # random per process start, 63 bits
+    feature_level: Callable[[], int] = lambda: FIRST_LEVEL
     is_gateway: bool = False  # false in the node's storage process
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
     on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
@@ -268,9 +272,20 @@ class RemoteNode:
 
     # -- register operations
 
-    def submit(self, drive: DriveId, request: Request, reply: ReplyTo) -> None:
+    @property
+    def takes_small_shards(self) -> bool:
+        """Whether a StoreShard may be submitted. The limit bounds the memory of those that a hung drive holds up."""
+        is_busy = len(self._streams[Traffic.SHARDS]) >= _MAX_SMALL_SHARDS
+        return not is_busy and self._me.feature_level() >= SECOND_LEVEL
+
+    def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> None:
         """See Drive. All operations of one Trio tick are sent in one message."""
         stream = self._streams[traffic_for(request)]
+        if isinstance(request, Query):  # if it overtook a LEARN, it would have to be repeated
+            for other in self._streams.values():
+                if other is not stream and other.delays_learn(request.row):
+                    stream = other
+                    break
         if not self.is_up:
             reply(Failed(self.reason))
         elif len(stream) >= self.settings.max_waiting:

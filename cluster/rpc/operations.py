@@ -1,22 +1,29 @@
 """The pure bookkeeping of unanswered register operations for one peer. RegisterStream does the I/O."""
 
 from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeAlias
 
 import attrs
 
-from cluster.base.ids import DriveId
+from cluster.base.ids import DriveId, RowKey
 from cluster.base.wire import WireError
 from cluster.drives.drive import DriveState
-from cluster.register.messages import Failed, ReplyTo, Request
+from cluster.register.messages import Failed, Learn, Request
 from cluster.rpc import messages as rpc
 from cluster.rpc.register_codec import pack_request, unpack_reply
+
+_SEARCHED = 64
+
+StreamRequest: TypeAlias = Request | rpc.StoreShard
+# Gets a Reply, or else ShardStored if the request is a StoreShard.
+OnAnswer: TypeAlias = Callable[[Any], None]
 
 
 @attrs.define
 class _Operation:
     drive: DriveId
-    request: Request
-    reply: ReplyTo
+    request: StreamRequest
+    reply: OnAnswer
     since: float
 
 
@@ -27,7 +34,7 @@ class OpenOperations:
         """`set_state` is called with the drive state that each answer carries."""
         self._set_state = set_state
         self._open: dict[int, _Operation] = {}
-        self._one_way: list[tuple[DriveId, Request]] = []  # operations that need no answer
+        self._one_way: list[tuple[DriveId, StreamRequest]] = []  # operations that need no answer
         self._next = self._unsent = 0  # numbers from `_unsent` on are not yet taken
         self._seen = 0  # `_next` at the last call of `is_idle`
 
@@ -35,14 +42,19 @@ class OpenOperations:
         """Returns the number of queued and unanswered operations."""
         return len(self._open) + len(self._one_way)
 
-    def add(self, drive: DriveId, request: Request, reply: ReplyTo, now: float) -> None:
+    def add(self, drive: DriveId, request: StreamRequest, reply: OnAnswer, now: float) -> None:
         """Queues an operation whose answer is passed to `reply`."""
         self._open[self._next] = _Operation(drive, request, reply, now)
         self._next += 1
 
-    def tell(self, drive: DriveId, request: Request) -> None:
+    def tell(self, drive: DriveId, request: StreamRequest) -> None:
         """Queues an operation that needs no answer, and may therefore be delayed for batching."""
         self._one_way.append((drive, request))
+
+    def delays_learn(self, row: RowKey) -> bool:
+        """Returns whether a LEARN for this row is among the latest operations that wait for a message."""
+        latest = self._one_way[-_SEARCHED:]
+        return any(isinstance(request, Learn) and request.row == row for _, request in latest)
 
     def is_idle(self) -> bool:
         """Returns whether no operation is outstanding and none was added since the previous call."""
@@ -67,7 +79,7 @@ class OpenOperations:
     def take(self) -> list[rpc.RegisterCall]:
         """Returns the operations added since the last call. A request for several drives is listed once."""
         # A proposer submits the same message object to all drives.
-        groups: dict[int, tuple[Request, list[tuple[bytes, int | None]]]] = {}
+        groups: dict[int, tuple[StreamRequest, list[tuple[bytes, int | None]]]] = {}
         one_way, self._one_way = self._one_way, []
         for drive, request in one_way:
             groups.setdefault(id(request), (request, []))[1].append((drive, None))
@@ -79,7 +91,10 @@ class OpenOperations:
                 drives.append((operation.drive, number))
         self._unsent = self._next
         return [
-            rpc.RegisterCall(tuple(drives), pack_request(request))
+            rpc.RegisterCall(
+                tuple(drives),
+                request if isinstance(request, rpc.StoreShard) else pack_request(request),
+            )
             for request, drives in groups.values()
         ]
 
@@ -87,7 +102,11 @@ class OpenOperations:
         """Passes an answer to its operation's callback. Raises WireError if it is invalid or unsolicited."""
         operation = self._open.get(answer.number)
         if operation is not None:
-            reply = unpack_reply(answer.reply)
+            reply = answer.reply
+            if not isinstance(reply, rpc.ShardStored):
+                reply = unpack_reply(reply)
+            elif not isinstance(operation.request, rpc.StoreShard):
+                raise WireError("ShardStored is not a valid answer to a register message")
             del self._open[answer.number]
             self._set_state(operation.drive, answer.state)
             operation.reply(reply)

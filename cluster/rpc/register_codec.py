@@ -138,13 +138,25 @@ _REPLIES: dict[int, type] = {
 
 
 # The fields that level 2 has appended, which version 1.0 does not send.
-_APPENDED = {"set_id": -1, "partitions": (), "drive": b"", "hinted": (), "tagged_mask": 0}
+_APPENDED = {
+    "set_id": -1,
+    "partitions": (),
+    "drive": b"",
+    "hinted": (),
+    "tagged_mask": 0,
+    "with_shards": False,
+    "shards": {},
+}
+
+
+def _sent_fields(kind: type) -> dict[str, object]:
+    return {name: hint for name, hint in kind.__annotations__.items() if name != "is_bulk"}
 
 
 def _make_twin(kind: type, fields: Mapping[Any, Any], **options: Any) -> Any:
     twins: list[Any] = [
         (name, fields.get(hint, hint), *([_APPENDED[name]] if name in _APPENDED else []))
-        for name, hint in kind.__annotations__.items()
+        for name, hint in _sent_fields(kind).items()
     ]
     return msgspec.defstruct(kind.__name__, twins, bases=(Wire,), frozen=True, **options)
 
@@ -159,6 +171,7 @@ _FIELDS: dict[Any, Any] = {
     DataId: Bytes16,
     DataId | None: Bytes16 | None,
     Mapping[BodyId, bytes]: _Bodies,
+    Mapping[int, bytes]: dict[Annotated[int, msgspec.Meta(ge=0, lt=MAX_POSITIONS)], bytes],
 }
 # msgspec already validates these NamedTuples and array-like structs strictly, so they need no twins.
 for _item in (ScanRow, SyncRow, BucketFence, MissingRow, MissingShard, ReferenceCheck):
@@ -183,7 +196,7 @@ class _Fields:
     """The field metadata of one message class, precomputed because encoding is on the hot path."""
 
     def __init__(self, kind: type, twin: Any) -> None:
-        fields: dict[str, object] = kind.__annotations__
+        fields = _sent_fields(kind)
         self.kind, self.twin = kind, twin
         self.names = list(fields)
         # These are tuples on the wire.

@@ -1,7 +1,7 @@
 """One long RPC to a peer that carries register operations in batches, and their answers.
 
 A client has one such stream for each class of traffic. QUIC costs by the packet in Python, so the operations that move
-pages of rows use the connection for shards, which prefers TCP (ADR 71).
+data or many rows use the connection for shards, which prefers TCP (ADR 76).
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -13,38 +13,59 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import run_together
 from cluster.base.wire import WireError
 from cluster.register.anti_entropy import (
+    DropHints,
+    DropMissingShards,
+    DropUnneeded,
     FindLacking,
     GetBallots,
+    Install,
+    ListChecks,
     ListMissingShards,
     ListRows,
+    ListShards,
+    Purge,
     Sync,
 )
-from cluster.register.messages import ReplyTo, Request, Scan, ScanUploads, ignore_reply
+from cluster.register.messages import (
+    Accept,
+    Learn,
+    Prepare,
+    Query,
+    ReadBody,
+    Scan,
+    ScanUploads,
+    ignore_reply,
+)
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS, TooLargeError
-from cluster.rpc.operations import OpenOperations
+from cluster.rpc.operations import OnAnswer, OpenOperations, StreamRequest
 from cluster.transport.base import Traffic
 from cluster.transport.mux.stream import Waiter
 
 # How long an operation that needs no answer may be delayed, so that it can share a message with others.
 _LINGER_SECONDS = 0.005
 _BULK_ROWS = 32  # fewer rows fit into a few packets
-_PAGES = (Scan, ScanUploads, Sync, ListRows, ListMissingShards)
-_BATCHES = (GetBallots, FindLacking)
+_PAGES = (Scan, ScanUploads, Sync, ListRows, ListMissingShards, ListChecks, ListShards)
+_ROW_BATCHES = (GetBallots, Purge, DropHints, DropUnneeded)
+_BODY_BATCHES = (FindLacking, DropMissingShards)
 
 
-def traffic_for(request: Request) -> Traffic:
-    """Returns SHARDS for a read whose request or reply may have many rows, and CALLS otherwise.
-
-    Writes stay on one stream whatever their size, so that a LEARN does not overtake its ACCEPT.
-    """
-    rows = 0
-    if isinstance(request, _PAGES):
-        rows = request.limit
-    elif isinstance(request, _BATCHES):
-        rows = len(request.rows if isinstance(request, GetBallots) else request.data)
-    return Traffic.SHARDS if rows >= _BULK_ROWS else Traffic.CALLS
+def traffic_for(request: StreamRequest) -> Traffic:
+    """Returns SHARDS if the request or its reply may exceed a few packets, and CALLS otherwise."""
+    if isinstance(request, Query):
+        is_bulk = request.with_shards
+    elif isinstance(request, Prepare | Accept | Learn):
+        is_bulk = request.is_bulk
+    elif isinstance(request, _PAGES):
+        is_bulk = request.limit >= _BULK_ROWS
+    elif isinstance(request, _ROW_BATCHES):
+        is_bulk = len(request.rows) >= _BULK_ROWS
+    elif isinstance(request, _BODY_BATCHES):
+        is_bulk = len(request.data) >= _BULK_ROWS
+    else:
+        is_bulk = isinstance(request, rpc.StoreShard | ReadBody | Install)
+    return Traffic.SHARDS if is_bulk else Traffic.CALLS
 
 
 class RegisterStream:
@@ -60,6 +81,7 @@ class RegisterStream:
         """The three functions may raise CALL_ERRORS."""
         self._operations, self._open_call = operations, open_call
         self._encode, self._decode = encode, decode
+        self.delays_learn = operations.delays_learn
         self._submitted = Waiter()
         self._exchanging = trio.CancelScope()
 
@@ -67,7 +89,7 @@ class RegisterStream:
         """Returns the number of queued and unanswered operations."""
         return len(self._operations)
 
-    def submit(self, drive: DriveId, request: Request, reply: ReplyTo) -> None:
+    def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> None:
         """Queues an operation. All those of one Trio tick are sent in one message."""
         if reply is ignore_reply:
             self._operations.tell(drive, request)

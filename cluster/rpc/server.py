@@ -158,7 +158,6 @@ class DriveServer:
 
     async def _serve_registers(self, peer: NodeId, caller: Caller, submit: rpc.Submit) -> None:
         """Serves a peer's register operations, one batch after another, until the peer ends the stream."""
-        answers = RegisterAnswers(caller, self._drives)
 
         def take(data_untrusted: bytes) -> None:
             message = rpc.REQUESTS.decode(data_untrusted)
@@ -178,7 +177,16 @@ class DriveServer:
             except _RefusedError as error:
                 answers.refuse(error.refused)
 
-        await run_together(listen, answers.run)
+        failure = None
+        async with trio.open_nursery() as nursery:
+            answers = RegisterAnswers(caller, self._drives, nursery)
+            try:
+                await run_together(listen, answers.run)
+            except (FramingError, WireError, TransportError) as error:
+                failure = error  # raised below, outside the nursery that would wrap it
+            nursery.cancel_scope.cancel()
+        if failure is not None:
+            raise failure
 
     def _refuse(self, peer: NodeId, message: rpc.RequestMessage) -> CallRefused | None:
         """Returns the reason for refusing an RPC, or None if it may be served."""

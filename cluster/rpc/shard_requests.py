@@ -10,7 +10,7 @@ from cluster.base.wire import WireError
 from cluster.drives.drive import Drive, DriveError
 from cluster.erasure.shard_format import block_crcs
 from cluster.rpc import messages as rpc
-from cluster.rpc.drive_requests import NO_SUCH_DRIVE, Caller
+from cluster.rpc.drive_requests import NO_SUCH_DRIVE, Caller, write_whole
 from cluster.rpc.framing import FramingError
 from cluster.transport.base import TransportError
 
@@ -132,12 +132,7 @@ class _Transfers:
                 blocks = await drive.read_blocks(header, operation.first, operation.lengths)
                 crcs = block_crcs(header, operation.first, blocks)
                 return rpc.Blocks(drive.state, tuple(map(len, blocks)), crcs), blocks
-            rpc.check_block_crcs(header, 0, body, operation.crcs)
-            stage = drive.open_stage(header, operation.size_hint)
-            try:
-                await stage.close(operation.digests, body)
-            finally:
-                stage.abort()
+            await write_whole(drive, header, body, operation.crcs, operation.digests)
         except DriveError as error:
             return rpc.pack_error(error, drive.state), ()
         _recycle(body)

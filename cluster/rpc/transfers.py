@@ -11,13 +11,15 @@ from functools import partial
 import attrs
 import trio
 
+from cluster.base.ids import DriveId
 from cluster.base.wire import MAX_TIMEOUT_MS, WireError
 from cluster.drives.drive import Blob, DriveError
+from cluster.register.messages import Failed, Reply
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
-from cluster.transport.base import StreamBrokenError
+from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.mux.stream import Waiter
 
 WRITE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
@@ -147,3 +149,32 @@ async def _receive_result(node: RemoteNode, call: Call, transfers: Sequence[_Tra
             raise WireError("the reply does not match the requested blocks")
         await call.receive_body([memoryview(block) for block in transfer.blocks])
     transfer.finish(result)
+
+
+async def store_small_shard(node: RemoteNode, drive: DriveId, request: rpc.StoreShard) -> None:
+    """Makes a shard durable, in the messages that also carry the PREPARE of its record (ADR 75). Raises DriveError.
+
+    After a cancellation, the write may still take effect.
+    """
+    answer: Reply | rpc.ShardStored | None = None
+    answered = Waiter()
+
+    def on_answer(reply: Reply | rpc.ShardStored) -> None:
+        nonlocal answer
+        answer = reply
+        answered.wake()
+
+    try:
+        with trio.move_on_after(node.settings.call_seconds), node.while_up():
+            await trio.lowlevel.checkpoint_if_cancelled()
+            node.submit(drive, request, on_answer)
+            if answer is None:
+                await answered.sleep()
+    except PeerDownError as error:
+        raise DriveError(str(error)) from error
+    if isinstance(answer, Failed):
+        raise DriveError(answer.reason)
+    if not isinstance(answer, rpc.ShardStored):
+        raise DriveError(f"node {node.name} did not confirm the shard in time")
+    if answer.failure is not None:
+        raise rpc.ERRORS[answer.failure.kind](answer.failure.reason)

@@ -189,8 +189,9 @@ class RequestAccess:
         if name not in self._versions:
             try:
                 bucket = await self.bucket(need.bucket)
+                is_download = self._action == "s3:GetObject" and self._facts.head.method == "GET"
                 self._versions[name] = await self._context.objects.get(
-                    bucket, need.key, need.version_id
+                    bucket, need.key, need.version_id, for_reading=is_download
                 )
             except NotFoundError as error:
                 self._versions[name] = error

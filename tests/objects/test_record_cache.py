@@ -48,7 +48,7 @@ class Memory:
         self.value, self.seconds, self.asked = 1, seconds, []
         self.reads = RecordCache(self.read_register, budget, lambda _: version_ballot)
 
-    async def read_register(self, _, *, bodies=False):
+    async def read_register(self, _, *, bodies=False, shards=False):
         self.asked.append(bodies)
         found = self.value
         await trio.sleep(self.seconds)

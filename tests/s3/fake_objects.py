@@ -270,7 +270,14 @@ class FakeObjects:
         self.bodies[live.version_ballot] = data
         return live
 
-    async def get(self, bucket: Bucket, key: bytes, version_id: bytes | None = None) -> FakeObject:
+    async def get(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version_id: bytes | None = None,
+        *,
+        for_reading: bool = False,
+    ) -> FakeObject:
         await trio.lowlevel.checkpoint()
         return FakeObject(self, choose_version(self._state(bucket, key), version_id))
 

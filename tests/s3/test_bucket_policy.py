@@ -134,7 +134,7 @@ async def test_a_version_is_judged_by_its_own_tags_when_it_replaces_another(clie
     await client("PUT", "/bkt", "policy", body=text)
 
     class Replacing(FakeObjects):
-        async def get(self, bucket, key, version_id=None):
+        async def get(self, bucket, key, version_id=None, **_):
             found = await super().get(bucket, key, version_id)
             await client("PUT", "/bkt/open", headers={"x-amz-tagging": "Kind=shut"})
             return found
@@ -157,7 +157,7 @@ async def test_a_request_reads_its_bucket_and_its_object_once(client):
             reads.append(name)
             return await super().get_bucket(name)
 
-        async def get(self, bucket, key, version_id=None):
+        async def get(self, bucket, key, version_id=None, **_):
             reads.append(key)
             return await super().get(bucket, key, version_id)
 

@@ -407,7 +407,7 @@ async def test_an_object_that_is_replaced_between_look_and_read_is_looked_up_aga
     class Changing(FakeObjects):
         left = times
 
-        async def get(self, bucket, key, version_id=None):
+        async def get(self, bucket, key, version_id=None, **_):
             found = await super().get(bucket, key, version_id)
             if self.left:
                 self.left -= 1

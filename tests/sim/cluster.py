@@ -10,6 +10,7 @@ from cluster.drives.drive import DriveError
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.layout.document import Layout, NodeEntry
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from cluster.node.core import Core
 from cluster.transport.base import PeerDownError, Traffic
 from tests.drives.memory.drive import MemoryDrive
@@ -159,6 +160,7 @@ class ClusterWorld(World):
     grow_after_seconds = math.inf  # scenarios change the layout themselves
     rebuild_seconds = math.inf  # until a drive that is out of service is rebuilt on the others
     profile, make_oracle = PROFILE, Oracle
+    feature_level = FIRST_LEVEL
     harms_drives = True  # in ways that last
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None) -> None:
@@ -188,6 +190,7 @@ class ClusterWorld(World):
         self.layout = Layout(
             epoch=1, cluster=CLUSTER, nodes=tuple(NodeEntry(node, f"n{node}") for node in self.nodes), partitions=sets,
             system_set=0, k=self.profile.k, m=self.profile.m, codec=CODEC, block=self.nasty.block, chunk=self.nasty.chunk,
+            feature_level=self.feature_level,
         )  # fmt: skip
         self.links = rng.choice(sorted(LINKS))
         self.network = SimNetwork(
@@ -394,3 +397,13 @@ async def scenario(rng, trace, *, mutate=None, checks_space=False, make_world=Cl
 async def space_scenario(rng, trace):
     """The same; in the end nothing is left that nobody refers to, and all drives hold the same rows."""
     return await scenario(rng, trace, checks_space=True)
+
+
+class SecondLevelWorld(ClusterWorld):
+    """A cluster in which small shards travel with their records."""
+
+    feature_level = SECOND_LEVEL
+
+
+async def second_level_scenario(rng, trace):
+    return await scenario(rng, trace, make_world=SecondLevelWorld)

@@ -35,6 +35,7 @@ def main():
     scenarios = {
         "": single_node.scenario,
         "cluster": cluster.scenario,
+        "cluster-level-2": cluster.second_level_scenario,
         "gateways": gateways.gateway_scenario,
         "cluster-space": cluster.space_scenario,
         "wrong-clocks": wrong_clocks.scenario,

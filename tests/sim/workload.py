@@ -292,7 +292,7 @@ class Workload(Multipart):
     async def read(self, store, bucket, key, *, head_only=False):
         """The value under the key, its bytes looked at; None: absent."""
         try:
-            found = await store.get(bucket, key)
+            found = await store.get(bucket, key, for_reading=not head_only)
         except NotFoundError as error:
             if error.kind == "bucket":
                 raise

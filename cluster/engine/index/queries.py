@@ -113,6 +113,15 @@ class SqlIndex(ABC, Generic[_Db]):
         rows = self._among(sql, rowids)
         return {rowid: data for rowid, data, crc in rows if body_crc(rowid, data) == crc}
 
+    def small_shards(self, data: Sequence[DataId]) -> dict[DataId, dict[int, bytes]]:
+        """See IndexReads."""
+        sql = "SELECT data_id, position, id, data, crc FROM shard JOIN body ON id = body WHERE data_id IN"
+        found: dict[DataId, dict[int, bytes]] = {}
+        for data_id, position, rowid, shard, crc in self._among(sql, data):
+            if body_crc(rowid, shard) == crc:
+                found.setdefault(data_id, {})[position] = shard
+        return found
+
     def last_body(self) -> int:
         """Returns the highest rowid in the body table, or 0 if it is empty."""
         return self._one("SELECT max(id) FROM body")[0] or 0

@@ -162,6 +162,10 @@ class IndexReads(Protocol):
         """Returns those of the given body rows that exist, are intact, and do not exceed the inline limit."""
         ...
 
+    def small_shards(self, data: Sequence[DataId]) -> dict[DataId, dict[int, bytes]]:
+        """Returns the intact shards of these bodies that are stored in the index, by data id and position."""
+        ...
+
     def scan(self, start: RowKey, stop: RowKey | None, limit: int) -> list[ScanRow]:
         """Returns up to `limit` rows of a range, without decoding their states."""
         ...

@@ -1,6 +1,6 @@
 """The tables of a drive's index, which are described in docs/formats/drive-index.md.
 
-Head rows are small and hold the state of a register. Bodies (inline objects, long part lists, and shards of up to 16
+Head rows are small and hold the state of a register. Bodies (inline objects, long part lists, and shards of up to 64
 KiB) are appended to a separate rowid table, so that updating a head row never rewrites them. The text is SQLite's
 dialect, from which ext/postgres derives its own tables.
 """

@@ -31,7 +31,7 @@ from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import shard_path
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
-from cluster.engine.local.shards.stage import LocalStage
+from cluster.engine.local.shards.stage import LocalStage, row_shard_limit
 from cluster.engine.rows.shards import ShardKey
 from cluster.engine.running_calls import DiskFaultInjector
 from cluster.erasure.shard_format import ShardHeader
@@ -124,6 +124,7 @@ class LocalDrive(IndexedDrive):
             files=self._files,
             discard_later=self.tasks.discard_later,
             writing=self._writing,
+            row_bytes=row_shard_limit(self._acceptor.holdings.layout),
             states=states,
             awaits_record=header.home is None and not for_repair,
         )

@@ -1,7 +1,6 @@
 """The pure policy that decides whether a drive has enough free space for more data (ADR 19)."""
 
 from cluster.drives.drive import FULL, UNLIMITED, DriveState, DriveUsage
-from cluster.engine.local.shards.stage import ROW_SHARD_BYTES
 
 _COMMIT_BYTES = 64 << 10  # log growth to allow for the commit of one shard
 _RESERVED_INODES = 4096  # capped at a tenth of the file system's inodes
@@ -50,17 +49,17 @@ class FreeSpace:
         )
         self._spare_bytes, self._reserved_bytes = spare, 0
 
-    def reserve(self, size: int, *, for_repair: bool = False) -> bool:
+    def reserve(self, size: int, *, in_index: bool = False, for_repair: bool = False) -> bool:
         """Reserves `size` bytes for a stage, and returns False if they are not available.
 
         A repair (`for_repair`) may use three quarters of the reserve. Records may have used half of the reserve on the
         other drives of a full set, and a replacement drive must hold as much as they do.
         """
-        if size > ROW_SHARD_BYTES and self._free_inodes < self._inode_reserve // 4:
+        if not in_index and self._free_inodes < self._inode_reserve // 4:
             return False
         if self.usage is None or not self.usage.total:
             return True
-        free = self.usage.free + (self._spare_bytes if size <= ROW_SHARD_BYTES else 0)
+        free = self.usage.free + (self._spare_bytes if in_index else 0)
         kept = self._reserve(self.usage.total)
         if for_repair:
             kept //= 4

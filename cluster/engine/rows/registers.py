@@ -22,6 +22,7 @@ from cluster.engine.rows.listing_pages import ListingPages
 from cluster.engine.rows.queues.repair_queue import RepairQueue, RepairRequest
 from cluster.engine.rows.register_rows import LOST, RegisterRows
 from cluster.engine.rows.scan_cursors import ScanCursors
+from cluster.engine.rows.small_shards import SmallShards
 from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
 from cluster.register.acceptor import (
     CORRUPT,
@@ -108,6 +109,7 @@ class Registers:
         )
         self.sync_checkpoints = SyncCheckpoints(commits, reads)
         self.scan_cursors = ScanCursors(acceptor, commits, reads)
+        self.small_shards = SmallShards(reads)
         self._listings = ListingPages(acceptor, reads, self.rows)
         self._deleted_buckets = DeletedBuckets(acceptor, commits, reads, self.rows)
         self.repair_queue = RepairQueue(acceptor, commits, reads, self.rows.reply_when_durable)
@@ -215,6 +217,9 @@ class Registers:
                 body,
                 lambda data: self._answer_value(row, register, body, data, reply),
             )
+        elif request.with_shards and live is not None and (part := live.small_part) is not None:
+            answer = partial(self.rows.reply_when_durable, row.seq, reply)
+            self.small_shards.read(part.data_id, lambda shards: answer(Value(register, {}, shards)))
         else:
             self.rows.reply_when_durable(row.seq, reply, Value(register))
 

@@ -118,8 +118,17 @@ class Objects(Protocol):
         """
         ...
 
-    async def get(self, bucket: Bucket, key: bytes, version_id: bytes | None = None) -> Object:
+    async def get(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version_id: bytes | None = None,
+        *,
+        for_reading: bool = False,
+    ) -> Object:
         """Finds the version `version_id`, or the current version if that is None.
+
+        `for_reading` says that the caller will probably open it, so that small data should come with the record.
 
         Raises NotFoundError("key"), NotFoundError("version") or DeleteMarkerError.
         """

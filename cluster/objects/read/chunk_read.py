@@ -390,6 +390,16 @@ def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[
     return stripes, b"".join(found)
 
 
+def decode_small(piece: Piece, shards: Mapping[int, bytes]) -> Plain | None:
+    """Returns the verified plaintext of a part of one stripe, or None if these shards are too few or wrong."""
+    part, length = piece.part, piece.shape.block_bytes(0)
+    usable = sorted(p for p in shards if p < part.k + part.m and len(shards[p]) == length)
+    if len(usable) < part.k or piece.shape.stripes != 1:
+        return None
+    plain, digests = assemble(piece, {p: [memoryview(shards[p])] for p in usable[: part.k]})
+    return plain if piece.is_right(digests, None) else None
+
+
 def _digest_plaintext(piece: Piece, padded: memoryview) -> tuple[Plain, bytes]:
     """Like `assemble`, for stripes that are already in order in one buffer."""
     step = piece.shape.stripe_bytes

@@ -23,7 +23,7 @@ from cluster.objects.buffers import BufferPool, ClientWindow
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Object, Reader
 from cluster.objects.read.chunk_buffer import ChunkBuffer
-from cluster.objects.read.chunk_read import ChunkRead, Piece
+from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, decode_small
 from cluster.objects.read.fallback import FallbackReader
 from cluster.objects.read.tiered import ColdObject, open_copy
 from cluster.objects.settings import SMALL_WORK
@@ -42,15 +42,23 @@ _MAX_RUNS_AHEAD = 4
 
 
 async def find_object(
-    context: StoreContext, bucket: Bucket, key: bytes, version_id: bytes | None
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    version_id: bytes | None,
+    *,
+    for_reading: bool = False,
 ) -> Object:
     """Finds a version of a key. See Objects.get."""
     ref = context.key_ref(bucket, key)
+    # Shards that come with the record count against the memory budget only once they are opened.
+    shards = for_reading and version_id is None and not context.buffers.is_short
     for _ in range(_MAX_READS):
-        reading = await context.records.read_object(ref)
+        reading = await context.records.read_object(ref, shards=shards)
         ref = ref.validated()
         holder, state = await find_register(context.table, ref, reading.state, version_id)
-        found = StoredObject(context, holder, choose_version(state, version_id), reading.bodies)
+        version = choose_version(state, version_id)
+        found = StoredObject(context, holder, version, reading.bodies, reading.shards)
         if found.version.is_cold:
             return found.as_cold()
         try:
@@ -84,10 +92,11 @@ class StoredObject:
         ref: RegisterRef,
         version: Version,
         bodies: Mapping[BodyId, bytes],
+        shards: Mapping[int, bytes] | None = None,
     ) -> None:
-        """Wraps a version from the register `ref`. `bodies` are the body rows that were read along with it."""
+        """Wraps a version from the register `ref`. `bodies` and `shards` were read along with it (see Reading)."""
         self._context, self._ref, self.version = context, ref, version
-        self._bodies = bodies
+        self._bodies, self._shards = bodies, shards
         self._parts = version.parts if version.body is None else None
 
     def as_cold(self) -> ColdObject:
@@ -125,7 +134,8 @@ class StoredObject:
         try:
             pieces, owners = await self.cut(start, stop)
             tried.update(piece.part.data_id for piece in pieces)
-            reader: Reader = await open_pieces(self._context, self._ref, pieces, owners)
+            shards, self._shards = self._shards, None
+            reader: Reader = await open_pieces(self._context, self._ref, pieces, owners, shards)
         except UnavailableError:
             if (other := await self._reopen(tried, stop, start)) is None:
                 raise
@@ -209,9 +219,10 @@ async def open_pieces(
     ref: RegisterRef,
     pieces: list[Piece],
     shared: Mapping[DataId, RegisterRef],
+    shards: Mapping[int, bytes] | None = None,
 ) -> "PartsReader":
     """Returns a PartsReader that has verified its first bytes. Raises UnavailableError or CorruptError."""
-    reader = PartsReader(context, ref, pieces, shared)
+    reader = PartsReader(context, ref, pieces, shared, shards)
     await reader.load_first()
     return reader
 
@@ -250,8 +261,13 @@ class PartsReader:
         ref: RegisterRef,
         pieces: list[Piece],
         shared: Mapping[DataId, RegisterRef],
+        shards: Mapping[int, bytes] | None = None,
     ) -> None:
-        """`shared` has the register of each part that belongs to a shared body, rather than to `ref`."""
+        """`shared` has the register of each part that belongs to a shared body, rather than to `ref`.
+
+        `shards` have come with the record of a small body. No drive is asked if they suffice and match its digest.
+        """
+        self._shards = shards
         self._context, self._ref, self._shared = context, ref, shared
         self._pieces = pieces[::-1]
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
@@ -386,8 +402,11 @@ class PartsReader:
         return round_trip > runs * _RUN_SECONDS
 
     async def _load(self, piece: Piece) -> "_Loaded":
-        owner = owner_row(self._shared.get(piece.part.data_id, self._ref).row)
-        data_id, base = piece.part.data_id, piece.run.start * piece.shape.stripe_bytes
+        shards, self._shards = self._shards, None
+        if shards and (plain := decode_small(piece, shards)) is not None:
+            return _Loaded(_requested_bytes(piece, plain))
+        data_id = piece.part.data_id
+        owner = owner_row(self._shared.get(data_id, self._ref).row)
         known = self._digests[1] if self._digests[0] == data_id else None
         memory = ChunkBuffer()
         if piece.held_bytes > SMALL_WORK:  # smaller shards are stored in the index
@@ -396,15 +415,19 @@ class PartsReader:
             memory = ChunkBuffer(pooled, piece.part.k, lengths)
         stripes, digests = await ChunkRead(self._context, owner, piece).run(known, memory)
         self._digests = (data_id, digests)
-        buffers: list[memoryview] = []
-        at = base
-        for blocks in stripes:
-            for block in blocks:
-                low, high = max(piece.low - at, 0), min(piece.high - at, len(block))
-                if low < high:
-                    buffers.append(block[low:high])
-                at += len(block)
-        return _Loaded(buffers, memory.reusable)
+        return _Loaded(_requested_bytes(piece, stripes), memory.reusable)
+
+
+def _requested_bytes(piece: Piece, stripes: Plain) -> list[memoryview]:
+    buffers: list[memoryview] = []
+    at = piece.run.start * piece.shape.stripe_bytes
+    for blocks in stripes:
+        for block in blocks:
+            low, high = max(piece.low - at, 0), min(piece.high - at, len(block))
+            if low < high:
+                buffers.append(block[low:high])
+            at += len(block)
+    return buffers
 
 
 class _Loaded(msgspec.Struct, frozen=True):

@@ -197,7 +197,7 @@ class MemoryDrive:
             deliver(results if is_early else self._read_index(reads))
 
     def _read_index(self, reads: list[Read]) -> list[Result]:
-        index = self.disk.index
+        index = _IndexWithShards(self)
         return [(done, work(index), "", False) for work, done in reads]
 
     async def _wait(self, seconds: float) -> None:
@@ -481,6 +481,26 @@ class MemoryDrive:
             holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
             backlog=measure_backlog(self.disk.index, self._forgiven),
         )  # fmt: skip
+
+
+class _IndexWithShards:
+    """The index of a drive, as if it held the shards of one block. They stay with the files, and share their faults."""
+
+    def __init__(self, drive: MemoryDrive) -> None:
+        self._drive, self._index = drive, drive.disk.index
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._index, name)
+
+    def small_shards(self, data: Sequence[DataId]) -> dict[DataId, dict[int, bytes]]:
+        """See IndexReads."""
+        found: dict[DataId, dict[int, bytes]] = {}
+        for (data_id, position), shard in self._drive.disk.shards.items():
+            if data_id in data and len(shard.blocks) == 1 and not self._drive.faults.reads_fail:
+                ((payload, crc),) = shard.blocks
+                if block_crc(data_id, position, 0, payload) == crc:
+                    found.setdefault(data_id, {})[position] = payload
+        return found
 
 
 class _MemoryStage:

@@ -176,6 +176,14 @@ class MemoryIndex:
         """See IndexReads."""
         return self._bodies.get(rowid)
 
+    def small_shards(self, data: Sequence[DataId]) -> dict[DataId, dict[int, bytes]]:
+        """See IndexReads."""
+        found: dict[DataId, dict[int, bytes]] = {}
+        for shard in (shard for data_id in data for shard in self.shards_of(data_id)):
+            if shard.body in self._bodies:
+                found.setdefault(shard.data_id, {})[shard.position] = self._bodies[shard.body]
+        return found
+
     def small_bodies(self, rowids: Sequence[int]) -> dict[int, bytes]:
         """See IndexReads."""
         found = {rowid: self._bodies.get(rowid) for rowid in rowids}

@@ -42,6 +42,7 @@ from cluster.engine.local.kinds.storage import (
     DriveStorage,
 )
 from cluster.engine.local.scrubbing import ScrubTarget, ShardCheck
+from cluster.engine.local.shards.stage import row_shard_limit
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,
@@ -221,7 +222,8 @@ class IndexedDrive(ABC):
         return self.health.reason
 
     def _measure_load(self) -> DriveLoad:
-        return DriveLoad(self._commits.durable, self._count_reads(), self._commits.seconds)
+        reads = self._count_reads() + self._registers.small_shards.count
+        return DriveLoad(self._commits.durable, reads, self._commits.seconds)
 
     def _run_callback(self, call: Callable[..., None], *arguments: object) -> None:
         """Runs a callback on the Trio thread, and reopens the drive if the callback raises.
@@ -355,7 +357,8 @@ class IndexedDrive(ABC):
             raise DriveError(self.reason)
         if (header.data_id, header.position) in self._writing:
             raise DriveError(BEING_WRITTEN)
-        if not self._space.reserve(size_hint, for_repair=for_repair):
+        in_index = size_hint <= row_shard_limit(self._acceptor.holdings.layout)
+        if not self._space.reserve(size_hint, in_index=in_index, for_repair=for_repair):
             raise DriveFullError("the object does not fit")
         return self._make_stage(header, states, for_repair=for_repair)
 

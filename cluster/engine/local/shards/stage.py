@@ -15,13 +15,23 @@ from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.shards.files import ShardWriter
 from cluster.engine.rows.shards import ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader
+from cluster.layout.document import Layout
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.register.records import SMALL_SHARD_BYTES
 
-ROW_SHARD_BYTES = 16 * 1024  # smaller shards go in the index, which saves two fsyncs
+_FIRST_LEVEL_ROW_BYTES = 16 * 1024  # version 1.0 looks for a larger shard only in a file
+
+
+def row_shard_limit(layout: Layout | None) -> int:
+    """Returns the size in bytes up to which a new shard goes into the index, which saves two fsyncs."""
+    if layout is None or layout.feature_level < SECOND_LEVEL:
+        return _FIRST_LEVEL_ROW_BYTES
+    return min(layout.block, SMALL_SHARD_BYTES)
 
 
 def is_row_shard(first: int, lengths: Sequence[int]) -> bool:
     """Returns whether a read covers a single first block that is small enough to be stored in the index."""
-    return first == 0 and len(lengths) == 1 and lengths[0] <= ROW_SHARD_BYTES
+    return first == 0 and len(lengths) == 1 and lengths[0] <= SMALL_SHARD_BYTES
 
 
 class LocalStage:
@@ -42,6 +52,7 @@ class LocalStage:
         files: FileOps,
         discard_later: Callable[[Callable[[], None]], None],
         writing: set[ShardKey],
+        row_bytes: int,
         states: Collection[DriveState] = STAGING,
         awaits_record: bool = False,
     ) -> None:
@@ -57,7 +68,7 @@ class LocalStage:
         self._states = {*states, DriveState.READONLY}
         self._discard_later, self._awaits_record = discard_later, awaits_record
         self._buffered: list[bytes] = []
-        self._bytes = 0
+        self._bytes, self._row_bytes = 0, row_bytes
         self._writer: ShardWriter | None = None
         self._has_file = False  # true as soon as file I/O is requested
         self._is_over = False
@@ -68,16 +79,17 @@ class LocalStage:
 
     async def write(self, blocks: Sequence[Blob]) -> None:
         """See Stage."""
-        left = self._buffer(blocks)
+        left = self._buffer(blocks, is_last=False)
         if left:
             await self._run_file_work(lambda: self._open_writer().write(left))
 
-    def _buffer(self, blocks: Sequence[Blob]) -> Sequence[Blob]:
+    def _buffer(self, blocks: Sequence[Blob], *, is_last: bool) -> Sequence[Blob]:
         """Buffers blocks while the shard is small, and returns those that must be written to the file now."""
         if self._has_file:
             return blocks
         self._bytes += sum(map(len, blocks))
-        if self._bytes <= ROW_SHARD_BYTES:
+        # The first block of a long shard is written at once, so that its PUT learns of a bad drive in time.
+        if self._bytes <= self._row_bytes and (is_last or self._bytes < self._header.block):
             self._buffered += [bytes(block) for block in blocks]
             return ()
         blocks, self._buffered = [*self._buffered, *blocks], []
@@ -136,7 +148,7 @@ class LocalStage:
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
         """See Stage. A shard that arrives in one piece is written and synced in a single thread call."""
-        header, left = self._header, self._buffer(last)
+        header, left = self._header, self._buffer(last, is_last=True)
         if not self._has_file and not left:
             body = b"".join(self._buffered)
             row = ShardRow(
