@@ -18,19 +18,25 @@ from cli.serve.machine import Machine, tune_garbage_collector
 from cli.serve.records.recorder import Recorder
 from cli.serve.shared_state import SharedState
 from cluster.admin.service import execute_in_storage
-from cluster.base.supervision import keep_all_running
+from cluster.base.ids import NodeId
+from cluster.base.supervision import Background, keep_all_running
+from cluster.engine.local.file_ops import FileOps
+from cluster.layout.document import decode_layout
 from cluster.membership.monitor import PeerChanged
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel, GatewayTransport
 from cluster.node.gateways.core import GatewayCore
 from cluster.node.gateways.messages import (
     AnswerChallenge,
     CheckHealth,
+    FileReply,
     GatewayReport,
     GatewayRequest,
     GatewayUpdate,
     HealthCheckName,
+    ListShardLinks,
     StorageReply,
 )
+from cluster.node.gateways.shard_files import ShardFiles
 from cluster.node.queries import EncodedQuery
 from cluster.node.settings import core_settings
 from cluster.objects.write_counts import WriteCounts
@@ -46,6 +52,8 @@ _LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN be
 _HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0  # timeouts of forwarded health checks
 _REQUESTS = msgspec.msgpack.Decoder(GatewayUpdate | EncodedQuery)
 _REPLIES = msgspec.msgpack.Decoder(StorageReply)
+_FILE_REPLIES = msgspec.msgpack.Decoder(list[FileReply])
+_LINKS = msgspec.msgpack.Decoder(set[tuple[NodeId, int]])
 _CONFIG = msgspec.msgpack.Decoder(Config)
 
 
@@ -95,6 +103,7 @@ class _Gateway:
         self._has_update, self._is_serving = trio.Event(), trio.Event()
         self._update: GatewayUpdate  # the latest that was applied, once `_has_update` is set
         self._core: GatewayCore  # these exist once `_is_serving` is set
+        self._files: ShardFiles
         self._front_end: FrontEnd
         self._network: PeerTransport | None = None
 
@@ -122,10 +131,14 @@ class _Gateway:
             signals = stack.enter_context(trio.open_signal_receiver(signal.SIGTERM))
             nursery = await stack.enter_async_context(trio.open_nursery())
             stack.callback(nursery.cancel_scope.cancel)
+            self._files = ShardFiles(
+                decode_layout(state.layout).origin, partial(self._channel.ask, replies=_FILE_REPLIES),
+                Background(nursery, self._emit), FileOps(),
+            )  # fmt: skip
             core = self._core = GatewayCore(
                 state, transport=transport, runtime=self._machine, nursery=nursery,
                 settings=core_settings(shared.for_process(config), shared.write_locks),
-                writes=WriteCounts(state.node, shared.write_counters),
+                writes=WriteCounts(state.node, shared.write_counters), files=self._files,
             )  # fmt: skip
             self._recorder.answer_queries(core)
             connect_queries(core, self._extensions.values())
@@ -151,6 +164,13 @@ class _Gateway:
                     core.drop_caches, lambda: len(core.layout.nodes)
                 ),
             }
+            if self._network is not None:
+                services["shards of other nodes"] = partial(
+                    self._network.serve_handed_over,
+                    self._channel.handover,
+                    core.server.handle,
+                    self._list_links,
+                )
             nursery.start_soon(keep_all_running, services, self._emit)
             self._front_end = FrontEnd(
                 config, core, health=_ForwardedHealth(self._ask, core),
@@ -199,7 +219,8 @@ class _Gateway:
         if update.node.number >= self._update.node.number:
             before, process, self._update = self._update.process, update.process, update
             self._machine.clock_error_ms = process.clock_error_ms
-            self._core.drive_paths = process.drive_paths
+            self._files.paths = process.drive_paths
+            self._files.report_activity()
             if self._network is not None and process.credentials is not None:
                 self._network.cut_off(is_cut_off=process.is_cut_off)
                 if process.credentials != before.credentials:
@@ -211,6 +232,12 @@ class _Gateway:
             return await self._channel.ask(request, _REPLIES)
         except TransportError:
             return StorageReply(ok=False, reason="the storage process of this node does not answer")
+
+    async def _list_links(self) -> set[tuple[NodeId, int]]:
+        try:
+            return await self._channel.ask(ListShardLinks(), _LINKS)
+        except TransportError:
+            return set()
 
     async def _claim(self, challenge: int) -> Claim:
         reply = await self._ask(AnswerChallenge(challenge))

@@ -18,12 +18,15 @@ from cluster.base.meters import CounterMeter
 from cluster.base.supervision import keep_running
 from cluster.drives.drive import ANSWERING
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
+from cluster.node.gateways.leases import GatewayLeases
 from cluster.node.gateways.messages import (
     CheckHealth,
     ExecuteAdmin,
+    FileRequests,
     GatewayReport,
     GatewayRequest,
     GatewayUpdate,
+    ListShardLinks,
     NodeState,
     ProcessState,
     StorageReply,
@@ -35,7 +38,8 @@ from s3.http.certificate import Certificate
 
 _RETRY_SECONDS = 1.0  # restart delay for a gateway that exited before it ever answered
 _EXIT_SECONDS = 3.0  # time for a gateway to exit after its grace period for requests
-_REQUESTS = msgspec.msgpack.Decoder(GatewayRequest)
+_Request = GatewayRequest | FileRequests | ListShardLinks
+_REQUESTS = msgspec.msgpack.Decoder(_Request)
 _REPORTS = msgspec.msgpack.Decoder(GatewayReport)
 _ANSWERS = msgspec.msgpack.Decoder(bytes)
 _RESTARTS = CounterMeter("gateway_restarts_total", "Gateways that have exited and were replaced.")
@@ -165,11 +169,16 @@ class GatewayPool:
     async def _run_gateway(self, number: int, started: trio.Event) -> bool:
         """Starts a gateway, and serves it until it ends or hangs. Returns whether it has ever answered."""
         core, has_answered = self._node.core, False
-        channel = await self._start_gateway(number)
+        channel, cleanup = await self._start_gateway(number), ExitStack()
+        leases = GatewayLeases(lambda: self._node.slots.by_id)
+        cleanup.callback(leases.revoke_all)
 
         async def send(state: NodeState) -> GatewayReport:
             nonlocal has_answered
             report = await channel.ask(GatewayUpdate(state, self._describe_process()), _REPORTS)
+            if not has_answered and (member := self._node.member) is not None:
+                member.transport.gateways.append(channel.handover)
+                cleanup.callback(member.transport.gateways.remove, channel.handover)
             has_answered = True
             core.gateways.serving[number] = partial(channel.ask, replies=_ANSWERS)
             started.set()
@@ -180,12 +189,12 @@ class GatewayPool:
             self._machine.emit(GatewayHangs(number))
             nursery.cancel_scope.cancel()
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(watch)
-            await channel.run(
-                _REQUESTS, self._answer, self._machine.emit, partial(core.server.handle, core.me)
-            )
-            nursery.cancel_scope.cancel()
+        answer, serve = partial(self._answer, leases), partial(core.server.handle, core.me)
+        with cleanup:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(watch)
+                await channel.run(_REQUESTS, answer, self._machine.emit, serve)
+                nursery.cancel_scope.cancel()
         core.gateways.serving.pop(number, None)
         self._shared.connections.for_process(number).clear()
         return has_answered
@@ -225,7 +234,12 @@ class GatewayPool:
             is_cut_off=transport is not None and transport.is_cut_off,
         )
 
-    async def _answer(self, request: GatewayRequest) -> StorageReply:
+    async def _answer(self, leases: GatewayLeases, request: _Request) -> object:
+        if isinstance(request, FileRequests):
+            return leases.answer(request)
+        if isinstance(request, ListShardLinks):
+            member = self._node.member
+            return [] if member is None else member.transport.list_shard_links()
         if isinstance(request, CheckHealth):
             return StorageReply(*await getattr(self._health, request.name)())
         if isinstance(request, ExecuteAdmin):

@@ -37,7 +37,7 @@ from cluster.rpc.drive_requests import (
 )
 from cluster.rpc.framing import FramingError
 from cluster.rpc.replay import ReplayGuard
-from cluster.rpc.shard_requests import serve_stage, serve_transfers
+from cluster.rpc.shard_requests import FindDrive, serve_stage, serve_transfers
 from cluster.transport.base import CallStream, TransportError
 
 OnStop = Callable[[NodeId, rpc.AnnounceStop], Awaitable[rpc.StopOutlook]]
@@ -89,6 +89,7 @@ class DriveServer:
         drives: Callable[[], Mapping[DriveId, HostedDrive]],
         clock: HybridClock,
         runtime: Runtime,
+        find_drive: FindDrive | None = None,
         is_member: Callable[[NodeId], bool] = lambda _: True,
         is_excluded: Callable[[NodeId], bool] = lambda _: False,
         on_newer: Callable[[NodeId], None] = lambda _: None,
@@ -104,7 +105,7 @@ class DriveServer:
 
         `on_newer` is called with each peer that has a newer layout, `on_ping` with each peer that pings this node, and
         `invalidate` with the names of system documents that have changed. See ClockReading for `jumped_ms`, Pong for
-        `may_be_copy`, and Gossip for `rumors_for`.
+        `may_be_copy`, and Gossip for `rumors_for`. A gateway has no `drives`, and serves shards with `find_drive`.
         """
         self._is_member, self._on_newer, self._rumors_for = is_member, on_newer, rumors_for
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
@@ -116,6 +117,7 @@ class DriveServer:
         self._cluster, self._node, self._epoch = cluster, node, epoch
         self._drives, self._clock, self._runtime = drives, clock, runtime
         self._settings = settings if settings is not None else ServingSettings()
+        self._find_drive: FindDrive = find_drive or (lambda drive: drives().get(drive))
         self._guards: dict[NodeId, ReplayGuard] = {}
         self._active_calls = 0
 
@@ -243,9 +245,9 @@ class DriveServer:
             secrets = await self.share_secrets() if self.share_secrets else rpc.Secrets()
             await caller.reply(secrets, last=True)
         elif isinstance(request, rpc.TransferShards):
-            await serve_transfers(caller, self._drives(), request)
+            await serve_transfers(caller, self._find_drive, request)
         else:
-            drive = self._drives().get(DriveId(request.drive))
+            drive = self._find_drive(DriveId(request.drive))
             if drive is None:
                 await caller.reply(NO_SUCH_DRIVE, last=True)
             elif isinstance(request, rpc.OpenStage):

@@ -1,6 +1,6 @@
 """Executes the RPCs of other processes that read and write the blocks of this node's shards (ADR 32)."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 import trio
@@ -20,6 +20,8 @@ _MAX_SPARE_BLOCKS: Final = 64
 _SMALL_BYTES: Final = 16 << 10  # a shard of up to this size is in the index, and not in a file
 _spare: list[memoryview] = []
 
+FindDrive = Callable[[DriveId], Drive | None]
+
 
 def _take_blocks(lengths: Sequence[int]) -> list[memoryview]:
     return [
@@ -36,7 +38,7 @@ def _recycle(blocks: list[memoryview]) -> None:
 
 
 async def serve_transfers(
-    caller: Caller, drives: Mapping[DriveId, Drive], request: rpc.TransferShards
+    caller: Caller, find_drive: FindDrive, request: rpc.TransferShards
 ) -> None:
     """Executes the operations, and sends each result as soon as it is known.
 
@@ -51,7 +53,7 @@ async def serve_transfers(
         if isinstance(operation, rpc.WriteShard):
             bodies[index] = _take_blocks(operation.lengths)
             await caller.call.receive_body(bodies[index])
-    transfers = _Transfers(caller, drives, operations)
+    transfers = _Transfers(caller, find_drive, operations)
     for index in range(len(operations)):
         if index not in bodies and not await transfers.send_cached(index):
             bodies[index] = []
@@ -65,10 +67,10 @@ class _Transfers:
     def __init__(
         self,
         caller: Caller,
-        drives: Mapping[DriveId, Drive],
+        find_drive: FindDrive,
         operations: Sequence[rpc.ShardOperation],
     ) -> None:
-        self._caller, self._drives, self._operations = caller, drives, operations
+        self._caller, self._find_drive, self._operations = caller, find_drive, operations
         self._unanswered = len(operations)
         self._error: Exception | None = None
 
@@ -76,7 +78,7 @@ class _Transfers:
         """Answers a read from the page cache, or returns False. The caller of the RPC verifies the CRCs."""
         read = self._operations[index]
         assert isinstance(read, rpc.ReadBlocks)
-        drive = self._drives.get(DriveId(read.drive))
+        drive = self._find_drive(DriveId(read.drive))
         if drive is None or read.verify or sum(read.lengths) <= _SMALL_BYTES:
             return False
         shard = drive.find_local(read.shard.header)
@@ -123,7 +125,7 @@ class _Transfers:
         self, operation: rpc.ShardOperation, body: list[memoryview]
     ) -> tuple[rpc.ShardResult, Sequence[memoryview]]:
         """Returns the result of one operation, and the blocks that were read."""
-        drive = self._drives.get(DriveId(operation.drive))
+        drive = self._find_drive(DriveId(operation.drive))
         if drive is None:
             return NO_SUCH_DRIVE, ()
         header = operation.shard.header

@@ -1,6 +1,7 @@
 """Accepts peer connections over QUIC and over TCP with TLS 1.3, and authenticates them before serving any stream."""
 
 import ssl
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -21,6 +22,7 @@ from cluster.transport.claims import (
     challenge_client,
     send_claim,
 )
+from cluster.transport.dedicated.handover import SocketHandover, announces_dedicated
 from cluster.transport.dedicated.pool import MAX_ACCEPTED
 from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.greeting import GREETING_SECONDS, GreetingError, Hello, answer, read_hello
@@ -61,6 +63,7 @@ class PeerAcceptor:
         on_stream: Callable[[NodeId], OnStream],
         run_link: _RunLink,
         run_dedicated: Callable[[DedicatedStream, Hello], Awaitable[None]],
+        is_gateway: bool,
     ) -> None:
         """Creates the acceptor.
 
@@ -73,6 +76,8 @@ class PeerAcceptor:
         self._handshakes = FairSlots(MAX_HANDSHAKES, trio.CancelScope.cancel)
         self._joins = FairSlots(MAX_JOINING, trio.CancelScope.cancel)
         self.join_handler: JoinHandler | None = None  # None while the join server is not running
+        self._is_gateway = is_gateway
+        self.gateways: deque[SocketHandover] = deque()  # they take dedicated connections in turn
         self.judge: ClaimJudge | None = None  # None while this process is not a member yet
 
     # -- QUIC
@@ -112,6 +117,8 @@ class PeerAcceptor:
         stream = TlsStream(tcp, self._keyring.server_context, server_side=True)
         protocol = hello = holder = None
         with _in_slot(self._handshakes, host, GREETING_SECONDS):
+            if self.gateways and await announces_dedicated(tcp) and self._hand_over(tcp):
+                return
             await stream.do_handshake()
             protocol = stream.protocol
             if protocol == PEER_ALPN:
@@ -130,6 +137,10 @@ class PeerAcceptor:
         elif protocol == JOIN_ALPN and self.join_handler is not None and self._joins.admits(host):
             with _in_slot(self._joins, host, JOINING_SECONDS):
                 await serve_joining(stream, self._keyring.credentials.issuer, self.join_handler)
+
+    def _hand_over(self, tcp: trio.SocketStream) -> bool:
+        self.gateways.rotate()
+        return any(gateway.send(tcp) for gateway in self.gateways)
 
     # -- common
 
@@ -200,6 +211,10 @@ class PeerAcceptor:
             )
         if hello.called != me.node:
             raise GreetingError(f"this is node {me.node}")
+        if self._is_gateway and (not hello.is_dedicated or hello.question is not None):
+            raise GreetingError(
+                "it has announced a dedicated connection, but asks for another kind"
+            )
         if hello.question is not None:
             return  # it may come from a member that this node does not know yet
         if caller == me and not hello.gateway:

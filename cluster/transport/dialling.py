@@ -18,6 +18,7 @@ from cluster.transport.base import (
     Traffic,
 )
 from cluster.transport.claims import MUST_CLAIM, Claim, MakeClaim, answer_challenge, receive_claim
+from cluster.transport.dedicated.handover import DEDICATED_SERVER_NAME
 from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.greeting import GREETING_SECONDS, Hello, receive_answer, send_hello
 from cluster.transport.mux.link import MuxLink, OnStream
@@ -119,7 +120,8 @@ class Dialler:
             tcp = await _reach(trio.open_tcp_stream, host, port)
         except OSError as error:
             raise PeerDownError(f"{address}: {error}") from error
-        stream = TlsStream(tcp, self._keyring.client_context)
+        name = DEDICATED_SERVER_NAME if hello.is_dedicated else None
+        stream = TlsStream(tcp, self._keyring.client_context, server_name=name)
         async with _closing_on_error(stream):
             await stream.do_handshake()
             await self._check_and_greet(stream, stream.peer_certificate, hello, address, make_claim)

@@ -1,7 +1,7 @@
 """The production Transport: streams to and from peers over QUIC or TCP."""
 
 import copy
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from random import Random
@@ -22,6 +22,7 @@ from cluster.transport.base import (
     Traffic,
 )
 from cluster.transport.claims import Claim, Claimant, ClaimJudge, MakeClaim
+from cluster.transport.dedicated.handover import SocketHandover
 from cluster.transport.dedicated.pool import DedicatedPool
 from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
@@ -90,7 +91,7 @@ class PeerTransport:
         self._links = Links(
             keyring.name.node, lambda node: not peers.why_refused(node), timeout_seconds
         )
-        self._pool = DedicatedPool()
+        self._pool = DedicatedPool(is_gateway=bool(gateway))
         self._searching = set[NodeId]()
         self._dials: dict[Key, _Dial] = {}
         self._serving: tuple[Background, StreamHandler] | None = None
@@ -103,7 +104,9 @@ class PeerTransport:
             on_stream=self._stream_callback,
             run_link=self._run_accepted,
             run_dedicated=self._run_dedicated,
+            is_gateway=bool(gateway),
         )
+        self.gateways = self._acceptor.gateways
         self._quic: list[QuicListener] = []
         self.address = ""  # the bound address; empty if the transport does not listen
         self._is_closed = self.is_cut_off = False
@@ -354,6 +357,41 @@ class PeerTransport:
                 del self._pool.accepted[stream]
                 stream.disconnect("the connection has ended")
 
+    def list_shard_links(self) -> list[tuple[NodeId, int]]:
+        """Returns the node and Hello.gateway of each process whose dedicated connections may stay open."""
+        processes = {(entry.peer, entry.gateway) for entry in self._links}
+        return [process for process in processes if not self._why_unlinked(*process)]
+
+    async def serve_handed_over(
+        self,
+        handover: SocketHandover,
+        handler: StreamHandler,
+        list_links: Callable[[], Awaitable[Collection[tuple[NodeId, int]]]],
+    ) -> None:
+        """Serves, in a gateway, the dedicated connections that its storage process has accepted. Runs until cancelled.
+
+        `list_links` calls `list_shard_links` in the storage process.
+        """
+
+        async def follow_links() -> None:
+            while True:
+                await trio.sleep(SWEEP_SECONDS)
+                accepted = dict(self._pool.accepted)
+                linked = await list_links() if accepted else ()
+                for stream, process in accepted.items():
+                    if process not in linked:
+                        stream.disconnect("the connection for shards has ended")
+
+        async def serve(tcp: trio.SocketStream) -> None:
+            with tcp.socket:
+                await self._serve_tcp(tcp)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.serve, handler)
+            nursery.start_soon(follow_links)
+            while (tcp := await handover.receive()) is not None:
+                nursery.start_soon(serve, tcp)
+
     # -- incoming streams
 
     def _stream_callback(self, peer: NodeId) -> OnStream:
@@ -415,7 +453,7 @@ async def open_peer_transport(
             only makes outgoing connections.
         peers: The members and their current addresses. A removed node is disconnected within a second.
         prefer: "auto" prefers QUIC for RPCs and TCP for shards. The other values allow only that protocol.
-        is_gateway: Whether this process is a gateway. Other nodes never send RPCs to a gateway.
+        is_gateway: Whether this process is a gateway. Other nodes cannot address one.
         timeout_seconds: The timeout of the failure detector, from which the keepalive intervals are derived.
 
     Raises:

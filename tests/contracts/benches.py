@@ -98,7 +98,7 @@ class LocalBench:
     def fresh(self) -> "LocalBench":
         """Another one of the same kind."""
         directory = Path(tempfile.mkdtemp(dir=self.directory))
-        return LocalBench(directory, cache_bytes=self.cache_bytes)
+        return type(self)(directory, cache_bytes=self.cache_bytes)
 
     @contextlib.asynccontextmanager
     async def open(self) -> AsyncIterator[LocalDrive]:

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.contracts.benches import LocalBench, MemoryBench, SucceedingBench
+from tests.contracts.gateway_bench import GatewayBench
 from tests.contracts.postgres_bench import PostgresBench
 from tests.contracts.remote_bench import RealRemoteBench, RemoteBench
 
@@ -15,6 +16,7 @@ from tests.contracts.remote_bench import RealRemoteBench, RemoteBench
         "memory without cache",
         "remote",
         "remote over QUIC",
+        "gateway",
         "succeeding",
         pytest.param("postgres", marks=pytest.mark.long),
         pytest.param("postgres without cache", marks=pytest.mark.long),
@@ -36,6 +38,8 @@ def bench(request, tmp_path):
             return PostgresBench(cache_bytes=0)
         case "succeeding":
             return SucceedingBench()
+        case "gateway":
+            return GatewayBench(tmp_path)
         case "remote":
             return RemoteBench()
         case _:

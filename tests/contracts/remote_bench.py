@@ -9,6 +9,7 @@ import trio
 
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, NodeId
+from cluster.layout.levels import FIRST_LEVEL
 from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import CallerIdentity, PeerSettings, RemoteNode
 from cluster.rpc.server import DriveServer
@@ -19,6 +20,32 @@ from tests.transport.networks import Cluster
 
 CLUSTER = ClusterId(b"c" * 16)
 HERE, THERE = NodeId(1), NodeId(2)
+
+
+@contextlib.asynccontextmanager
+async def serving(
+    drive, here, there, runtime, level=FIRST_LEVEL, call_seconds=2.0
+) -> AsyncIterator[RemoteNode]:
+    """Serves the drive on the transport `there`, and yields the client on `here`."""
+    async with trio.open_nursery() as nursery:
+        server = DriveServer(
+            cluster=CLUSTER, node=THERE, epoch=lambda: 1, drives=lambda: {drive.drive_id: drive},
+            clock=HybridClock(runtime.wall_ms, 2), runtime=runtime,
+        )  # fmt: skip
+        nursery.start_soon(there.serve, server.handle)
+        await trio.testing.wait_all_tasks_blocked()
+        me = CallerIdentity(
+            cluster=CLUSTER, node=HERE, epoch=lambda: 1, start=1, feature_level=lambda: level
+        )
+        node = RemoteNode(
+            here, THERE, me=me, clock=HybridClock(runtime.wall_ms, 1), runtime=runtime,
+            numbers=count(), settings=PeerSettings(call_seconds=call_seconds, ping_seconds=0.1),
+        )  # fmt: skip
+        nursery.start_soon(node.run)
+        with trio.fail_after(60):
+            await node.wait_up()
+        yield node
+        nursery.cancel_scope.cancel()
 
 
 class RemoteBench(MemoryBench):
@@ -40,27 +67,11 @@ class RemoteBench(MemoryBench):
         async with (
             super().open() as drive,
             self.transports() as (here, there),
-            trio.open_nursery() as nursery,
+            serving(drive, here, there, self.runtime) as node,
         ):
-            server = DriveServer(
-                cluster=CLUSTER, node=THERE, epoch=lambda: 1, drives=lambda: {drive.drive_id: drive},
-                clock=HybridClock(self.runtime.wall_ms, 2), runtime=self.runtime,
-            )  # fmt: skip
-            nursery.start_soon(there.serve, server.handle)
-            await trio.testing.wait_all_tasks_blocked()
-            node = RemoteNode(
-                here, THERE,
-                me=CallerIdentity(cluster=CLUSTER, node=HERE, epoch=lambda: 1, start=1),
-                clock=HybridClock(self.runtime.wall_ms, 1), runtime=self.runtime, numbers=count(),
-                settings=PeerSettings(call_seconds=2.0, ping_seconds=0.1),
-            )  # fmt: skip
-            nursery.start_soon(node.run)
-            with trio.fail_after(60):
-                await node.wait_up()
             remote = RemoteDrive(node, drive.drive_id)
             remote.collect = drive.collect
             yield remote
-            nursery.cancel_scope.cancel()
 
 
 class RealRemoteBench(RemoteBench):

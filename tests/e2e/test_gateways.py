@@ -306,6 +306,31 @@ def test_gateways_end_with_their_node(tmp_path, end):
         until(lambda: all(map(has_ended, children.values())))
 
 
+def count_io(pid: int) -> int:
+    """Returns the bytes that a process has passed to read and write calls, for files and sockets alike."""
+    fields = Path(f"/proc/{pid}/io").read_text().split()
+    return int(fields[1]) + int(fields[3])
+
+
+def test_the_bytes_of_large_objects_bypass_all_storage_processes(tmp_path):
+    body = os.urandom(16 << 20)
+    with running_cluster(tmp_path, drives=1, erasure="2+1", workers=3) as cluster:
+        storage = [find_children(node.process.pid)[STORAGE_NAME] for node in cluster.nodes]
+        fill(cluster.nodes[0], "some")
+        with client_of(cluster.nodes[0]) as client:
+
+            def bypasses():  # until dedicated connections are open, shards use the multiplexed one
+                before = sum(map(count_io, storage))
+                assert client.ask("PUT", "/some/huge", body)[0] == 200
+                assert client.ask("GET", "/some/huge")[2] == body
+                return sum(map(count_io, storage)) - before < len(body) // 10
+
+            assert any(bypasses() for _ in range(10))
+            for pid in gateways_of(cluster.nodes[1]):
+                os.kill(pid, signal.SIGKILL)
+            assert client.ask("GET", "/some/huge")[2] == body
+
+
 def test_gateways_serve_a_cluster_through_the_loss_and_the_return_of_a_node(tmp_path):
     with running_cluster(tmp_path, drives=1, erasure="2+1", workers=2) as cluster:
         first, second, third = cluster.nodes

@@ -27,6 +27,7 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Prepare, Promise, Query, Value
 from cluster.register.records import BodyId, BodyRef, KeyState, Version
+from tests.contracts.gateway_bench import through_gateway
 from tests.powercut.recorder import Log, RecordingFiles, RecordingVFS, materialise
 from tests.sim.run import SimRuntime
 
@@ -220,7 +221,9 @@ def main(directory, mutant=None):
             settings=SETTINGS,
             files=RecordingFiles(log),
         ) as drive:
-            await workload(drive, log)
+            await workload(drive, log, range(1, 9))
+            async with through_gateway(drive, form.cluster, RecordingFiles(log)) as gateway:
+                await workload(gateway, log, range(9, 15))
 
     trio.run(record)
     assert vfs.log is log

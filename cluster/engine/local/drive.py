@@ -29,6 +29,7 @@ from cluster.engine.local.reconciler import Reconciler
 from cluster.engine.local.scrubbing import ShardCheck
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import shard_path
+from cluster.engine.local.shards.lease import ShardLease
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
 from cluster.engine.local.shards.stage import LocalStage, row_shard_limit
@@ -52,6 +53,8 @@ class LocalDrive(IndexedDrive):
     ) -> None:
         super().__init__(directory, opening, threads)
         self.directory, self._cluster, self._files = directory, cluster, files
+        self._leased: set[ShardKey] = set()
+        self._is_closing = False
         settings = opening.settings
         self._shards = ShardReads(
             directory.root, cluster, files, threads, self._rows,
@@ -129,6 +132,29 @@ class LocalDrive(IndexedDrive):
             awaits_record=header.home is None and not for_repair,
         )
 
+    def lease_shard(self, header: ShardHeader, size_hint: int) -> ShardLease | None:
+        """Admits a shard whose file a gateway writes, or returns None if it must use `open_stage`. Raises as that does.
+
+        A shard outside the set of its record waits for its row, and injected delays exist only in this process.
+        """
+        if (
+            header.home is not None
+            or self._is_closing
+            or self._threads.running.injector.delays_calls
+        ):
+            return None
+        self._admit(header, size_hint, for_repair=False)
+        return ShardLease(
+            root=self.directory.root, header=header, health=self.health, rows=self._rows,
+            files=self._files, discard_later=self.tasks.discard_later,
+            reconcile=self._reconciler.add_abandoned, writing=self._writing, leased=self._leased,
+        )  # fmt: skip
+
+    def note_activity(self, reads: int, oldest_seconds: float) -> None:
+        """Takes note of a gateway's reads of shard files, and of the age of its oldest call in progress."""
+        self._shards.reads += reads
+        self.periodic.judge_call(oldest_seconds, "a read, write or sync of a file")
+
     async def read_blocks(
         self,
         header: ShardHeader,
@@ -179,7 +205,10 @@ class LocalDrive(IndexedDrive):
 
     async def _finish_file_work(self) -> bool:
         """Removes the files of aborted stages and waits briefly for file I/O to end. Returns whether it succeeded."""
-        if self._commits.failed:
+        self._is_closing = True
+        has_unknown_files = bool(self._leased or self._reconciler.abandoned)
+        self._leased.clear()
+        if self._commits.failed or has_unknown_files:
             return False
         with trio.move_on_after(2) as scope:
             try:

@@ -61,6 +61,13 @@ class Reconciler:
         self._directory, self._saved_at = begin_at, trio.current_time()
         self._throttle = throttle
         self._wanted: set[ShardKey] = set()
+        self.abandoned: set[ShardKey] = set()  # by a gateway that has died, and not reconciled yet
+        self._has_abandoned = trio.lowlevel.ParkingLot()
+
+    def add_abandoned(self, shard: ShardKey) -> None:
+        """Has a file reconciled whose writer has died."""
+        self.abandoned.add(shard)
+        self._has_abandoned.unpark_all()
 
     def advance(self, data: Sequence[DataId], position: int) -> None:
         """Reconciles these shards ahead of the scan. Without their rows, their bodies would seem to be lost."""
@@ -68,7 +75,7 @@ class Reconciler:
             self._wanted.update((data_id, position) for data_id in data)
 
     async def run(self) -> None:
-        """Reconciles the remaining directories and then sleeps forever.
+        """Reconciles the remaining directories and then each file that is abandoned.
 
         Raises DriveError or OSError, after which the next call resumes the scan.
         """
@@ -86,7 +93,12 @@ class Reconciler:
                 self._saved_at = trio.current_time()
                 self._commits.batch.ctl[RECONCILED] = b"%d" % self._directory
                 self._commits.schedule()
-        await trio.sleep_forever()
+        while True:
+            while not self.abandoned:
+                await self._has_abandoned.park()
+            shard = next(iter(self.abandoned))
+            await self._reconcile_file(shard, shard_path(self._root, *shard))
+            self.abandoned.discard(shard)
 
     async def _reconcile(self, files: Sequence[File]) -> None:
         if not files:

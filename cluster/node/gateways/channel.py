@@ -1,13 +1,13 @@
-"""Connects a gateway to the storage process of its node over three Unix socket pairs.
+"""Connects a gateway to the storage process of its node over four Unix socket pairs.
 
-Two pairs carry RPCs and shards, as the connections between nodes do, and the third carries control messages. The
-sockets are anonymous and inherited, so no other process can connect and no greeting is needed. They are never reopened:
-if one breaks, the gateway exits and is replaced.
+Two pairs carry RPCs and shards, as the connections between nodes do. One carries control messages, and one the
+connections that the gateway serves for its node. The sockets are anonymous and inherited, so no other process can
+connect and no greeting is needed. They are never reopened: if one breaks, the gateway exits and is replaced.
 """
 
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -25,10 +25,11 @@ from cluster.transport.base import (
     Transport,
     TransportError,
 )
+from cluster.transport.dedicated.handover import SocketHandover
 from cluster.transport.mux.link import MuxLink
 from cluster.transport.mux.pipe import SocketPipe
 
-SOCKETS_PER_GATEWAY = 3
+SOCKETS_PER_GATEWAY = 4
 # A slow upload holds one stream per drive. The limit on client connections already bounds their number.
 _MAX_STREAMS = 1 << 20
 
@@ -51,8 +52,9 @@ class GatewayChannel:
                 dialled=is_gateway,
                 max_streams=_MAX_STREAMS,
             )
-            for index, sock in enumerate(sockets)
+            for index, sock in enumerate(sockets[:-1])
         ]
+        self.handover = SocketHandover(sockets[-1])
         self._for_traffic = {Traffic.CALLS: calls, Traffic.SHARDS: shards}
 
     async def run(
@@ -84,11 +86,12 @@ class GatewayChannel:
             finally:
                 await call.abandon()  # noqa: ASYNC102 - shields itself
 
-        async with trio.open_nursery() as nursery:
-            self._background = Background(nursery, emit)
-            self._serve_control, self._serve_drives = serve_control, serve_drives
-            for link in self._links:
-                nursery.start_soon(run_link, link)
+        with closing(self.handover):
+            async with trio.open_nursery() as nursery:
+                self._background = Background(nursery, emit)
+                self._serve_control, self._serve_drives = serve_control, serve_drives
+                for link in self._links:
+                    nursery.start_soon(run_link, link)
 
     def _accept_stream(self, stream: CallStream, *, is_control: bool) -> None:
         self._background.start_soon(self._serve, stream, is_control)
@@ -133,6 +136,6 @@ class GatewayTransport:
             self.network.disconnect_silent(peer, since)
 
     async def serve(self, handler: StreamHandler) -> None:
-        """See Transport. A gateway receives no RPCs from peers."""
+        """See Transport. The RPCs of peers reach a gateway only through PeerTransport.serve_handed_over."""
         del handler
         await trio.sleep_forever()

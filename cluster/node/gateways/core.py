@@ -1,15 +1,11 @@
 """The store as a gateway sees it, for both production and the simulator.
 
-A gateway coordinates requests as a storage process does, but has no drives and serves no RPCs. It pings all storage
+A gateway coordinates requests as a storage process does, but has no index of a drive. It pings all storage
 processes, including its own, and so learns the state of all drives directly. Node-wide state and decisions come from
 its own storage process (cluster.node.gateways.group).
 """
 
-import math
-import os
-from collections.abc import Callable, Mapping
 from functools import partial
-from pathlib import Path
 
 import attrs
 import trio
@@ -19,22 +15,19 @@ from cluster.base.clock_trust import ClockReading, describe_problem
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
-from cluster.drives.drive import ANSWERING, LocalShard
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.shards.local_shard import LocalShardFile
-from cluster.engine.local.shards.page_cache import CachedFileOps
-from cluster.engine.running_calls import RunningCalls
-from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import decode_layout
 from cluster.node.clock_watch import explain_doubt
 from cluster.node.coordinator import Coordinator, CoreSettings
+from cluster.node.gateways.drive import OwnNodeDrive
 from cluster.node.gateways.messages import (
     GatewayReport,
     NodeState,
 )
+from cluster.node.gateways.shard_files import ShardFiles
 from cluster.objects.write_counts import WriteCounts
 from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import PeerSettings, RemoteNode
+from cluster.rpc.server import DriveServer
 from cluster.transport.base import Transport
 
 # If the storage process exits, its sockets close at once. Silence therefore only means that the machine is busy.
@@ -53,16 +46,23 @@ class GatewayCore(Coordinator):
         nursery: trio.Nursery,
         settings: CoreSettings,
         writes: WriteCounts | None = None,
+        files: ShardFiles | None = None,
     ) -> None:
         """`runtime` must have the steady clock of the storage process. See Coordinator for the other arguments."""
         super().__init__(
             first.node, decode_layout(first.layout), own=None, transport=transport, runtime=runtime,
             nursery=nursery, settings=settings, writes=writes,
         )  # fmt: skip
-        self.drive_paths: Mapping[DriveId, bytes] = {}  # drives that may be read directly
         self._state = first
-        self._files, self._file_calls = FileOps(), RunningCalls()
-        self._cached: dict[tuple[DriveId, bytes], tuple[Path, CachedFileOps]] = {}
+        self._files = files
+        # It serves the dedicated connections of other nodes, which carry only reads and writes of shards.
+        self.server = DriveServer(
+            cluster=self.layout.cluster, node=self.me, epoch=lambda: self.layout.epoch, drives=dict,
+            find_drive=lambda drive: OwnNodeDrive(self.peers.node(self.me), drive, files),
+            clock=self.clock, runtime=runtime, is_member=self.addresses.is_member,
+            is_excluded=lambda peer: peer in self.layout.excluded,
+            on_newer=self.gossip.fetch_layout, settings=settings.server,
+        )  # fmt: skip
 
     async def run(self) -> None:
         """Runs the services of all components until cancelled."""
@@ -124,36 +124,4 @@ class GatewayCore(Coordinator):
     ) -> RemoteDrive:
         if node.peer != self.me:
             return super()._make_drive(node, drive_id, set_id=set_id, position=position)
-        drive = _OwnNodeDrive(node, drive_id, set_id=set_id, position=position)
-        drive.open_shard = partial(self._open_shard, drive_id)
-        return drive
-
-    def _open_shard(self, drive: DriveId, header: ShardHeader) -> LocalShard | None:
-        path = self.drive_paths.get(drive)
-        if path is None:
-            return None
-        if (drive, path) not in self._cached:
-            self._cached[drive, path] = Path(os.fsdecode(path)), CachedFileOps()
-        root, cached = self._cached[drive, path]
-        return LocalShardFile(
-            root, self.layout.origin, header, self._files, cached, self._file_calls
-        )
-
-
-class _OwnNodeDrive(RemoteDrive):
-    """A drive of the gateway's own node. It is preferred for reads, and its shard files are read directly.
-
-    Direct reads need no coordination, because shard files are immutable and every block is verified. After any error
-    the reader falls back to the storage process, which records the corruption.
-    """
-
-    open_shard: Callable[[ShardHeader], LocalShard | None]
-
-    @property
-    def cost(self) -> float:
-        """See Drive."""
-        return 0.0 if self._node.is_up else math.inf
-
-    def find_local(self, header: ShardHeader) -> LocalShard | None:
-        """See Drive."""
-        return self.open_shard(header) if self.state in ANSWERING else None
+        return OwnNodeDrive(node, drive_id, self._files, set_id=set_id, position=position)

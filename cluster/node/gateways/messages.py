@@ -12,6 +12,8 @@ import msgspec
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import DriveId, NodeId
+from cluster.drives.drive import DriveState
+from cluster.erasure.shard_format import ShardHeader
 from cluster.objects.stop_notices import NoticeCopy
 from cluster.state.secrets import MasterKeys
 
@@ -45,7 +47,7 @@ class ProcessState:
     credentials: tuple[bytes, bytes, tuple[bytes, ...]] | None = attrs.field(repr=False)
     # The S3 port's certificate and key, as PEM, for a gateway that starts while their files are unusable.
     s3_certificate: tuple[bytes, bytes] | None = attrs.field(repr=False)
-    drive_paths: Mapping[DriveId, bytes]  # of the drives whose shard files may be read directly
+    drive_paths: Mapping[DriveId, bytes]  # of the drives whose shard files may be used directly
     clock_error_ms: int  # injected by `storectl chaos`
     is_cut_off: bool  # injected by `storectl chaos`
 
@@ -90,6 +92,55 @@ class AnswerChallenge(msgspec.Struct, frozen=True, tag=True):
     """A request for the node's claim, with which a gateway answers the challenge of a peer."""
 
     challenge: int
+
+
+class ListShardLinks(msgspec.Struct, frozen=True, tag=True):
+    """A request for the result of PeerTransport.list_shard_links."""
+
+
+class BeginLease(msgspec.Struct, frozen=True, tag=True):
+    """A request to create the file of a shard. See ShardLease."""
+
+    number: int
+    drive: DriveId
+    header: ShardHeader
+    size_hint: int
+
+
+class EndLease(msgspec.Struct, frozen=True, tag=True):
+    """The report that the gateway no longer uses the file of a lease."""
+
+    number: int
+    drive: DriveId
+    durable_bytes: int | None  # of the payload, or None if the shard was given up
+    has_file: bool
+    errno: int  # of a call that has failed, or 0
+
+
+class DriveActivity(msgspec.Struct, frozen=True, tag=True):
+    """The arguments of LocalDrive.note_activity."""
+
+    drive: DriveId
+    reads: int
+    oldest_seconds: float
+
+
+FileRequest: TypeAlias = BeginLease | EndLease | DriveActivity
+
+
+class FileRequests(msgspec.Struct, frozen=True, tag=True):
+    """Requests about shard files. The reply is a list with a FileReply for each."""
+
+    requests: list[FileRequest]
+
+
+class FileReply(msgspec.Struct, frozen=True):
+    """The outcome of a FileRequest."""
+
+    state: DriveState  # of the drive, afterwards
+    root: bytes = b""  # the directory of the drive, if a lease was granted
+    error: str | None = None  # that of a DriveError
+    is_full: bool = False
 
 
 GatewayRequest: TypeAlias = CheckHealth | ExecuteAdmin | AnswerChallenge

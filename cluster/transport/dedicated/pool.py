@@ -32,7 +32,9 @@ class _Peer:
 class DedicatedPool:
     """The dedicated connections that this process has dialled, and those that it has accepted."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_gateway: bool) -> None:
+        """The connections that a gateway accepts belong to those of its storage process, so `sweep` does not know."""
+        self._is_gateway = is_gateway
         self._peers: dict[NodeId, _Peer] = {}
         self.accepted: dict[DedicatedStream, tuple[NodeId, int]] = {}  # with node and Hello.gateway
 
@@ -89,7 +91,9 @@ class DedicatedPool:
             peer.idle = [stream for stream in peer.idle if not stream.broken]
         for stream, process in self.accepted.items():
             # Normally the dialling side closes first, so that it never starts an RPC on a closing connection.
-            _expire(stream, why_unlinked(*process), now - 3 * IDLE_SECONDS)
+            _expire(
+                stream, "" if self._is_gateway else why_unlinked(*process), now - 3 * IDLE_SECONDS
+            )
 
 
 def _expire(stream: DedicatedStream, reason: str, used_since: float) -> None:

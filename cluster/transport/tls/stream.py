@@ -20,11 +20,18 @@ class TlsStream(Stream):
     """
 
     def __init__(
-        self, transport: Stream, context: ssl.SSLContext, *, server_side: bool = False
+        self,
+        transport: Stream,
+        context: ssl.SSLContext,
+        *,
+        server_side: bool = False,
+        server_name: str | None = None,
     ) -> None:
         self._transport = transport
         self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self.session = context.wrap_bio(self.incoming, self.outgoing, server_side=server_side)
+        self.session = context.wrap_bio(
+            self.incoming, self.outgoing, server_side=server_side, server_hostname=server_name
+        )
         self._has_ended = False  # close_notify has arrived
 
     @property

@@ -350,6 +350,13 @@ class IndexedDrive(ABC):
 
     def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
         """See Drive."""
+        states = self._admit(header, size_hint, for_repair=for_repair)
+        return self._make_stage(header, states, for_repair=for_repair)
+
+    def _admit(
+        self, header: ShardHeader, size_hint: int, *, for_repair: bool
+    ) -> Collection[DriveState]:
+        """Reserves space for a shard, and returns the states in which it may be written. Raises as `open_stage`."""
         states = STAGING | FULL if for_repair else STAGING
         if self.state in FULL and self.state not in states:
             raise DriveFullError(self.reason)
@@ -360,7 +367,7 @@ class IndexedDrive(ABC):
         in_index = size_hint <= row_shard_limit(self._acceptor.holdings.layout)
         if not self._space.reserve(size_hint, in_index=in_index, for_repair=for_repair):
             raise DriveFullError("the object does not fit")
-        return self._make_stage(header, states, for_repair=for_repair)
+        return states
 
     def _check_answering(self) -> None:
         if self.state not in ANSWERING:

@@ -67,7 +67,10 @@ class PeriodicJobs:
 
     async def _find_hung_calls(self) -> None:
         """Takes the drive out of service if a system call has hung, since such a call never reports an error."""
-        seconds, what = self._running.oldest(trio.current_time())
+        self.judge_call(*self._running.oldest(trio.current_time()))
+
+    def judge_call(self, seconds: float, what: str) -> None:
+        """Takes the drive out of service if a call that has been running for `seconds` counts as hung."""
         if seconds > self._settings.hung_seconds:
             reason = f"{what} hung for more than {self._settings.hung_seconds:g} seconds"
             self._health.take_out(DriveState.HUNG, reason)

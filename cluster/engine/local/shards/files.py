@@ -85,11 +85,13 @@ class ShardWriter:
         self._blocks = 0
         self.payload_bytes = 0
 
-    def begin(self) -> None:
-        """Creates the file, under a temporary name if the shard already has one."""
+    def begin(self, *, may_replace: bool = True) -> None:
+        """Creates the file. If the shard already has one, it uses a temporary name, or raises FileExistsError."""
         try:
             self._fd = self._files.create(self._path)
         except FileExistsError:
+            if not may_replace:
+                raise
             self._path = self._final_path.with_name(self._final_path.name + REPAIR_SUFFIX)
             self._files.unlink(self._path)  # a crash may have left it
             self._fd = self._files.create(self._path)

@@ -1,0 +1,161 @@
+"""Writes one shard file in a gateway, under a lease from the storage process (ADR 77)."""
+
+import errno
+import os
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from cluster.base.ids import DriveId
+from cluster.drives.drive import (
+    FULL,
+    STAGING,
+    Blob,
+    DriveError,
+    DriveFullError,
+    DriveState,
+    Stage,
+)
+from cluster.engine.local.shards.files import ShardWriter
+from cluster.erasure.shard_format import ShardHeader
+from cluster.node.gateways.messages import BeginLease, EndLease, FileReply
+from cluster.node.gateways.shard_files import ShardFiles
+from cluster.register.records import SMALL_SHARD_BYTES
+from cluster.rpc.node import RemoteNode
+
+_WRITABLE = STAGING | {DriveState.READONLY}  # once admitted, a shard may use half of the reserve
+_RETRY_SECONDS = 1.0
+_Step = Callable[[ShardWriter], None]
+
+
+class LeasedStage:
+    """The Stage of a drive of the gateway's own node.
+
+    It passes a shard on to `by_rpc` if the shard belongs into the index, replaces a file, or gets no lease.
+    """
+
+    def __init__(
+        self,
+        files: ShardFiles,
+        node: RemoteNode,
+        drive: DriveId,
+        header: ShardHeader,
+        size_hint: int,
+        by_rpc: Stage,
+    ) -> None:
+        self._files, self._node, self._drive, self._header = files, node, drive, header
+        self._size_hint, self._by_rpc = size_hint, by_rpc
+        self._has_begun = self._is_over = False
+        self._lease: int | None = None  # its number, from the request until it is ended
+        self._writer: ShardWriter | None = None  # None if the shard goes by RPC
+        # An abandoned thread may still be writing when the lease is to end. The lock also guards the next two.
+        self._lock = threading.Lock()
+        self._has_file = False
+        self._errno = 0
+
+    async def write(self, blocks: Sequence[Blob]) -> None:
+        """See Stage."""
+        is_small = sum(map(len, blocks)) < self._header.block
+        if not await self._try_step(lambda writer: writer.write(blocks), is_small=is_small):
+            await self._by_rpc.write(blocks)
+
+    async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
+        """See Stage. The shard counts only when the storage process has found its drive still in service (I14)."""
+        is_small = sum(map(len, last)) <= SMALL_SHARD_BYTES
+        if await self._try_step(lambda writer: writer.finish(digests, last), is_small=is_small):
+            assert self._writer is not None
+            self._is_over = True
+            await self._ask(self._end_lease(self._writer.payload_bytes))
+        else:
+            await self._by_rpc.close(digests, last)
+
+    def abort(self) -> None:
+        """See Stage."""
+        self._by_rpc.abort()
+        was_over, self._is_over = self._is_over, True
+        if not was_over and self._lease is not None:
+            self._files.background.start_soon(self._give_up)
+
+    async def _try_step(self, step: _Step, *, is_small: bool) -> bool:
+        """Runs a step on the file, or returns False if the shard goes by RPC. Any error aborts the stage."""
+        try:
+            self._require_open()
+            is_first, self._has_begun = not self._has_begun, True
+            if is_first and not is_small:
+                await self._begin_lease()
+            if self._writer is not None:
+                await self._run_step(self._writer, step)
+        except BaseException:
+            self.abort()
+            raise
+        return self._writer is not None
+
+    async def _begin_lease(self) -> None:
+        files, header = self._files, self._header
+        self._lease = next(files.lease_numbers)
+        reply = await self._ask(BeginLease(self._lease, self._drive, header, self._size_hint))
+        self._require_open()
+        if reply.root:
+            self._writer = ShardWriter(
+                Path(os.fsdecode(reply.root)), files.cluster, header, files.ops
+            )
+        else:
+            self._lease = None
+
+    async def _run_step(self, writer: ShardWriter, step: _Step) -> None:
+        if (state := self._node.state(self._drive)) not in _WRITABLE:
+            raise (DriveFullError if state in FULL else DriveError)(f"the drive is {state.value}")
+        await self._files.run_in_thread(self._drive, partial(self._work, writer, step))
+        self._require_open()
+        if self._errno == errno.EEXIST and not self._has_file:
+            self._writer, self._errno = None, 0
+        if self._writer is None or self._errno:
+            await self._ask(self._end_lease())  # raises what the errno means for the drive
+
+    def _work(self, writer: ShardWriter, step: _Step) -> None:
+        with self._lock:
+            if self._is_over:
+                return
+            try:
+                if not self._has_file:
+                    writer.begin(may_replace=False)
+                    self._has_file = True
+                step(writer)
+            except OSError as error:
+                self._errno = error.errno or errno.EAGAIN
+                with suppress(OSError):
+                    writer.close()
+
+    async def _give_up(self) -> None:
+        """Ends the lease once no thread uses the file. An error of an abandoned write is still reported."""
+
+        def close(writer: ShardWriter) -> None:
+            with self._lock, suppress(OSError):
+                writer.close()
+
+        while self._writer is not None:
+            with suppress(DriveError):
+                await self._files.run_in_thread(self._drive, partial(close, self._writer))
+                break
+            await trio.sleep(_RETRY_SECONDS)
+        self._files.tell(self._end_lease())
+
+    async def _ask(self, request: BeginLease | EndLease) -> FileReply:
+        reply = await self._files.ask(request)
+        self._node.set_state(self._drive, reply.state)
+        if reply.error is not None:
+            raise (DriveFullError if reply.is_full else DriveError)(reply.error)
+        return reply
+
+    def _end_lease(self, durable_bytes: int | None = None) -> EndLease:
+        assert self._lease is not None
+        number, self._lease = self._lease, None
+        return EndLease(number, self._drive, durable_bytes, self._has_file, self._errno)
+
+    def _require_open(self) -> None:
+        if self._is_over:
+            raise DriveError("the stage was aborted")

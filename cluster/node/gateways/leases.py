@@ -1,0 +1,69 @@
+"""The storage process's side of the shard files that one gateway writes (ADR 77)."""
+
+import os
+from collections.abc import Callable, Mapping
+
+from cluster.base.ids import DriveId
+from cluster.drives.drive import Drive, DriveError, DriveFullError, DriveState
+from cluster.engine.local.drive import LocalDrive
+from cluster.engine.local.shards.lease import ShardLease
+from cluster.node.gateways.messages import (
+    BeginLease,
+    DriveActivity,
+    EndLease,
+    FileReply,
+    FileRequest,
+    FileRequests,
+)
+
+
+class GatewayLeases:
+    """The leases of one gateway, by the numbers that it has chosen. No method waits for a disk."""
+
+    def __init__(self, drives: Callable[[], Mapping[DriveId, Drive]]) -> None:
+        self._drives = drives
+        self._leases: dict[int, ShardLease] = {}
+
+    def answer(self, batch: FileRequests) -> list[FileReply]:
+        """Executes the requests in order, and returns a reply for each."""
+        return [self._answer(request) for request in batch.requests]
+
+    def revoke_all(self) -> None:
+        """Ends the leases of a gateway that has exited."""
+        while self._leases:
+            self._leases.popitem()[1].revoke()
+
+    def _answer(self, request: FileRequest) -> FileReply:
+        drive, root, failure = self._drives().get(request.drive), b"", None
+        try:
+            match request, drive:
+                case EndLease() as end, _:
+                    self._end(end)
+                case BeginLease() as begin, LocalDrive() as local:
+                    root = self._begin(local, begin)
+                case DriveActivity() as activity, LocalDrive() as local:
+                    local.note_activity(activity.reads, activity.oldest_seconds)
+        except DriveError as error:
+            failure = error
+        state = DriveState.MISSING if drive is None else drive.state
+        if failure is None:
+            return FileReply(state, root)
+        return FileReply(state, error=str(failure), is_full=isinstance(failure, DriveFullError))
+
+    def _begin(self, drive: LocalDrive, request: BeginLease) -> bytes:
+        lease = drive.lease_shard(request.header, request.size_hint)
+        if lease is None:
+            return b""
+        self._leases[request.number] = lease
+        return os.fsencode(lease.root)
+
+    def _end(self, request: EndLease) -> None:
+        lease = self._leases.pop(request.number, None)
+        if lease is None:
+            raise DriveError("the lease was not granted")
+        if request.durable_bytes is not None:
+            lease.commit(request.durable_bytes)
+            return
+        lease.release(has_file=request.has_file)
+        if request.errno:
+            raise lease.report(OSError(request.errno, os.strerror(request.errno)))

@@ -1,0 +1,148 @@
+"""Lets a gateway read and write the shard files of its node, so that their bytes bypass the storage process (ADR 77).
+
+Reads need no coordination, because shard files are immutable and every block is verified. A write needs a lease from
+the storage process. Each drive has its own threads here too, so a hung disk stalls no other.
+"""
+
+import os
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import TypeVar
+
+import attrs
+import trio
+
+from cluster.base.ids import ClusterId, DriveId
+from cluster.base.supervision import Background
+from cluster.drives.drive import DriveError, LocalShard
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.shards.files import read_blocks
+from cluster.engine.local.shards.local_shard import LocalShardFile
+from cluster.engine.local.shards.page_cache import CachedFileOps
+from cluster.erasure.shard_format import ShardHeader
+from cluster.node.gateways.messages import DriveActivity, FileReply, FileRequest, FileRequests
+from cluster.transport.base import TransportError
+
+_T = TypeVar("_T")
+_GIVE_UP_SECONDS = 40.0  # by then the storage process has taken a hung drive out of service
+
+AskStorage = Callable[[FileRequests], Awaitable[Sequence[FileReply]]]  # raises TransportError
+
+
+@attrs.define
+class _Batch:
+    requests: list[FileRequest] = attrs.field(factory=list)
+    replies: Sequence[FileReply] = ()
+    done: trio.Event = attrs.field(factory=trio.Event)
+
+
+@attrs.define
+class _DriveWork:
+    threads: FileThreads = attrs.field(factory=FileThreads)
+    reads: int = 0  # since the last report
+
+
+class ShardFiles:
+    """A gateway's access to the directories of its node's drives."""
+
+    def __init__(
+        self, cluster: ClusterId, ask: AskStorage, background: Background, ops: FileOps
+    ) -> None:
+        """`cluster` is the id in the headers of the files."""
+        self.cluster, self.background, self.ops = cluster, background, ops
+        self.paths: Mapping[DriveId, bytes] = {}  # of the drives that are in service
+        self.lease_numbers = count()
+        self._ask = ask
+        self._cached: dict[tuple[DriveId, bytes], tuple[Path, CachedFileOps]] = {}
+        self._work: dict[DriveId, _DriveWork] = {}
+        self._batch = _Batch()
+        self._is_sending = False
+
+    # -- reading
+
+    def find(self, drive: DriveId, header: ShardHeader) -> LocalShard | None:
+        """See Drive.find_local."""
+        path = self.paths.get(drive)
+        if path is None:
+            return None
+        if (drive, path) not in self._cached:
+            self._cached[drive, path] = Path(os.fsdecode(path)), CachedFileOps()
+        root, cached = self._cached[drive, path]
+        work = self._work_of(drive)
+        work.reads += 1
+        return LocalShardFile(root, self.cluster, header, self.ops, cached, work.threads.running)
+
+    async def read(
+        self,
+        drive: DriveId,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        into: Sequence[memoryview] | None,
+    ) -> Sequence[memoryview] | None:
+        """Like Drive.read_blocks, but returns None if the storage process must read the file, and judge its fault."""
+        path = self.paths.get(drive)
+        if path is None:
+            return None
+
+        def work() -> Sequence[memoryview] | None:
+            with suppress(DriveError, OSError):
+                return read_blocks(Path(os.fsdecode(path)), header, first, lengths, self.ops, into)
+            return None
+
+        self._work_of(drive).reads += 1
+        return await self.run_in_thread(drive, work)
+
+    # -- threads
+
+    async def run_in_thread(self, drive: DriveId, work: Callable[[], _T]) -> _T:
+        """Runs `work` as FileThreads.run does. Raises DriveError if it hangs."""
+        with trio.move_on_after(_GIVE_UP_SECONDS):
+            return await self._work_of(drive).threads.run(work)
+        raise DriveError("a read, write or sync of a file hangs")
+
+    def report_activity(self) -> None:
+        """Tells the storage process what its throttles and its search for hung calls need. Call it periodically."""
+        for drive, work in self._work.items():
+            seconds, _ = work.threads.running.oldest(trio.current_time())
+            if work.reads or seconds:
+                self.tell(DriveActivity(drive, work.reads, seconds))
+                work.reads = 0
+
+    def _work_of(self, drive: DriveId) -> _DriveWork:
+        work = self._work.get(drive)
+        if work is None:
+            work = self._work[drive] = _DriveWork()
+            work.threads.running.drive = drive.hex()[:8]
+        return work
+
+    # -- the storage process
+
+    def tell(self, request: FileRequest) -> None:
+        """Queues a request. Requests arrive in order, and those that wait for an earlier message share the next."""
+        self._batch.requests.append(request)
+        if not self._is_sending:
+            self._is_sending = True
+            self.background.start_soon(self._send)
+
+    async def ask(self, request: FileRequest) -> FileReply:
+        """Sends a request even if this is cancelled, and returns its reply. Raises DriveError if there is none."""
+        batch, index = self._batch, len(self._batch.requests)
+        self.tell(request)
+        await batch.done.wait()
+        if not batch.replies:
+            raise DriveError("the storage process of this node does not answer")
+        return batch.replies[index]
+
+    async def _send(self) -> None:
+        try:
+            while self._batch.requests:
+                batch, self._batch = self._batch, _Batch()
+                with suppress(TransportError):
+                    batch.replies = await self._ask(FileRequests(batch.requests))
+                batch.done.set()
+        finally:
+            self._is_sending = False
