@@ -22,7 +22,7 @@ from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from cluster.membership.detector import DetectorSettings
 from cluster.membership.gossip import Rumors
 from cluster.membership.monitor import PeerMonitor
-from cluster.register.messages import Failed, Query
+from cluster.register.messages import Accept, Failed, Learn, Prepare, Query, ReadBody
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS, TooLargeError
@@ -38,6 +38,7 @@ from cluster.transport.base import (
 )
 
 _MAX_SMALL_SHARDS = 256
+_OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)
 
 
 class RefusedError(TransportError):
@@ -281,9 +282,9 @@ class RemoteNode:
     def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> None:
         """See Drive. All operations of one Trio tick are sent in one message."""
         stream = self._streams[traffic_for(request)]
-        if isinstance(request, Query):  # if it overtook a LEARN, it would have to be repeated
+        if isinstance(request, _OF_A_ROW):  # overtaking a write of the row would cost a round
             for other in self._streams.values():
-                if other is not stream and other.delays_learn(request.row):
+                if other.is_writing(request.row):
                     stream = other
                     break
         if not self.is_up:

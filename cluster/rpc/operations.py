@@ -8,11 +8,9 @@ import attrs
 from cluster.base.ids import DriveId, RowKey
 from cluster.base.wire import WireError
 from cluster.drives.drive import DriveState
-from cluster.register.messages import Failed, Learn, Request
+from cluster.register.messages import Accept, Failed, Learn, Request
 from cluster.rpc import messages as rpc
 from cluster.rpc.register_codec import pack_request, unpack_reply
-
-_SEARCHED = 64
 
 StreamRequest: TypeAlias = Request | rpc.StoreShard
 # Gets a Reply, or else ShardStored if the request is a StoreShard.
@@ -35,6 +33,8 @@ class OpenOperations:
         self._set_state = set_state
         self._open: dict[int, _Operation] = {}
         self._one_way: list[tuple[DriveId, StreamRequest]] = []  # operations that need no answer
+        self._accepting: dict[RowKey, int] = {}  # the number of each row's latest open ACCEPT
+        self._learning: set[RowKey] = set()  # the rows of the LEARNs in `_one_way`
         self._next = self._unsent = 0  # numbers from `_unsent` on are not yet taken
         self._seen = 0  # `_next` at the last call of `is_idle`
 
@@ -45,16 +45,19 @@ class OpenOperations:
     def add(self, drive: DriveId, request: StreamRequest, reply: OnAnswer, now: float) -> None:
         """Queues an operation whose answer is passed to `reply`."""
         self._open[self._next] = _Operation(drive, request, reply, now)
+        if isinstance(request, Accept):
+            self._accepting[request.row] = self._next
         self._next += 1
 
     def tell(self, drive: DriveId, request: StreamRequest) -> None:
         """Queues an operation that needs no answer, and may therefore be delayed for batching."""
         self._one_way.append((drive, request))
+        if isinstance(request, Learn):
+            self._learning.add(request.row)
 
-    def delays_learn(self, row: RowKey) -> bool:
-        """Returns whether a LEARN for this row is among the latest operations that wait for a message."""
-        latest = self._one_way[-_SEARCHED:]
-        return any(isinstance(request, Learn) and request.row == row for _, request in latest)
+    def is_writing(self, row: RowKey) -> bool:
+        """Returns whether an ACCEPT for this row is unanswered, or a LEARN unsent."""
+        return row in self._accepting or row in self._learning
 
     def is_idle(self) -> bool:
         """Returns whether no operation is outstanding and none was added since the previous call."""
@@ -81,6 +84,7 @@ class OpenOperations:
         # A proposer submits the same message object to all drives.
         groups: dict[int, tuple[StreamRequest, list[tuple[bytes, int | None]]]] = {}
         one_way, self._one_way = self._one_way, []
+        self._learning.clear()
         for drive, request in one_way:
             groups.setdefault(id(request), (request, []))[1].append((drive, None))
         for number in range(self._unsent, self._next):
@@ -107,7 +111,7 @@ class OpenOperations:
                 reply = unpack_reply(reply)
             elif not isinstance(operation.request, rpc.StoreShard):
                 raise WireError("ShardStored is not a valid answer to a register message")
-            del self._open[answer.number]
+            self._remove(answer.number)
             self._set_state(operation.drive, answer.state)
             operation.reply(reply)
         elif answer.number >= self._unsent:  # a lower number belongs to an expired operation
@@ -121,11 +125,11 @@ class OpenOperations:
         if calls is None:
             self._unsent = self._next
             self._one_way.clear()
+            self._learning.clear()
         numbers = list(self._open) if calls is None else list(_numbers(calls))
         for number in numbers:
-            operation = self._open.pop(number, None)
-            if operation is not None:
-                operation.reply(Failed(reason))
+            if number in self._open:
+                self._remove(number).reply(Failed(reason))
 
     def forget(self, before: float) -> None:
         """Expires the operations submitted before the given time, without replying, since their callers gave up."""
@@ -133,7 +137,14 @@ class OpenOperations:
             number = next(iter(self._open))
             if self._open[number].since >= before:
                 break
-            del self._open[number]
+            self._remove(number)
+
+    def _remove(self, number: int) -> _Operation:
+        operation = self._open.pop(number)
+        request = operation.request
+        if isinstance(request, Accept) and self._accepting.get(request.row) == number:
+            del self._accepting[request.row]
+        return operation
 
 
 def _numbers(calls: Sequence[rpc.RegisterCall]) -> Iterator[int]:

@@ -81,7 +81,7 @@ class RegisterStream:
         """The three functions may raise CALL_ERRORS."""
         self._operations, self._open_call = operations, open_call
         self._encode, self._decode = encode, decode
-        self.delays_learn = operations.delays_learn
+        self.is_writing = operations.is_writing
         self._submitted = Waiter()
         self._exchanging = trio.CancelScope()
 
