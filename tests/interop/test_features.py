@@ -1,4 +1,4 @@
-"""Sends the same S3 requests to four stores, and checks that the table in the README says what happened.
+"""Sends the same S3 requests to four stores, and checks that the table in docs/features.md says what happened.
 
 A cell says "yes" if the feature worked, "no" if a request was refused, and "no effect" if the requests were accepted
 but did not have their effect. `pytest -s` prints the error behind each "no".
@@ -22,7 +22,7 @@ from botocore.exceptions import ClientError
 from tests.interop import other_stores
 
 pytestmark = pytest.mark.interop
-README = Path(__file__).parents[2] / "README.md"
+PAGE = Path(__file__).parents[2] / "docs/features.md"
 HTTP = {"trust_env": False, "timeout": 60}
 
 
@@ -189,13 +189,13 @@ def judge(probe, s3, store, messages):
 
 
 @pytest.mark.parametrize("running_store", COLUMNS)
-def test_the_readme_says_what_a_store_does(running_store, tmp_path):
+def test_the_table_says_what_a_store_does(running_store, tmp_path):
     with (
         running_webhook() as (webhook, messages),
         running_store(tmp_path, webhook) as store,
         contextlib.closing(connect(store)) as s3,
     ):
         found = {row: judge(probe, s3, store, messages) for row, probe in ROWS.items()}
-    lines = README.read_text().split("| S3 feature |")[1].split("\n\n")[0].splitlines()[2:]
+    lines = PAGE.read_text().split("| S3 feature |")[1].split("\n\n")[0].splitlines()[2:]
     table = [line.strip("| ").split(" | ") for line in lines]
     assert {row: cells[COLUMNS.index(running_store)] for row, *cells in table} == found
