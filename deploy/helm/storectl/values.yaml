@@ -12,6 +12,7 @@ image:
 replicas: 3
 
 # The erasure code of a new cluster, such as 4+2. If empty, it depends on the numbers of nodes and drives.
+# `storectl layout code` changes it later.
 erasure: ""
 
 # The volumes of each node. Kubernetes does not allow these values to change after the installation.
