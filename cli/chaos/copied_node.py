@@ -35,6 +35,9 @@ def start_copy(cluster: ChaosCluster, drive: ChaosDrive) -> None:
             _kill(original)
             _expect_refusal(cluster, copy, "is down")
             original.start()
+        else:
+            problem = "it did not return in time, so its copy was not started"
+            cluster.wrong.append(Wrong(f"node {original.number}", problem))
     finally:
         shutil.rmtree(copy.root)
 
