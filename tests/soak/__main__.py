@@ -29,6 +29,8 @@ from tests.soak.resources import Sampler
 from tests.soak.stores import Stores
 
 _ON_ANY_NODE = ("grow and shrink", "rolling restart")  # faults that may restart any node
+# Every run begins with these, however short it is, and before a node is spared.
+_OPENING = ("rolling restart", "rotate secrets", "copy node", "grow and shrink", "change the code")
 _SPARED_FROM = 0.25  # the part of the run after which one node is no longer restarted
 _FULL_MINUTES = 45  # a shorter run need not be flat, or inject every kind of fault
 _QUIET_SECONDS = 10  # after each fault
@@ -73,22 +75,28 @@ class Soak:
     def _inject_faults(self):
         """Injects all kinds of faults in rounds. It goes on after a violation, but not if the store stays unhealthy."""
         begun, scenarios = time.monotonic(), self._stores.scenarios
-        order = list(_ON_ANY_NODE)  # they are ruled out once a node is spared
-        while (part := (time.monotonic() - begun) / (60 * self._minutes)) < 1:
-            if part > _SPARED_FROM and self._spared_since is None:
-                say(f"node {self._spared.number} is no longer restarted")
-                self._spared_since = time.time()
-            order = order or self._cluster.rng.sample(list(scenarios), len(scenarios))
-            with self._surviving(kind := order.pop()):
+        for kind in self._schedule(begun):
+            with self._surviving(kind):
                 self._inject(kind)
             if self._cluster.wait_recovered() is None:
                 self._verdict.wrong.append(Wrong(kind, "the store stays unhealthy"))
                 break
             self._report_progress()
         self._verdict.seconds = time.monotonic() - begun
-        if self._minutes >= _FULL_MINUTES:
-            omitted = scenarios.keys() - {fault.what for fault in self._verdict.faults}
-            self._verdict.wrong += [Wrong(kind, "was never injected") for kind in omitted]
+        required = scenarios if self._minutes >= _FULL_MINUTES else _OPENING
+        omitted = set(required) - {fault.what for fault in self._verdict.faults}
+        self._verdict.wrong += [Wrong(kind, "was never completed") for kind in omitted]
+
+    def _schedule(self, begun):
+        """Yields the kinds of faults until the time is up, and begins to spare a node when that is due."""
+        yield from _OPENING
+        kinds, order = list(self._stores.scenarios), []
+        while (part := (time.monotonic() - begun) / (60 * self._minutes)) < 1:
+            if part > _SPARED_FROM and self._spared_since is None:
+                say(f"node {self._spared.number} is no longer restarted")
+                self._spared_since = time.time()
+            order = order or self._cluster.rng.sample(kinds, len(kinds))
+            yield order.pop()
 
     def _inject(self, kind):
         if drives := [one for one in self._cluster.drives() if self._may_hit(kind, one)]:

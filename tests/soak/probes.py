@@ -13,7 +13,7 @@ import grpc
 from cli.chaos.clients import ClientConnection
 from cli.chaos.records import Wrong, body_of
 from cli.demo.local_cluster import make_connection
-from tests.grpc_api.client import ObjectsClient, new_token
+from tests.grpc_api.client import ObjectsClient
 from tests.metrics.scraping import fetch
 from tests.soak.stores import DAY_SECONDS, EXPIRING, LIMITED, PAGE, QUOTA_BYTES, WEBSITE_HOST
 
@@ -33,12 +33,10 @@ class Probes(threading.Thread):
     def __init__(self, stores, seed):
         super().__init__(name="soak-probes", daemon=True)
         self._cluster, self._rng = stores.cluster, random.Random(f"{seed}-probes")
-        self._keys = stores.cluster.keys()
-        self._token = new_token(stores.cluster.nodes[0], "s3:*", "admin:GetMetrics").token
+        self._stores, self._keys = stores, stores.cluster.keys()
         trusted = grpc.ssl_channel_credentials(stores.certificate.read_bytes())
-        self._grpc = {
-            node.number: ObjectsClient(grpc.secure_channel(node.grpc, trusted), self._token)
-            for node in stores.cluster.nodes
+        self._channels = {
+            node.number: grpc.secure_channel(node.grpc, trusted) for node in stores.cluster.nodes
         }
         self._probes = {
             "gRPC writes": self._write_by_grpc,
@@ -75,10 +73,14 @@ class Probes(threading.Thread):
         with contextlib.closing(ClientConnection(node.endpoint, self._keys)) as connection:
             return connection.ask(*request)
 
+    def _grpc(self, node):
+        """Returns a client with the current token, which every rotation replaces."""
+        return ObjectsClient(self._channels[node.number], self._stores.token)
+
     def _write_by_grpc(self, node):
         key, begun = f"probe-{next(self._numbers)}", time.monotonic()
         try:
-            self._grpc[node.number].put(EXPIRING, key, _body(key))
+            self._grpc(node).put(EXPIRING, key, _body(key))
         except grpc.RpcError:
             self.failed_bytes += _SIZE
             raise
@@ -90,7 +92,7 @@ class Probes(threading.Thread):
         if not self._young:
             return False
         key = self._young[-1][1]
-        data = self._grpc[node.number].read(EXPIRING, key)
+        data = self._grpc(node).read(EXPIRING, key)
         return self._expect(data == _body(key), key, "gRPC has returned wrong bytes")
 
     def _read_before_expiry(self, node):
@@ -115,7 +117,7 @@ class Probes(threading.Thread):
         return status < 500 and self._expect(data == PAGE, WEBSITE_HOST, f"status {status}")
 
     def _scrape(self, node):
-        return fetch(f"https://{node.admin}", "/metrics", self._token)[0] == 200
+        return fetch(f"https://{node.admin}", "/metrics", self._stores.token)[0] == 200
 
 
 def _body(key):

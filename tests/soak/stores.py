@@ -7,6 +7,7 @@ import signal
 import time
 from pathlib import Path
 
+import attrs
 import botocore.config
 import botocore.session
 
@@ -25,9 +26,12 @@ from ext.notifications.api import AddTarget, TargetSettings, target_arn
 from tests.e2e.cluster import free_port
 from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess
+from tests.grpc_api.client import new_token
+from tests.metrics.scraping import fetch
 from tests.notifications.receivers import Receiver
 from tests.replication.sites import ON, add_remote, create_versioned, rule, set_rules
 from tests.s3.http.test_tls import make_files
+from tests.soak.changes import change_code_and_back, rotate_secrets
 
 ENCRYPTED, TIERED, REPLICATED, EXPIRING = "encrypted", "tiered", "replicated", "expiring"
 LIMITED, WEBSITE, LOGS = "limited", "website", "logs"
@@ -64,22 +68,32 @@ retry_seconds = 5
 """
 
 
-class SoakNode(LocalNode):
-    """A node with HTTPS, an admin listener and gRPC, which keeps the logs of all its starts."""
+def _free_address():
+    return f"127.0.0.1:{free_port()}"
 
-    def __init__(self, root, number, settings):
-        s3, peers, admin, self.grpc = (f"127.0.0.1:{free_port()}" for _ in range(4))
-        super().__init__(root, number, s3, peers, settings, admin, scheme="https")
-        self._starts, self._config = 0, root / f"node{number}.toml"
-        self._config.write_text(
-            _CONFIG.format(root=root, directory=self.directory, grpc=self.grpc, day=DAY_SECONDS)
-        )
+
+@attrs.define
+class SoakNode(LocalNode):
+    """A node with HTTPS and gRPC, which keeps the logs of all its starts.
+
+    Scenarios derive further nodes from it with `attrs.evolve`. Each gets its own gRPC port and configuration file.
+    """
+
+    certificates: Path = attrs.field(kw_only=True)  # the directory
+    grpc: str = attrs.field(init=False, factory=_free_address)
+    _starts: int = attrs.field(init=False, default=0)
 
     def start(self, *arguments):
         if self._starts:
             self.log.rename(self.directory / f"log-{self._starts}.txt")
         self._starts += 1
-        super().start("--config", str(self._config), *arguments)
+        config = self.root / f"node{self.number}.toml"
+        config.write_text(
+            _CONFIG.format(
+                root=self.certificates, directory=self.directory, grpc=self.grpc, day=DAY_SECONDS
+            )
+        )
+        super().start("--config", str(config), *arguments)
 
 
 class Stores:
@@ -92,10 +106,22 @@ class Stores:
         # The clients of this process trust the certificate, and so do the nodes when they call the remote.
         os.environ["SSL_CERT_FILE"] = str(self.certificate)
         self.cluster = ChaosCluster(root, random.Random(seed))
-        self.cluster.nodes = [SoakNode(root, n.number, n.settings) for n in self.cluster.nodes]
+        self.cluster.nodes = [
+            SoakNode(
+                root,
+                node.number,
+                s3=_free_address(),
+                peers=_free_address(),
+                settings=node.settings,
+                admin=_free_address(),
+                scheme="https",
+                certificates=root,
+            )
+            for node in self.cluster.nodes
+        ]
         self.state = self.cluster.nodes[0].state
         self.webhook = Receiver()
-        address = f"127.0.0.1:{free_port()}"
+        address = _free_address()
         self.remote_url, self.remote_keys = (
             f"https://{address}",
             KeyPair(access_key="AKREMOTE", secret_key="a-secret-for-the-remote"),
@@ -120,6 +146,8 @@ class Stores:
             "kill remote": Scenario("cluster", self._kill_remote),
             "webhook fails": Scenario("cluster", self._fail_webhook),
             "suspend node": Scenario("node", _suspend_node),
+            "change the code": Scenario("cluster", change_code_and_back),
+            "rotate secrets": Scenario("cluster", self._rotate_secrets),
         }
 
     @contextlib.contextmanager
@@ -136,6 +164,7 @@ class Stores:
             self.remote_s3 = self._connect(self.remote_url, self.remote_keys)
             self._create_buckets()
             self._connect_buckets()
+            self._issue_token()
             yield
 
     def _connect(self, url, keys):
@@ -204,6 +233,19 @@ class Stores:
         for bucket in *written, VERSIONS_BUCKET:
             s3.put_bucket_notification_configuration(Bucket=bucket, **rules)
         self.remote_s3.put_bucket_notification_configuration(Bucket=REPLICA, **rules)
+
+    def _issue_token(self):
+        self.token = new_token(self.cluster.nodes[0], "s3:*", "admin:GetMetrics").token
+
+    def _rotate_secrets(self, cluster, drive):
+        def statuses(token):
+            return {fetch(f"https://{node.admin}", "/metrics", token)[0] for node in cluster.nodes}
+
+        former = self.token
+        rotate_secrets(cluster, drive.node)
+        self._issue_token()
+        assert statuses(former) == {401}, "a token has outlived its master key"
+        assert statuses(self.token) == {200}, "a token of the new master key is refused"
 
     def _kill_remote(self, *_):
         self.remote.kill()
