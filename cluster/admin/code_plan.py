@@ -6,7 +6,8 @@ from contextlib import suppress
 from cluster.admin.api.layout_plan import CodePlan
 from cluster.admin.layout_plan import judge_store
 from cluster.base.errors import ConfigError
-from cluster.drives.drive import FULL
+from cluster.base.ids import DriveId
+from cluster.drives.drive import ANSWERING, FULL
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import FULL_FRACTION
 from cluster.layout.document import Code
@@ -26,7 +27,7 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
 
     Raises:
         ConfigError: The store has this code, or lacks drives or space for it. Or, without `force`, it survives the loss
-            of a drive, a machine or a zone now, and would not with this code.
+            of a drive, a machine or a zone now, and would not with this code or on the way to it.
     """
     layout = inventory.layout
     with suppress(WrongStepError):
@@ -42,19 +43,37 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
         raise ConfigError(f"{refusal} {error}") from error
     # Going back must always be possible, because it is the way out of a change that has filled a drive.
     is_reversal = layout.code_change is not None and target in layout.code_change.former
-    if not is_reversal and (lack := _describe_lack(inventory, disks, on_the_way, after)):
+    lack = _describe_outage(inventory, disks, wide) or _describe_lack(
+        inventory, disks, on_the_way, after
+    )
+    if lack and not is_reversal:
         raise ConfigError(f"{refusal} {lack}")
     listed = disks_of(layout, layout.drives)
-    if not force and (loss := _describe_loss(disks, after, forecast.tolerance(listed, before))):
+    now = forecast.tolerance(listed, before)
+    if not force and (loss := _describe_loss(disks, on_the_way, after, now)):
         raise ConfigError(f"{refusal} {loss} {_FORCE}")
     return CodePlan(
         code_before=", ".join(dict.fromkeys(f"{space.k}+{space.m}" for space in before)),
         code=str(target),
         before=judge_store(inventory, listed, before),
-        on_the_way=judge_store(inventory, disks, on_the_way),
-        after=judge_store(inventory, disks, after),
+        on_the_way=judge_store(inventory, disks, on_the_way, is_repaired=True),
+        after=judge_store(inventory, disks, after, is_repaired=True),
         rewritten_bytes=sum(inventory.set_bytes.values()),
         new_drives=len(layout.drives) - len(inventory.layout.drives),
+    )
+
+
+def _describe_outage(
+    inventory: Inventory, disks: Sequence[Disk], wide: Sequence[KeySpace]
+) -> str | None:
+    """Says that too few drives are in service. Until a change has ended, it needs those of the wider code."""
+    needed = max(space.n for space in wide)
+    serving = sum(inventory.state_of(DriveId(one.id)) in ANSWERING for one in disks)
+    if serving >= needed:
+        return None
+    return (
+        f"The change needs {needed} drives in service until it has ended, and the store has {serving}. Bring the "
+        "others back, or replace them with `storectl drive replace`."
     )
 
 
@@ -93,13 +112,25 @@ def _count_user_bytes(inventory: Inventory, target: Code) -> float:
 
 
 def _describe_loss(
-    disks: Sequence[Disk], after: Sequence[KeySpace], now: PlannedTolerance
+    disks: Sequence[Disk],
+    on_the_way: Sequence[KeySpace],
+    after: Sequence[KeySpace],
+    now: PlannedTolerance,
 ) -> str | None:
-    """Says which kind of failure the store survives now, and would not survive afterwards."""
+    """Says which kind of failure the store survives now, and would not survive afterwards or on the way."""
     then = forecast.tolerance(disks, after)
     if then.read.drives < 1 <= now.read.drives:
         return "It has no parity, so the loss of any drive would lose data."
     if then.write.drives < 1 <= now.write.drives:
         return "Writes would fail after the loss of any drive."
-    lack = forecast.shortage(disks, after, 0, now)
-    return None if lack is None else lack.describe()
+    if lack := forecast.shortage(disks, after, 0, now):
+        return lack.describe()
+    meanwhile = forecast.tolerance(disks, on_the_way)
+    for old, new in (now.read, meanwhile.read), (now.write, meanwhile.write):
+        loses_machines = new.machines < 1 <= old.machines
+        if loses_machines or new.zones < 1 <= old.zones:
+            return (
+                "Until the rewritten objects have been spread over all drives, the store would not survive the loss "
+                f"of a {'machine' if loses_machines else 'zone'}."
+            )
+    return None

@@ -6,6 +6,7 @@ from contextlib import suppress
 from cluster.admin.api import layout_plan as api
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
+from cluster.drives.drive import ANSWERING
 from cluster.drives.shared_space import find_shared_disks
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.names import node_names
@@ -67,20 +68,30 @@ def plan_layout(
 
 
 def judge_store(
-    inventory: Inventory, disks: Sequence[Disk], spaces: Sequence[KeySpace]
+    inventory: Inventory,
+    disks: Sequence[Disk],
+    spaces: Sequence[KeySpace],
+    *,
+    is_repaired: bool = False,
 ) -> api.Outlook:
-    """Returns the space and the tolerance of an assignment. The inventory tells which drives share a disk."""
+    """Returns the space and the tolerance of an assignment.
+
+    The inventory tells which drives share a disk, and which are out of service. Those add no tolerance, unless
+    `is_repaired` says that they will have returned or been replaced by then.
+    """
+    down = {ref.drive for ref in inventory.refs if inventory.state_of(ref.drive) not in ANSWERING}
+    serving = [one for one in disks if is_repaired or one.id not in down]
     shared = {
         bytes(drive): b"disk %d" % disk
         for drive, disk in find_shared_disks(inventory.statuses.values()).items()
     }
-    losses = forecast.tolerance(disks, spaces)
+    losses = forecast.tolerance(serving, spaces)
     # A shared disk is a failure domain, just as a machine is.
-    grouped = [Disk(one.id, shared.get(one.id, one.id), "", one.capacity) for one in disks]
+    grouped = [Disk(one.id, shared.get(one.id, one.id), "", one.capacity) for one in serving]
     by_disk = forecast.tolerance(grouped, spaces)
     return api.Outlook(
         usable_bytes=forecast.usable_bytes(disks, spaces),
-        tolerates_drives=min(losses.read.drives, losses.write.drives),
-        tolerates_machines=min(losses.read.machines, losses.write.machines),
-        tolerates_disks=min(by_disk.read.machines, by_disk.write.machines),
+        tolerates_drives=max(0, min(losses.read.drives, losses.write.drives)),
+        tolerates_machines=max(0, min(losses.read.machines, losses.write.machines)),
+        tolerates_disks=max(0, min(by_disk.read.machines, by_disk.write.machines)),
     )

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.admin.code_plan import plan_code
+from cluster.admin.layout_plan import plan_layout
 from cluster.base.errors import ConfigError
 from cluster.drives.drive import DriveState
 from cluster.layout.document import Code, DriveEntry, decode_layout, encode_layout
@@ -187,3 +188,38 @@ def test_a_full_drive_must_get_room_first_but_going_back_is_never_refused_for_sp
     for changing in (begun, code.begin_recoding([*resized(begun, 6)][-1])):
         plan = plan_code(with_full_drives(changing), Code(2, 1), force=False)
         assert (plan.code_before, plan.before.tolerates_drives) == ("2+1", 1)
+
+
+@pytest.mark.parametrize(("nodes", "drives", "domain"), [(3, 2, "machine"), (6, 1, "zone")])
+def test_a_narrower_code_needs_force_if_a_failure_domain_is_fatal_on_the_way(nodes, drives, domain):
+    layout = store(nodes, drives, 4, 2)
+    (partition,) = layout.partitions
+    in_pairs = tuple(sorted(partition.positions, key=lambda one: one.node))
+    layout = with_partition(layout, replace(partition, positions=in_pairs))
+    if domain == "zone":
+        zoned = (replace(one, zone=f"rack{(one.node + 1) // 2}") for one in layout.nodes)
+        layout = replace(layout, nodes=tuple(zoned))
+    found = inventory(layout, used=0.1)
+    with pytest.raises(ConfigError, match=f"not survive the loss of a {domain}.*--force"):
+        plan_code(found, Code(2, 1), force=False)
+    assert plan_code(found, Code(2, 1), force=True).after.tolerates_machines == 1
+
+
+def test_a_change_that_cannot_end_without_a_failed_drive_is_refused_unless_it_goes_back():
+    def degraded(layout):
+        return inventory(layout, used=0.1, without=drive_ref(1, 0))
+
+    layout = store(1, 6, 4, 2)
+    with pytest.raises(ConfigError, match=r"needs 6 drives in service.*has 5.*drive replace"):
+        plan_code(degraded(layout), Code(3, 2), force=True)
+    plan_code(degraded(store(1, 7, 4, 2)), Code(3, 2), force=False)
+    plan_code(degraded(code.begin_code_change(layout, Code(3, 2))), Code(4, 2), force=False)
+
+
+def test_a_plan_does_not_count_on_a_drive_that_is_out_of_service():
+    failed = drive_ref(1, 0)
+    found = inventory(store(1, 7, 4, 2), used=0.1, without=failed)
+    plan = plan_layout(found, (), {failed.drive})
+    assert (plan.before.tolerates_drives, plan.after.tolerates_drives) == (1, 2)
+    change = plan_code(found, Code(3, 2), force=False)
+    assert (change.before.tolerates_drives, change.after.tolerates_drives) == (1, 2)

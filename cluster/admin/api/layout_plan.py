@@ -84,7 +84,7 @@ class ChangeCode(AdminRequest[CodePlan], frozen=True):
     """Begins to change the erasure code of the whole store to `code`, such as "4+2". It replaces a change in progress.
 
     It fails if the store lacks drives or space. It needs `force` if the store survives the loss of a drive, a machine
-    or a zone now, and would not afterwards. GetClusterStatus shows the progress.
+    or a zone now, and would not afterwards or on the way. GetClusterStatus shows the progress.
     """
 
     route = "POST /layout/code"
