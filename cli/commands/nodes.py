@@ -130,7 +130,11 @@ def node_retire(
     progress = [call_node(state, api.RetireNode(node, force)) for node in nodes]
 
     def poll() -> WorkLeft | None:
-        progress[:] = [call_node(state, api.PlanNodeRetirement(node)) for node in nodes]
+        progress[:] = [
+            call_node(state, api.PlanNodeRetirement(node, force=force)) for node in nodes
+        ]
+        if not all(one.is_draining or one.is_empty for one in progress):
+            fail("the retirement has been cancelled", exits.FAILED)
         if count := sum(one.positions for one in progress):
             return WorkLeft(f"pieces of data left on node {name}: {count}", count)
         is_empty = all(one.is_empty for one in progress)

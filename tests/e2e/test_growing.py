@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import time
 
@@ -11,6 +12,7 @@ from cli import exits
 from cluster.layout.document import REMOVED
 from cluster.state.config import Config
 from tests.e2e.cluster import ClusterOfProcesses, free_port, is_ready
+from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import running_node
 from tests.e2e.test_cluster import ask, body
 
@@ -139,3 +141,17 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         wait_for(lambda: not said(first, "node", "list")[1]["is_up"])
         table = first.storectl("cluster", "status").stdout
         assert re.search(rf"^{names[other]} +DOWN", table, re.MULTILINE)
+
+
+def test_waiting_for_the_retirement_of_a_node_ends_when_it_is_cancelled(tmp_path):
+    with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
+        first, output = cluster.nodes[0], tmp_path / "output"
+        said(first, "heal", "pause")
+        retire = "node", "retire", str(id_of(first))
+        command = *retire, "--yes", "--force", "--state", str(first.state)
+        output.touch()
+        waiting = ForkedProcess(command, os.environ, output, output)
+        wait_for(lambda: "data left" in output.read_text())
+        said(first, *retire, "--stop")
+        assert waiting.wait(60) == exits.FAILED
+        assert "the retirement has been cancelled" in output.read_text()
