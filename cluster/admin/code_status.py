@@ -5,7 +5,7 @@ from functools import lru_cache, partial
 from statistics import median_low
 
 from cluster.admin.api.status import CodeAdvice, CodeChangeInfo, MoveInfo
-from cluster.drives.drive import FULL, STAGING, DriveState, DriveStatus
+from cluster.drives.drive import ANSWERING, FULL, STAGING, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import RecodingProgress
 from cluster.layout.document import Code, DriveEntry, Layout
 from cluster.layout.levels import SECOND_LEVEL
@@ -66,7 +66,7 @@ def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: Recoding
 
 
 async def find_code_advice(core: Core, drives: Sequence[DriveStatus]) -> CodeAdvice | None:
-    """Returns a code that would be safer or cheaper on the present drives. Those that are not in use yet count."""
+    """Returns a code that would be safer or cheaper on the drives in service, including those not in use yet."""
     layout = core.layout
     if layout.feature_level < SECOND_LEVEL or layout.code_change is not None or not layout.drives:
         return None
@@ -78,7 +78,12 @@ async def find_code_advice(core: Core, drives: Sequence[DriveStatus]) -> CodeAdv
         for ref in core.rebalancer.known_drives()
         if ref.drive not in layout.entries and _is_active(layout, ref.node)
     ]
-    disks = tuple(disks_of(layout, [*usable_drives(layout), *new]))
+    serving = [
+        one
+        for one in (*usable_drives(layout), *new)
+        if core.layout_drives.drive(one.ref).state in ANSWERING
+    ]
+    disks = tuple(disks_of(layout, serving))
     weakest = min((layout.code_of(one) for one in layout.by_set), key=lambda code: code.m)
     return await core.runtime.offload(partial(_advise, disks, weakest))
 

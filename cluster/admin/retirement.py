@@ -50,9 +50,10 @@ async def check_retirement(
         )
     check = partial(find_shortage, inventory, drives, keeps_tolerance=not force)
     if (shortage := await core.runtime.offload(check)) is not None:
+        # A change of the code does not end while one of its drives is out of service.
         later = (
             " That may be different when the change of the code has ended."
-            if node.layout.code_change
+            if node.layout.code_change and core.layout_drives.find_down().isdisjoint(drives)
             else ""
         )
         raise ConfigError(f"{what} cannot be retired. {shortage.describe()}{later}")

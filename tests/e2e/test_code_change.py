@@ -8,6 +8,7 @@ import pytest
 
 from cli import exits
 from tests.e2e.client import Client
+from tests.e2e.ledger import filled_ledger
 from tests.e2e.node import running_node
 from tests.e2e.test_cluster import body
 from tests.e2e.test_growing import refused, said, wait_for
@@ -117,3 +118,38 @@ def test_a_start_with_another_code_names_the_command_that_changes_it(tmp_path):
         node.start(wait=False)
         assert node.wait_stopped() == exits.CONFIG
         assert "`storectl layout code 1+1`" in " ".join(node.log.read_text().split())
+
+
+def test_the_advice_does_not_count_a_new_drive_that_has_failed(tmp_path):
+    with running_node(tmp_path, drives=1) as node:
+        for number in 2, 3:
+            node.drive(number).mkdir()
+            said(node, "drive", "add", str(node.drive(number)), "--yes", "--force")
+        assert node.status()["code_advice"]["code"] == "2+1"
+        node.drive(3).rename(tmp_path / "away")
+        wait_for(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))
+        assert node.status()["code_advice"]["code"] == "1+1"
+
+
+def test_a_drive_that_holds_up_a_change_is_not_told_to_wait_for_its_end(tmp_path):
+    with running_node(tmp_path, drives=4, arguments=("--erasure=3+1",)) as node:
+        said(node, "heal", "pause")
+        said(node, "layout", "code", "2+1", "--yes", "--no-wait")
+        retire = "drive", "retire", str(node.drive(4)), "--yes"
+        assert "has ended" in refused(node, *retire)[1]
+        node.drive(4).rename(tmp_path / "away")
+        wait_for(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))
+        assert refused(node, *retire)[1].endswith("the store needs 1 more drive.\n")
+
+
+@pytest.mark.long
+def test_a_change_under_load_sends_no_event_and_keeps_listings_and_usage_exact(tmp_path):
+    with (
+        running_node(tmp_path / "node", drives=4, arguments=("--erasure=2+1",)) as node,
+        filled_ledger([node]) as ledger,
+    ):
+        with ledger.working():
+            said(node, "layout", "code", "3+1", "--yes")
+        assert not ledger.failures
+        ledger.check()
+        ledger.check_events()
