@@ -34,6 +34,7 @@ class Rating:
     safety: Safety
     usable_bytes: float
     has_spare: bool  # whether a drive can be rebuilt on the others
+    survives_a_zone: bool
 
 
 def advise_code(disks: Sequence[Disk], k: int, m: int) -> tuple[Rating, Rating] | None:
@@ -57,11 +58,15 @@ def _rate(domains: Domains, k: int, m: int) -> Rating:
     losses = space.n - max(drives_needed(space))
     survives = losses > 0 and domains.widest(losses, space.n) >= space.n
     safety = Safety(survives, min(losses, _ENOUGH_LOSSES), min(m, _ENOUGH_LOSSES))
-    return Rating(k, m, safety, usable_bound(domains, [space]), len(domains.disks) > space.n)
+    has_spare = len(domains.disks) > space.n
+    survives_a_zone = domains.widest(losses, losses) >= space.n
+    return Rating(k, m, safety, usable_bound(domains, [space]), has_spare, survives_a_zone)
 
 
 def _is_better(other: Rating, now: Rating) -> bool:
     if any(new < old for new, old in zip(other.safety, now.safety, strict=True)):
+        return False
+    if now.survives_a_zone and not other.survives_a_zone:
         return False
     is_safer = other.safety > now.safety
     if other.safety.survives_a_machine > now.safety.survives_a_machine or not now.safety.drives:

@@ -5,6 +5,7 @@ from hypothesis import given, strategies as st
 
 from cluster.erasure.profile import DEFAULT_CODES
 from cluster.topology.planner.code_advice import advise_code
+from cluster.topology.planner.model import Disk
 from tests.topology.planner.stores import machines
 
 
@@ -44,3 +45,8 @@ def test_the_advice(sizes, code, expected):
 def test_following_the_advice_once_is_enough(sizes, code):
     if (better := advised(sizes, code)) is not None:
         assert advised(sizes, better) is None
+
+
+def test_no_code_is_advised_that_makes_the_loss_of_a_zone_fatal():
+    disks = [Disk(b"%d" % n, b"%d" % n, zone, 10**12) for n, zone in enumerate("aabc")]
+    assert advise_code(disks, 2, 1) is None
