@@ -37,7 +37,7 @@ class _Entry(msgspec.Struct, frozen=True):
     counters: WriteCounters | None
     reading: Reading
     cost: int
-    has_small_shards: bool
+    lacks_shards: bool  # the newest version has small shards, and the read did not ask for them
 
 
 @attrs.define
@@ -65,17 +65,17 @@ class RecordCache:
     async def read_object(self, ref: RegisterRef, *, shards: bool = False) -> Reading:
         """Reads the register of an object key, usually with the inline data of its newest version.
 
-        With `shards`, a version with small shards is read from the drives, which send them along. They are not cached.
+        With `shards`, it usually has the shards of that version, too, if they are small.
         """
         counters, entry = self._counters_of(ref), self._find(ref.row)
-        if entry is not None and shards and entry.has_small_shards:
+        if entry is not None and shards and entry.lacks_shards:
             entry = None
         if entry is not None and counters is not None and entry.counters == counters:
             return entry.reading
         if entry is None or counters is not None:
             reading = await self._read(ref, bodies=True, shards=shards)
-            if (counters is not None or reading.bodies) and not reading.shards:
-                self._admit(ref.row, _new_entry(counters, reading))
+            if counters is not None or reading.bodies:
+                self._admit(ref.row, _new_entry(counters, reading, with_shards=shards))
             return reading
         reading = await self._read(ref)
         if reading.ballot == entry.reading.ballot:
@@ -145,12 +145,16 @@ class RecordCache:
             self._left += _cost_of(*self._entries.popitem(last=False))
 
 
-def _new_entry(counters: WriteCounters | None, reading: Reading) -> _Entry:
+def _new_entry(
+    counters: WriteCounters | None, reading: Reading, *, with_shards: bool = False
+) -> _Entry:
     state = reading.state
     cost = _VERSION_BYTES + sum(map(len, reading.bodies.values()))
+    cost += sum(map(len, reading.shards.values()))
     cost += sum(_VERSION_BYTES + len(version.attributes) for version in state.versions)
     cost += sum(_VERSION_BYTES + len(upload.attributes) for upload in state.uploads)
-    return _Entry(counters, reading, cost, bool(state.live and state.live.small_part))
+    is_small = state.live is not None and state.live.small_part is not None
+    return _Entry(counters, reading, cost, is_small and not with_shards)
 
 
 def _cost_of(row: RowKey, entry: _Entry | int) -> int:

@@ -84,6 +84,7 @@ COMPARED = [
     "streamed",
     "list",
 ]  # what shows most changes in ten minutes
+WITH_NETWORK = {"cluster", "transport"}  # they need the MTU of an ordinary network
 WITH_CPU_LIMITS = ["https", "cluster", "middle"]
 WITH_OWN_FLOORS = ["gateways", "list", "memory"]  # which need no other commit
 
@@ -105,7 +106,7 @@ def main(arguments):
     unknown = [name for name in options.cases if name not in known]
     if unknown:
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(known)}")
-    if options.peer:
+    if options.peer or not options.cases or not WITH_NETWORK.isdisjoint(options.cases):
         minio.enter_network_namespace()
     # A terminated run must remove its gigabytes, too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))

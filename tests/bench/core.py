@@ -110,6 +110,8 @@ class LoadedNode:
 
     def put_and_get(self, prefix, count, size, clients):
         """Measures the PUTs of `count` objects, and then GETs of up to 1,000 of them that have been read before."""
+        # The first requests of a size open connections between the nodes, and start threads.
+        self.put_many(f"warm-{prefix}", clients if size > MIB else 3 * clients, size, clients)
         put = self.put_many(prefix, count, size, clients)
         gets = [self.request("GET", f"/bench/{prefix}{n}") for n in range(min(count, 1000))]
         # Only the first GET of an object reads the disk, so a faster server would have a smaller share of those.
@@ -195,10 +197,12 @@ class Bench:
             shutil.rmtree(directory)
 
     @contextlib.contextmanager
-    def fresh_cluster(self, room=0, *, tls=False, workers=1):
+    def fresh_cluster(self, room=0, *, tls=False, workers=1, **settings):
         """Three nodes that share the drives of one. See fresh_node."""
         directory = self.make_scratch(room)
-        place = Place(source=self.source or HERE, settings=_environment(directory, {}, tls=tls))
+        place = Place(
+            source=self.source or HERE, settings=_environment(directory, settings, tls=tls)
+        )
         try:
             with running_cluster(
                 directory, drives=DRIVES // 3, workers=workers, place_of=lambda _: place

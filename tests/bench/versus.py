@@ -15,10 +15,10 @@ CORES = len(os.sched_getaffinity(0))
 SERVERS = ("storectl", "MinIO")
 # The name and size of the objects, their number, and the number of clients.
 SIZES = (
-    ("4 KiB", 4 * KIB, 2000, 18),
-    ("16 KiB", 16 * KIB, 1000, 18),
+    ("4 KiB", 4 * KIB, 1000, 18),
+    ("16 KiB", 16 * KIB, 600, 18),
     ("64 KiB", 64 * KIB, 600, 18),
-    ("256 KiB", 256 * KIB, 360, 18),
+    ("256 KiB", 256 * KIB, 270, 18),
     ("1 MiB", MIB, 180, 18),
     ("16 MiB", 16 * MIB, 18, 6),
 )
@@ -31,6 +31,9 @@ class Setup:
     title: str
     nodes: int
     tls: bool
+    is_cached: bool = (
+        True  # otherwise all caches of storectl are off, as for a much larger data set
+    )
 
     @property
     def workers(self):
@@ -43,6 +46,8 @@ SETUPS = {
     "one-https": Setup("one node, HTTPS", 1, tls=True),
     "three-http": Setup("three nodes, HTTP", 3, tls=False),
     "three-https": Setup("three nodes, HTTPS", 3, tls=True),
+    "one-uncached": Setup("one node, HTTPS, no cache", 1, tls=True, is_cached=False),
+    "three-uncached": Setup("three nodes, HTTPS, no cache", 3, tls=True, is_cached=False),
 }
 
 
@@ -62,16 +67,18 @@ class Sample:
 def measure_server(bench, server, setup):
     """Runs all loads on a new store, and returns their samples. It also prints each as a line of JSON."""
     room = coded(sum(size * count for _, size, count, _ in SIZES))
+    settings = {} if setup.is_cached else {"MEMORY_ROW_CACHE_MIB": 0}
+    loads = _run_loads if setup.is_cached else _run_reads
     if server == "MinIO":
         store = fresh_minio(bench, nodes=setup.nodes, tls=setup.tls, room=room)
     elif setup.nodes == 1:
-        store = bench.fresh_node(room, tls=setup.tls, NODE_WORKERS=setup.workers)
+        store = bench.fresh_node(room, tls=setup.tls, NODE_WORKERS=setup.workers, **settings)
     else:
-        store = bench.fresh_cluster(room, tls=setup.tls, workers=setup.workers)
+        store = bench.fresh_cluster(room, tls=setup.tls, workers=setup.workers, **settings)
     samples = []
     with store as node:
         node.load_processes = max(1, CORES // 2)
-        for request, measured in _run_loads(node, quick=bench.quick):
+        for request, measured in loads(node, quick=bench.quick):
             result = measured.result
             figures = result.rate, result.quantile(0.99) * 1e3, measured.cpu * 1e3, measured.rss
             samples.append(Sample(server, setup.title, request, *(round(x, 3) for x in figures)))
@@ -88,6 +95,13 @@ def _run_loads(node, *, quick):
         if size == 4 * KIB:
             page = node.request("GET", "/bench", query=f"list-type=2&prefix={size}%2F")
             yield f"LIST {min(stored, 1000):,} keys", node.get_again([page] * 3, 3)
+
+
+def _run_reads(node, *, quick):
+    for name, size, _, clients in SIZES:
+        if size in {4 * KIB, 64 * KIB}:
+            _, get = node.put_and_get(f"{size}/", clients * (1 if quick else 5), size, clients)
+            yield f"GET {name}", get
 
 
 @attrs.frozen

@@ -317,4 +317,4 @@ def unpack_control(
 
 def body_crc(rowid: int, data: bytes) -> int:
     """Returns the CRC32C of a body row. It covers the rowid, so that data from another row fails the check."""
-    return crc32c.crc32c(data, crc32c.crc32c(rowid.to_bytes(8, "big")))
+    return crc32c.crc32c(data, crc32c.crc32c(rowid.to_bytes(8, "big")), gil_release_mode=0)

@@ -58,7 +58,9 @@ async def find_object(
         ref = ref.validated()
         holder, state = await find_register(context.table, ref, reading.state, version_id)
         version = choose_version(state, version_id)
-        found = StoredObject(context, holder, version, reading.bodies, reading.shards)
+        found = StoredObject(
+            context, holder, version, reading.bodies, reading.shards if shards else None
+        )
         if found.version.is_cold:
             return found.as_cold()
         try:

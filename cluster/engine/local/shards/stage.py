@@ -23,8 +23,11 @@ _FIRST_LEVEL_ROW_BYTES = 16 * 1024  # version 1.0 looks for a larger shard only 
 
 
 def row_shard_limit(layout: Layout | None) -> int:
-    """Returns the size in bytes up to which a new shard goes into the index, which saves two fsyncs."""
-    if layout is None or layout.feature_level < SECOND_LEVEL:
+    """Returns the size in bytes up to which a new shard goes into the index, which saves two fsyncs.
+
+    A single node keeps the lower limit, because it has no round trip to save, and reads cached files without a thread.
+    """
+    if layout is None or layout.feature_level < SECOND_LEVEL or len(layout.nodes) == 1:
         return _FIRST_LEVEL_ROW_BYTES
     return min(layout.block, SMALL_SHARD_BYTES)
 
