@@ -84,26 +84,35 @@ def recode(bench):
         for number, size in itertools.product(range(share // max(sizes)), sizes):
             node.put_many(f"{number}-{size}-", max(sizes) // size, size, 4)
         _change_code(node, "5+1")
-        seconds, cpu = _change_code(node, "4+2")
+        seconds, cpu, twice = _change_code(node, "4+2")
+        peak, drive = _peak_mib(node), node.node.drive(1)
+        rebuild_seconds, _ = _replace(node, drive, drive)
         written = mib * 6 / DATA_SHARDS
         bench.add(
             Row(
                 row="recode", case=f"{mib:.0f} MiB of objects; CPU for each MiB that is written",
                 mib_s=round(written / seconds, 1), cpu_us=round(cpu / written * 1e6),
-                note=f"{mib / seconds:.0f} MiB/s of objects; the node's peak is {_peak_mib(node)} MiB",
+                note=f"{mib / seconds:.0f} MiB/s of objects, and {mib / rebuild_seconds:.0f} in a rebuild; "
+                f"at most {twice} objects were stored twice; the node's peak is {peak} MiB",
             )
         )  # fmt: skip
 
 
 def _change_code(loaded, code):
-    """Returns the seconds from the command until all objects have the code, and the node's CPU."""
-    node = loaded.node
+    """Returns the seconds from the command until all objects have the code, the node's CPU, and the most extra bodies."""
+    node, counts = loaded.node, []
+
+    def is_over():
+        counts.append(sum(len(files) for *_, files in os.walk(node.drive(1) / "shards")))
+        return send_request(node.state, GetClusterStatus()).code_change is None
+
+    is_over()
     forget_pages(loaded.directory)
     told = node.storectl("layout", "code", code, "--yes", "--no-wait")
     assert told.returncode == 0, told.stderr
     cpu = cpu_seconds(node.process.pid)
-    seconds = _time_until(lambda: send_request(node.state, GetClusterStatus()).code_change is None)
-    return seconds, cpu_seconds(node.process.pid) - cpu
+    seconds = _time_until(is_over)
+    return seconds, cpu_seconds(node.process.pid) - cpu, max(counts) - min(counts)
 
 
 def _peak_mib(loaded):

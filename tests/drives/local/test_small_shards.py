@@ -1,0 +1,39 @@
+"""Which shards a drive keeps in its index, and sends along with their records (ADR 75)."""
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.engine.local.shards.stage import row_shard_limit
+from cluster.register.messages import Accepted, Value
+from tests.contracts.benches import (
+    BLOCK,
+    LocalBench,
+    accept,
+    at,
+    expect,
+    header,
+    query,
+    stage,
+    stored,
+)
+
+
+@pytest.mark.parametrize(("level", "nodes", "kib"), [(1, 3, 16), (2, 1, 16), (2, 3, 64)])
+def test_only_an_upgraded_cluster_keeps_larger_shards_in_the_index(level, nodes, kib):
+    layout = SimpleNamespace(feature_level=level, nodes=range(nodes), block=BLOCK)
+    assert row_shard_limit(layout) == kib * 1024
+
+
+async def test_a_query_brings_the_shard_if_it_asks_for_it_and_the_shard_is_intact(tmp_path):
+    bench = LocalBench(tmp_path)
+    ballot, asking = at(bench, 1), replace(query(), with_shards=True)
+    shard = header(1, ballot)
+    async with bench.open() as drive:
+        await stage(drive, shard, [b"data"])
+        await expect(drive, accept(ballot, stored(ballot, shard)), Accepted)
+        assert (await expect(drive, query(), Value)).shards == {}
+        assert (await expect(drive, asking, Value)).shards == {0: b"data"}
+        drive.directory.writer._db.execute("UPDATE body SET data = x'00000000'")
+        assert (await expect(drive, asking, Value)).shards == {}
