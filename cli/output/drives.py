@@ -85,7 +85,7 @@ def _print_replacement_plan(plan: api.ReplacementPlan) -> None:
     if plan.new is not None:
         new = f"The free {name_drive(plan.new)}{where}"
     elif plan.renews_index:
-        new = f"The directory {plan.directory} gets a new index, keeps its shards of more than 16 KiB, and"
+        new = f"The directory {plan.directory} gets a new index, keeps the shard files of large objects, and"
     else:
         new = f"The empty directory {plan.directory}{where}"
     risk = "Its data has been rebuilt on the other drives already."

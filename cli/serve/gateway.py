@@ -49,6 +49,7 @@ from ext.api import Extension, connect_consumers, connect_queries
 
 _PEERS_SECONDS = 1.0  # how long to wait for peers before accepting clients
 _LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN before exiting
+_STOP_NOTICE_SECONDS = 1.0  # how long a gateway that got SIGTERM waits to hear that its node stops
 _HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0  # timeouts of forwarded health checks
 _REQUESTS = msgspec.msgpack.Decoder(GatewayUpdate | EncodedQuery)
 _REPLIES = msgspec.msgpack.Decoder(StorageReply)
@@ -101,6 +102,7 @@ class _Gateway:
             for sock in sockets[SOCKETS_PER_GATEWAY:]
         ]
         self._has_update, self._is_serving = trio.Event(), trio.Event()
+        self._updated = trio.lowlevel.ParkingLot()
         self._update: GatewayUpdate  # the latest that was applied, once `_has_update` is set
         self._core: GatewayCore  # these exist once `_is_serving` is set
         self._files: ShardFiles
@@ -133,7 +135,7 @@ class _Gateway:
             stack.callback(nursery.cancel_scope.cancel)
             self._files = ShardFiles(
                 decode_layout(state.layout).origin, partial(self._channel.ask, replies=_FILE_REPLIES),
-                Background(nursery, self._emit), FileOps(),
+                Background(nursery, self._emit), FileOps(), config.drive_timeout_seconds,
             )  # fmt: skip
             core = self._core = GatewayCore(
                 state, transport=transport, runtime=self._machine, nursery=nursery,
@@ -186,7 +188,18 @@ class _Gateway:
             async with self._front_end.running_extensions(), trio.open_nursery() as clients:
                 await clients.start(self._front_end.serve, self._listeners)
                 self._is_serving.set()
+            await self._wait_for_drain()
             await trio.sleep(_LAST_MESSAGES_SECONDS)
+
+    async def _wait_for_drain(self) -> None:
+        """Goes on serving the shards of other nodes for as long as this node's stop waits for their uploads."""
+        with trio.move_on_after(
+            _STOP_NOTICE_SECONDS
+        ):  # SIGTERM may have reached all processes at once
+            while self._network is not None and not self._update.process.is_stopping:
+                await self._updated.park()
+        while self._update.process.is_stopping and not self._update.process.is_drained:
+            await self._updated.park()
 
     async def _stop_at(self, signals: AsyncIterator[int]) -> None:
         async for _ in signals:
@@ -220,7 +233,9 @@ class _Gateway:
             before, process, self._update = self._update.process, update.process, update
             self._machine.clock_error_ms = process.clock_error_ms
             self._files.paths = process.drive_paths
+            self._files.inject_delays(process.drive_delays)
             self._files.report_activity()
+            self._updated.unpark_all()
             if self._network is not None and process.credentials is not None:
                 self._network.cut_off(is_cut_off=process.is_cut_off)
                 if process.credentials != before.credentials:

@@ -105,7 +105,7 @@ class GatewayPool:
         self._reloads = 0
         self._listeners: list[trio.socket.SocketType] = []
         self._serving = trio.CancelScope()
-        self._is_stopping = False
+        self._is_stopping = self._is_drained = False
 
     async def serve(
         self,
@@ -143,12 +143,17 @@ class GatewayPool:
         await self._node.core.gateways.sync()
 
     def stop(self) -> None:
-        """Makes all gateways stop accepting clients, and exit once their requests in flight are answered."""
+        """Makes all gateways stop accepting clients, and answer their requests in flight. `release` must follow."""
         self._is_stopping = True
         self._serving.deadline = trio.current_time() + self._config.stop_seconds + _EXIT_SECONDS
         self._node.core.gateways.wake()
         for listener in self._listeners:
             listener.close()
+
+    def release(self) -> None:
+        """Lets the gateways exit, because the uploads of other nodes no longer need them."""
+        self._is_drained = True
+        self._node.core.gateways.wake()
 
     async def _supervise(self, work: Callable[[], Awaitable[None]], task: str) -> None:
         await keep_running(work, task=task, emit=self._machine.emit)
@@ -221,6 +226,7 @@ class GatewayPool:
             reloads=self._reloads,
             refusal=node.describe_refusal(),
             is_stopping=self._is_stopping,
+            is_drained=self._is_drained,
             credentials=None
             if credentials is None
             else (credentials.certificate, credentials.key, credentials.authorities),
@@ -229,6 +235,9 @@ class GatewayPool:
                 slot.member.drive: os.fsencode(slot.path)
                 for slot in node.plan.slots
                 if slot.member.drive in open_drives and isinstance(slot.path, Path)
+            },
+            drive_delays={
+                drive: keeper.injector.seconds for drive, keeper in node.slots.keepers.items()
             },
             clock_error_ms=self._machine.clock_error_ms,
             is_cut_off=transport is not None and transport.is_cut_off,

@@ -251,6 +251,9 @@ class _Running:
                     one.stop()
             # The drives stay open for the uploads of other nodes that are in flight.
             await node.core.maintenance.drain(self._config.stop_seconds)
+            for server in self._s3_servers:
+                if isinstance(server, GatewayPool):
+                    server.release()
 
     async def _greet(self, node: Node, admin_url: str | None) -> None:
         """Prints the greeting if the command has one, and states there or in the log what redundancy is lacking."""

@@ -137,7 +137,8 @@ class Stage(Protocol):
     async def write(self, blocks: Sequence[Blob]) -> None:
         """Appends blocks in stripe order. All blocks have the same length, except that the last may be shorter.
 
-        Raises DriveError, after which the stage is unusable.
+        Without blocks, it only waits until the drive has admitted the shard. Raises DriveError, after which the stage
+        is unusable.
         """
         ...
 

@@ -42,6 +42,11 @@ class DiskFaultInjector:
         released.set()
 
     @property
+    def seconds(self) -> float:
+        """The delay of each call."""
+        return self._delay[0]
+
+    @property
     def delays_calls(self) -> bool:
         """Whether calls are being delayed."""
         return bool(self._delay[0])

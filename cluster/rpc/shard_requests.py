@@ -165,6 +165,7 @@ async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> 
     stage = drive.open_stage(header, request.size_hint)
     try:
         if request.confirm:
+            await stage.write(())
             await caller.reply(rpc.Stored(drive.state))
         while isinstance(run := rpc.STAGES.decode(await call.receive_message()), rpc.StageBlocks):
             if sum(run.lengths) > rpc.MAX_RUN:

@@ -52,6 +52,7 @@ _DEDICATED_BYTES = 64 << 10
 # round trip.
 _LONG_STREAM_BYTES = 4 * STREAM_WINDOW
 _DIAL_PATIENCE_SECONDS = 0.5
+_SPARE_STREAMS = 4  # that shards leave free, so that slow uploads cannot block register operations
 
 
 @attrs.define
@@ -125,7 +126,7 @@ class PeerTransport:
             if stream is not None:
                 return stream
         link = self._links.find((peer, traffic)) or await self._dial((peer, traffic))
-        return await link.open_stream()
+        return await link.open_stream(_SPARE_STREAMS if size else 0)
 
     async def serve(self, handler: StreamHandler) -> None:
         """See Transport."""

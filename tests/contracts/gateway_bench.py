@@ -27,7 +27,7 @@ async def through_gateway(drive, cluster, ops):
 
     async with trio.open_nursery() as nursery:
         network = SimNetwork(random.Random(1), nursery, LinkSettings(delay=0, jitter=0))
-        files = ShardFiles(cluster, ask, Background(nursery, runtime.emit), ops)
+        files = ShardFiles(cluster, ask, Background(nursery, runtime.emit), ops, hung_seconds=60)
         files.paths = {drive.drive_id: bytes(drive.root)}
         ends = network.transport(HERE), network.transport(THERE)
         async with serving(drive, *ends, runtime, SECOND_LEVEL, call_seconds=60) as node:

@@ -206,3 +206,14 @@ async def test_a_body_that_trickles_in_is_received_to_its_last_byte():
         buffer = memoryview(bytearray(len(data)))
         await theirs.fill([buffer])
         assert buffer == data
+
+
+@in_time
+async def test_shards_leave_streams_for_register_operations():
+    async with open_nodes(prefer="tcp") as nodes:
+        await nodes.one.open_stream(TWO, Traffic.SHARDS, 1)
+        nodes.one._links.find((TWO, Traffic.SHARDS))._mux._max_streams = 10
+        for _ in range(10):
+            nodes.nursery.start_soon(nodes.one.open_stream, TWO, Traffic.SHARDS, 1)
+        await trio.testing.wait_all_tasks_blocked()
+        await nodes.one.open_stream(TWO, Traffic.SHARDS)

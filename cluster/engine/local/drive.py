@@ -11,6 +11,7 @@ from cluster.base.ids import ClusterId, DataId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import (
     ANSWERING,
+    DriveError,
     DriveState,
     Stage,
 )
@@ -33,6 +34,7 @@ from cluster.engine.local.shards.lease import ShardLease
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
 from cluster.engine.local.shards.stage import LocalStage, row_shard_limit
+from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.engine.rows.shards import ShardKey
 from cluster.engine.running_calls import DiskFaultInjector
 from cluster.erasure.shard_format import ShardHeader
@@ -55,6 +57,8 @@ class LocalDrive(IndexedDrive):
         self.directory, self._cluster, self._files = directory, cluster, files
         self._leased: set[ShardKey] = set()
         self._is_closing = False
+        self._busy_gateways: set[object] = set()  # those with a long call in progress
+        self._gateways_idle = trio.lowlevel.ParkingLot()
         settings = opening.settings
         self._shards = ShardReads(
             directory.root, cluster, files, threads, self._rows,
@@ -135,24 +139,30 @@ class LocalDrive(IndexedDrive):
     def lease_shard(self, header: ShardHeader, size_hint: int) -> ShardLease | None:
         """Admits a shard whose file a gateway writes, or returns None if it must use `open_stage`. Raises as that does.
 
-        A shard outside the set of its record waits for its row, and injected delays exist only in this process.
+        A shard outside the set of its record gets no lease, because it must wait for its row.
         """
-        if (
-            header.home is not None
-            or self._is_closing
-            or self._threads.running.injector.delays_calls
-        ):
+        if header.home is not None or self._is_closing:
             return None
         self._admit(header, size_hint, for_repair=False)
         return ShardLease(
-            root=self.directory.root, header=header, health=self.health, rows=self._rows,
+            root=self.directory.root, header=header, report=self._judge_foreign_error, rows=self._rows,
             files=self._files, discard_later=self.tasks.discard_later,
             reconcile=self._reconciler.add_abandoned, writing=self._writing, leased=self._leased,
         )  # fmt: skip
 
-    def note_activity(self, reads: int, oldest_seconds: float) -> None:
+    def _judge_foreign_error(self, error: OSError) -> DriveError:
+        if classify_error(error) is ErrorClass.BROKEN:
+            self.write_error = self.write_error or f"a write failed: {error}"
+        return self.health.handle_write_error(error)
+
+    def note_activity(self, gateway: object, reads: int, oldest_seconds: float) -> None:
         """Takes note of a gateway's reads of shard files, and of the age of its oldest call in progress."""
         self._shards.reads += reads
+        if oldest_seconds:
+            self._busy_gateways.add(gateway)
+        else:
+            self._busy_gateways.discard(gateway)
+            self._gateways_idle.unpark_all()
         self.periodic.judge_call(oldest_seconds, "a read, write or sync of a file")
 
     async def read_blocks(
@@ -202,6 +212,12 @@ class LocalDrive(IndexedDrive):
         await self._threads.run(work)
 
     # -- shutdown
+
+    async def wait_closed(self) -> None:
+        """See IndexedDrive. It also waits for the calls that hang in gateways."""
+        await super().wait_closed()
+        while self._busy_gateways:
+            await self._gateways_idle.park()
 
     async def _finish_file_work(self) -> bool:
         """Removes the files of aborted stages and waits briefly for file I/O to end. Returns whether it succeeded."""

@@ -59,7 +59,7 @@ class LeasedStage:
 
     async def write(self, blocks: Sequence[Blob]) -> None:
         """See Stage."""
-        is_small = sum(map(len, blocks)) < self._header.block
+        is_small = 0 < sum(map(len, blocks)) < self._header.block
         if not await self._try_step(lambda writer: writer.write(blocks), is_small=is_small):
             await self._by_rpc.write(blocks)
 

@@ -23,6 +23,8 @@ class GatewayLeases:
     def __init__(self, drives: Callable[[], Mapping[DriveId, Drive]]) -> None:
         self._drives = drives
         self._leases: dict[int, ShardLease] = {}
+        # The drives on which the gateway has a long call. They may have left service since.
+        self._busy: dict[DriveId, LocalDrive] = {}
 
     def answer(self, batch: FileRequests) -> list[FileReply]:
         """Executes the requests in order, and returns a reply for each."""
@@ -32,6 +34,8 @@ class GatewayLeases:
         """Ends the leases of a gateway that has exited."""
         while self._leases:
             self._leases.popitem()[1].revoke()
+        while self._busy:
+            self._busy.popitem()[1].note_activity(self, 0, 0.0)
 
     def _answer(self, request: FileRequest) -> FileReply:
         drive, root, failure = self._drives().get(request.drive), b"", None
@@ -41,14 +45,20 @@ class GatewayLeases:
                     self._end(end)
                 case BeginLease() as begin, LocalDrive() as local:
                     root = self._begin(local, begin)
-                case DriveActivity() as activity, LocalDrive() as local:
-                    local.note_activity(activity.reads, activity.oldest_seconds)
+                case DriveActivity() as activity, _:
+                    self._note(self._busy.pop(request.drive, drive), activity)
         except DriveError as error:
             failure = error
         state = DriveState.MISSING if drive is None else drive.state
         if failure is None:
             return FileReply(state, root)
         return FileReply(state, error=str(failure), is_full=isinstance(failure, DriveFullError))
+
+    def _note(self, drive: Drive | None, activity: DriveActivity) -> None:
+        if isinstance(drive, LocalDrive):
+            drive.note_activity(self, activity.reads, activity.oldest_seconds)
+            if activity.oldest_seconds:
+                self._busy[activity.drive] = drive
 
     def _begin(self, drive: LocalDrive, request: BeginLease) -> bytes:
         lease = drive.lease_shard(request.header, request.size_hint)

@@ -43,11 +43,13 @@ class ProcessState:
     reloads: int  # how often SIGHUP has reloaded them
     refusal: str  # why all requests get 503; empty if they are served
     is_stopping: bool
+    is_drained: bool  # the node no longer waits for the uploads of other nodes
     # The node's certificate, key and CAs, as PEM, or None if it has no peer port.
     credentials: tuple[bytes, bytes, tuple[bytes, ...]] | None = attrs.field(repr=False)
     # The S3 port's certificate and key, as PEM, for a gateway that starts while their files are unusable.
     s3_certificate: tuple[bytes, bytes] | None = attrs.field(repr=False)
     drive_paths: Mapping[DriveId, bytes]  # of the drives whose shard files may be used directly
+    drive_delays: Mapping[DriveId, float]  # seconds, injected by `storectl chaos`
     clock_error_ms: int  # injected by `storectl chaos`
     is_cut_off: bool  # injected by `storectl chaos`
 

@@ -27,7 +27,7 @@ from cluster.node.gateways.messages import DriveActivity, FileReply, FileRequest
 from cluster.transport.base import TransportError
 
 _T = TypeVar("_T")
-_GIVE_UP_SECONDS = 40.0  # by then the storage process has taken a hung drive out of service
+_VERDICT_SECONDS = 5.0  # the time for the storage process to take a hung drive out of service
 
 AskStorage = Callable[[FileRequests], Awaitable[Sequence[FileReply]]]  # raises TransportError
 
@@ -43,19 +43,25 @@ class _Batch:
 class _DriveWork:
     threads: FileThreads = attrs.field(factory=FileThreads)
     reads: int = 0  # since the last report
+    was_busy: bool = False  # in the last report
 
 
 class ShardFiles:
     """A gateway's access to the directories of its node's drives."""
 
     def __init__(
-        self, cluster: ClusterId, ask: AskStorage, background: Background, ops: FileOps
+        self,
+        cluster: ClusterId,
+        ask: AskStorage,
+        background: Background,
+        ops: FileOps,
+        hung_seconds: float,
     ) -> None:
-        """`cluster` is the id in the headers of the files."""
+        """`cluster` is the id in the headers of the files. See DriveSettings for `hung_seconds`."""
         self.cluster, self.background, self.ops = cluster, background, ops
         self.paths: Mapping[DriveId, bytes] = {}  # of the drives that are in service
         self.lease_numbers = count()
-        self._ask = ask
+        self._ask, self._hung_seconds = ask, hung_seconds
         self._cached: dict[tuple[DriveId, bytes], tuple[Path, CachedFileOps]] = {}
         self._work: dict[DriveId, _DriveWork] = {}
         self._batch = _Batch()
@@ -100,7 +106,7 @@ class ShardFiles:
 
     async def run_in_thread(self, drive: DriveId, work: Callable[[], _T]) -> _T:
         """Runs `work` as FileThreads.run does. Raises DriveError if it hangs."""
-        with trio.move_on_after(_GIVE_UP_SECONDS):
+        with trio.move_on_after(self._hung_seconds + _VERDICT_SECONDS):
             return await self._work_of(drive).threads.run(work)
         raise DriveError("a read, write or sync of a file hangs")
 
@@ -108,9 +114,16 @@ class ShardFiles:
         """Tells the storage process what its throttles and its search for hung calls need. Call it periodically."""
         for drive, work in self._work.items():
             seconds, _ = work.threads.running.oldest(trio.current_time())
-            if work.reads or seconds:
+            if work.reads or seconds or work.was_busy:
                 self.tell(DriveActivity(drive, work.reads, seconds))
-                work.reads = 0
+                work.reads, work.was_busy = 0, seconds > 0
+
+    def inject_delays(self, delays: Mapping[DriveId, float]) -> None:
+        """Delays the calls on each drive by so many seconds, as the storage process does for `storectl chaos`."""
+        for drive, seconds in delays.items():
+            injector = self._work_of(drive).threads.running.injector
+            if injector.seconds != seconds:
+                injector.set(seconds)
 
     def _work_of(self, drive: DriveId) -> _DriveWork:
         work = self._work.get(drive)

@@ -119,7 +119,12 @@ class Mux:
     @property
     def may_open(self) -> bool:
         """Whether the peer accepts one more stream."""
-        return self._ours < self._max_streams
+        return self.free_streams > 0
+
+    @property
+    def free_streams(self) -> int:
+        """How many more streams the peer accepts."""
+        return self._max_streams - self._ours
 
     def open(self) -> int:
         """Opens a stream, and returns its number."""

@@ -53,9 +53,9 @@ class MuxLink:
         """The number of open streams, whichever side opened them."""
         return len(self._streams)
 
-    async def open_stream(self) -> PeerStream:
-        """Opens a stream, waiting while the stream limit is reached. Raises PeerDownError."""
-        while self.is_up and not self._mux.may_open:
+    async def open_stream(self, spare: int = 0) -> PeerStream:
+        """Opens a stream, waiting until the limit allows `spare` further ones. Raises PeerDownError."""
+        while self.is_up and self._mux.free_streams <= spare:
             await self._slots.park()
         if not self.is_up:
             raise PeerDownError(self._reason)

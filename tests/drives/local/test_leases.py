@@ -2,15 +2,19 @@
 
 import errno
 import threading
+from random import Random
 
 import attrs
 import pytest
 import trio
 
-from cluster.drives.drive import DriveError, DriveState
+from cluster.drives.drive import DriveError, DriveFullError, DriveState
 from cluster.engine.local.shards.files import shard_path
+from cluster.rpc.drive import RemoteDrive
 from tests.contracts.benches import BLOCK, LocalBench, Tools, header, stage
 from tests.contracts.gateway_bench import GatewayBench, through_gateway
+from tests.contracts.remote_bench import HERE, THERE, serving
+from tests.sim.network import LinkSettings, SimNetwork
 from tests.waiting import until
 
 BLOCKS = [b"a" * BLOCK, b"b" * BLOCK]
@@ -79,7 +83,11 @@ async def test_a_call_that_hangs_in_a_gateway_takes_the_drive_out_of_service(ben
         tools = drive.files.ops = HangingSync()
         await abandon_in_sync(drive, tools)
         await until(lambda: drive.files.report_activity() or bench.drive.state is DriveState.HUNG)
+        assert bench.drive._busy_gateways, "the drive could be reopened while the call hangs"
+        tools.failing = "sync"
         tools.may_end.set()
+        await until(lambda: drive.files.report_activity() or not bench.drive._busy_gateways)
+        await until(lambda: "Input/output error" in bench.drive.write_error)
 
 
 async def test_a_shortage_of_descriptors_fails_only_the_shard(bench):
@@ -116,3 +124,17 @@ async def test_a_lease_ends_with_its_drive_and_the_next_start_removes_its_file(t
         lease.commit(10)
     async with bench.open():
         await until(lambda: not file_of(bench).exists())
+
+
+async def test_a_shard_that_does_not_fit_is_refused_before_its_first_block(bench):
+    """Only then can the coordinator on another node still code the body for fewer drives."""
+    async with bench.open() as drive, trio.open_nursery() as nursery:
+        await bench.drive.measure()
+        network = SimNetwork(Random(1), nursery, LinkSettings(delay=0.001, jitter=0))
+        drive.incarnations = None  # for pings, which a real gateway does not answer
+        async with serving(
+            drive, network.transport(HERE), network.transport(THERE), bench.runtime
+        ) as node:
+            with pytest.raises(DriveFullError):
+                await RemoteDrive(node, drive.drive_id).open_stage(header(1), 1 << 60).write([b"a"])
+        nursery.cancel_scope.cancel()

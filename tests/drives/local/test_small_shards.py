@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from cluster.engine.local.shards.files import shard_path
 from cluster.engine.local.shards.stage import row_shard_limit
 from cluster.register.messages import Accepted, Value
 from tests.contracts.benches import (
@@ -18,6 +19,7 @@ from tests.contracts.benches import (
     stage,
     stored,
 )
+from tests.waiting import until
 
 
 @pytest.mark.parametrize(("level", "nodes", "kib"), [(1, 3, 16), (2, 1, 16), (2, 3, 64)])
@@ -37,3 +39,15 @@ async def test_a_query_brings_the_shard_if_it_asks_for_it_and_the_shard_is_intac
         assert (await expect(drive, asking, Value)).shards == {0: b"data"}
         drive.directory.writer._db.execute("UPDATE body SET data = x'00000000'")
         assert (await expect(drive, asking, Value)).shards == {}
+
+
+async def test_a_repair_that_goes_into_the_index_removes_the_former_file(tmp_path, monkeypatch):
+    bench, block = LocalBench(tmp_path), bytes(30_000)
+    path = shard_path(bench.root, header().data_id, 0)
+    async with bench.open() as drive:
+        await stage(drive, header(), [block])
+        assert path.exists()
+        monkeypatch.setattr("cluster.engine.local.drive.row_shard_limit", lambda _: BLOCK)
+        await stage(drive, header(), [block])
+        await until(lambda: not path.exists())
+        assert await drive.read_blocks(header(), 0, [len(block)]) == [block]

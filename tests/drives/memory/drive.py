@@ -515,7 +515,8 @@ class _MemoryStage:
 
     async def write(self, blocks: Sequence[Blob]) -> None:
         """See Stage."""
-        await trio.lowlevel.checkpoint()
+        if blocks:
+            await trio.lowlevel.checkpoint()
         self._drive.check_writable()
         for block in blocks:
             if self._drive.hits_eio():

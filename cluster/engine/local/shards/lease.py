@@ -8,7 +8,6 @@ import attrs
 from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.shards.files import shard_path
 from cluster.engine.rows.shards import ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader
@@ -23,7 +22,8 @@ class ShardLease:
 
     root: Path
     _header: ShardHeader
-    _health: DriveHealth
+    # Updates the drive's state after a failed write or sync (I14), and returns the error for the writer.
+    report: Callable[[OSError], DriveError]
     _rows: ShardRows
     _files: FileOps
     _discard_later: Callable[[Callable[[], None]], None]
@@ -50,10 +50,6 @@ class ShardLease:
             payload_bytes=payload_bytes,
         )  # fmt: skip
         self._rows.add_deferred(row)
-
-    def report(self, error: OSError) -> DriveError:
-        """Updates the drive's state after a failed write or sync (I14), and returns the error for the writer."""
-        return self._health.handle_write_error(error)
 
     def release(self, *, has_file: bool) -> None:
         """Gives the shard up, and removes its file if the holder has created one."""

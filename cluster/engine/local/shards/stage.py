@@ -12,7 +12,7 @@ from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
-from cluster.engine.local.shards.files import ShardWriter
+from cluster.engine.local.shards.files import ShardWriter, shard_path
 from cluster.engine.rows.shards import ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import Layout
@@ -145,6 +145,11 @@ class LocalStage:
                 self._writer.discard()
         self._release()
 
+    def _discard_former_file(self) -> None:
+        """Removes the file that a repaired shard has if it was first written under a lower `row_shard_limit`."""
+        self._files.unlink(shard_path(self._root, self._header.data_id, self._header.position))
+        self._release()
+
     def _release(self) -> None:
         """Allows another stage to write this shard. It may be called from any thread."""
         self._writing.discard((self._header.data_id, self._header.position))
@@ -179,6 +184,9 @@ class LocalStage:
     async def _commit(self, row: ShardRow, body: bytes | None) -> None:
         try:
             await self._rows.add(row, body, self._remove_file)
-            self._release()
+            if body is not None and len(body) > _FIRST_LEVEL_ROW_BYTES:
+                self._discard_later(self._discard_former_file)
+            else:
+                self._release()
         finally:
             self._is_over = True  # from now on the file is removed only after its row
