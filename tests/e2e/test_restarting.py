@@ -14,7 +14,7 @@ from tests.e2e.test_growing import refused, said, wait_for
 
 pytestmark = pytest.mark.e2e
 BODY = random.Random(1).randbytes(100_000)
-LARGE = random.Random(2).randbytes(10 << 20)
+LARGE = random.Random(2).randbytes(20 << 20)  # its shards wait for dedicated connections
 
 
 def ask(cluster: ClusterOfProcesses, number: int, method: str, path: str, body=b"", query=""):

@@ -73,8 +73,8 @@ def test_what_is_free_in_the_index_is_room_for_rows_and_for_nothing_else():
     assert made.decide_state(OUT_OF_SPACE) is READONLY
     made = room(2 * GIB - 1, spare=2 * GIB)
     assert made.decide_state(OUT_OF_SPACE) is ACTIVE
-    assert not made.reserve(16 * 1024 + 1)  # would be a file
-    assert made.reserve(16 * 1024)
+    assert not made.reserve(16 * 1024)  # would be a file
+    assert made.reserve(16 * 1024, in_index=True)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +101,7 @@ def test_repairs_leave_the_last_inodes():
     space = room(50 * GIB)
     space.update(100 * GIB, 50 * GIB, 0, (2000, 49))
     assert not space.reserve(1 << 20, for_repair=True)
-    assert space.reserve(1000, for_repair=True)  # a row of the index
+    assert space.reserve(1000, in_index=True, for_repair=True)
 
 
 @pytest.mark.parametrize("before", [ACTIVE, READONLY])

@@ -183,7 +183,7 @@ async def test_a_thread_that_begins_after_the_stage_was_given_up_writes_nothing(
     threads, discards = LateThreads(), []
     stage = LocalStage(
         bench.root, bench.plan.cluster, header(), health=DriveHealth(DriveId(bytes(16)), bench.root, print),
-        rows=None, threads=threads, files=bench.tools, discard_later=discards.append, writing=set(),
+        rows=None, threads=threads, files=bench.tools, discard_later=discards.append, writing=set(), row_bytes=0,
     )  # fmt: skip
     with trio.move_on_after(0.01):
         await stage.write(LARGE)
