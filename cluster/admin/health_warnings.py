@@ -102,7 +102,7 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
                     f"node {name} is in maintenance, so new objects are stored without its drives: restart it, or run "
                     f"`storectl node maintenance off --node {name}`"
                 )
-        elif (peer := core.peers.node(member)).wall_clock is not None:
+        elif (peer := core.peers.node(member)).wall_clock is not None and peer.refusal:
             yield peer.reason  # it is running, and has said why it refuses the connection
         elif silent[machine] == sizes[machine] > 1:
             yield (
