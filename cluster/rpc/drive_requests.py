@@ -142,7 +142,9 @@ async def _store_small(
     done: Callable[[rpc.ShardStored], None],
 ) -> None:
     try:
-        await write_whole(drive, header, [request.block], request.crc, request.digest)
+        await write_whole(
+            drive, header, len(request.block), [request.block], request.crc, request.digest
+        )
     except DriveError as error:
         done(rpc.ShardStored(rpc.pack_error(error, drive.state)))
     else:
@@ -150,11 +152,16 @@ async def _store_small(
 
 
 async def write_whole(
-    drive: Drive, header: ShardHeader, blocks: Sequence[Blob], crcs: bytes, digests: bytes
+    drive: Drive,
+    header: ShardHeader,
+    size_hint: int,
+    blocks: Sequence[Blob],
+    crcs: bytes,
+    digests: bytes,
 ) -> None:
     """Verifies a shard that has been received completely, and makes it durable. Raises DriveError."""
     rpc.check_block_crcs(header, 0, blocks, crcs)
-    stage = drive.open_stage(header, sum(map(len, blocks)))
+    stage = drive.open_stage(header, size_hint)
     try:
         await stage.close(digests, blocks)
     finally:

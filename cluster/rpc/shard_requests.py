@@ -134,7 +134,9 @@ class _Transfers:
                 blocks = await drive.read_blocks(header, operation.first, operation.lengths)
                 crcs = block_crcs(header, operation.first, blocks)
                 return rpc.Blocks(drive.state, tuple(map(len, blocks)), crcs), blocks
-            await write_whole(drive, header, body, operation.crcs, operation.digests)
+            await write_whole(
+                drive, header, operation.size_hint, body, operation.crcs, operation.digests
+            )
         except DriveError as error:
             return rpc.pack_error(error, drive.state), ()
         _recycle(body)
