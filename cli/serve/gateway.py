@@ -193,9 +193,8 @@ class _Gateway:
 
     async def _wait_for_drain(self) -> None:
         """Goes on serving the shards of other nodes for as long as this node's stop waits for their uploads."""
-        with trio.move_on_after(
-            _STOP_NOTICE_SECONDS
-        ):  # SIGTERM may have reached all processes at once
+        # SIGTERM may have reached all processes at once.
+        with trio.move_on_after(_STOP_NOTICE_SECONDS):
             while self._network is not None and not self._update.process.is_stopping:
                 await self._updated.park()
         while self._update.process.is_stopping and not self._update.process.is_drained:

@@ -99,7 +99,7 @@ def recode(bench):
 
 
 def _change_code(loaded, code):
-    """Returns the seconds from the command until all objects have the code, the node's CPU, and the most extra bodies."""
+    """Returns the seconds until all objects have the code, the node's CPU, and the most extra bodies."""
     node, counts = loaded.node, []
 
     def is_over():
