@@ -14,9 +14,14 @@ import attrs
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Traffic
+from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Take, Traffic
+from cluster.transport.mux.stream import Waiter
+from tests.sim.clock import call_at
 
 WINDOW = 256 * 1024
+SEGMENT = WINDOW // 4
+# Real transports mostly send and close without a checkpoint, and sometimes cannot. The code must be right either way.
+SLOW_PATH_SHARE = 0.1
 
 
 @attrs.define(kw_only=True)
@@ -41,6 +46,7 @@ class Link:
 
     settings: LinkSettings
     rng: Random
+    nursery: trio.Nursery
     blocked: bool = False
     free_at: float = 0.0
     held: "list[tuple[Pipe, bytes | None]]" = attrs.field(factory=list)
@@ -78,13 +84,14 @@ class Pipe:
         self.size = 0  # sent and not read
         self.broken = False  # cut: neither side can use it
         self.deaf = False  # the reader has closed
-        self.changed = trio.Event()
+        self.sender, self.receiver = Waiter(), Waiter()
+        self.on_arrival = self.receiver.wake
         self._last = 0.0
         self.mirror: Pipe | None = None
 
     def wake(self) -> None:
-        changed, self.changed = self.changed, trio.Event()
-        changed.set()
+        self.sender.wake()
+        self.receiver.wake()
 
     def put(self, data: bytes | None) -> None:
         self.size += len(data or b"")
@@ -95,7 +102,10 @@ class Pipe:
     def arrive_at(self, time: float, data: bytes | None) -> None:
         self._last = max(self._last, time)
         self.segments.append((self._last, data))
-        self.wake()
+        call_at(self._last, self._arrive, self.link.nursery)
+
+    def _arrive(self) -> None:
+        self.on_arrival()
 
     def break_off(self) -> None:
         self.broken = True
@@ -120,13 +130,28 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
             view, at = memoryview(bytes(data)), 0
             while at < len(view):
                 await self._room()
-                piece = view[at : at + WINDOW // 4]
-                self._network.maybe_reset(self._out.link, self)
-                self._check_sender()
-                self._out.put(bytes(piece))
+                piece = view[at : at + SEGMENT]
+                self._put(bytes(piece))
                 at += len(piece)
         finally:
             self._sending = False
+
+    def send_now(self, data: bytes, *, close: bool = False) -> bool:
+        has_room = self._out.size < self._out.link.settings.window
+        if self._sending or not has_room or not 0 < len(data) <= SEGMENT or self._is_slow():
+            return False
+        self._put(data)
+        if close:
+            self._close()
+        return True
+
+    def _is_slow(self) -> bool:
+        return self._network.rng.random() < SLOW_PATH_SHARE
+
+    def _put(self, segment: bytes) -> None:
+        self._network.maybe_reset(self._out.link, self)
+        self._check_sender()
+        self._out.put(segment)
 
     async def wait_send_all_might_not_block(self) -> None:
         self._claim_sender()
@@ -145,7 +170,7 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
     async def _room(self) -> None:
         while self._out.size >= self._out.link.settings.window and not self._closed:
             self._check_sender()
-            await self._out.changed.wait()
+            await self._out.sender.sleep()
         self._check_sender()
 
     def _check_sender(self) -> None:
@@ -169,9 +194,7 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
     async def receive_some(self, max_bytes=None) -> bytes:
         if max_bytes is not None and operator.index(max_bytes) < 1:
             raise ValueError("max_bytes must be positive")
-        if self._receiving:
-            raise trio.BusyResourceError("another task receives")
-        self._receiving = True
+        self._claim_receiver()
         try:
             if self._closed or self._into.broken or self._has_arrived():
                 await trio.lowlevel.checkpoint()  # otherwise there is one in the wait
@@ -188,11 +211,45 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
                 return self._take(max_bytes)
             if pipe.broken:
                 raise trio.BrokenResourceError("the stream was reset")
-            if pipe.segments:
-                with trio.CancelScope(deadline=pipe.segments[0][0]):
-                    await pipe.changed.wait()
-            else:
-                await pipe.changed.wait()
+            await pipe.receiver.sleep()
+
+    async def deliver(self, take: Take) -> None:
+        """Calls `take` from outside the waiting task, as the reader of a shared connection does."""
+        pipe, is_done, failure = self._into, False, None
+
+        def pass_on() -> None:
+            nonlocal is_done, failure
+            try:
+                while not (is_done or self._closed) and self._has_arrived():
+                    data = self._take(WINDOW)
+                    is_done = not data or take(data)
+            except Exception as error:
+                is_done, failure = True, error
+            if is_done:
+                pipe.receiver.wake()
+
+        if self._is_slow():
+            await super().deliver(take)
+            return
+        self._claim_receiver()
+        pipe.on_arrival = pass_on
+        try:
+            pass_on()
+            while not is_done:
+                if self._closed:
+                    raise trio.ClosedResourceError("closed")
+                if pipe.broken:
+                    raise trio.BrokenResourceError("the stream was reset")
+                await pipe.receiver.sleep()
+        finally:
+            pipe.on_arrival, self._receiving = pipe.receiver.wake, False
+        if failure is not None:
+            raise failure
+
+    def _claim_receiver(self) -> None:
+        if self._receiving:
+            raise trio.BusyResourceError("another task receives")
+        self._receiving = True
 
     def _has_arrived(self) -> bool:
         segments = self._into.segments
@@ -209,10 +266,19 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
         else:
             pipe.segments.popleft()
         pipe.size -= len(data)
-        pipe.wake()
+        pipe.sender.wake()
         return data
 
     async def aclose(self) -> None:
+        self._close()
+        await trio.lowlevel.checkpoint()
+
+    def close_now(self) -> bool:
+        if not self._is_slow():
+            self._close()
+        return self._closed
+
+    def _close(self) -> None:
         if not self._closed:
             self._closed = True
             if not self._ended and not self._out.broken:
@@ -220,7 +286,6 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
             self._into.deaf = True
             self._into.wake()
             self._out.wake()
-        await trio.lowlevel.checkpoint()
 
     def reset(self) -> None:
         """Both directions, on both ends."""
@@ -266,9 +331,11 @@ class SimNetwork:
         """One direction, to look at or to change."""
         link = self._links.get((source, target))
         if link is None:
-            link = Link(attrs.evolve(self.settings), self.rng)
-            self._links[source, target] = link
+            link = self._links[source, target] = self._new_link()
         return link
+
+    def _new_link(self) -> Link:
+        return Link(attrs.evolve(self.settings), self.rng, self._nursery)
 
     # -- faults
 
@@ -344,7 +411,7 @@ class SimNetwork:
         nursery.start_soon(handler, source, theirs)
         if there.settings.duplicate and self.rng.random() < there.settings.duplicate:
             self.duplicates += 1
-            out.mirror, unheard = Pipe(there), Pipe(Link(attrs.evolve(self.settings), self.rng))
+            out.mirror, unheard = Pipe(there), Pipe(self._new_link())
             again = SimStream(unheard, out.mirror, self)
             connection.streams.append(again)
             nursery.start_soon(handler, source, again)

@@ -1,7 +1,7 @@
 """The one way into virtual time: same seed, same run.
 
 Trio's scheduler shuffles each batch of runnable tasks with a private Random; re-seeding it (as hypothesis-trio does)
-and running under a MockClock that jumps makes a run a function of its seed. Inside there is no thread, no socket and
+and running under a VirtualClock makes a run a function of its seed. Inside there is no thread, no socket and
 no clock (seal.py sees to that): `SimRuntime.offload` runs in line and `wall_ms` is virtual.
 """
 
@@ -13,9 +13,9 @@ from typing import Any, TypeVar
 import attrs
 import trio
 import trio._core._run as trio_run
-import trio.testing
 
 from cluster.base.supervision import TaskFailed
+from tests.sim.clock import VirtualClock
 from tests.sim.seal import sealed
 
 T = TypeVar("T")
@@ -79,9 +79,10 @@ def simulate(
     main: Callable[[Random, Trace], Awaitable[Any]], *, seed: int, limit: float = 1_000.0
 ) -> Trace:
     """Run `main(rng, trace)` in virtual time, at most `limit` virtual seconds."""
-    trace = Trace()
+    trace, clock = Trace(), VirtualClock()
 
     async def bounded() -> None:
+        trio.lowlevel.spawn_system_task(clock.run_timers)
         with trio.fail_after(limit):
             with sealed():
                 await main(Random(seed), trace)
@@ -91,8 +92,7 @@ def simulate(
     trio_run._ALLOW_DETERMINISTIC_SCHEDULING = True
     trio_run._r.seed(seed)
     try:
-        # An absolute start of 0: MockClock's own start is arbitrary but fixed by us, so traces carry equal times.
-        trio.run(bounded, clock=trio.testing.MockClock(autojump_threshold=0))
+        trio.run(bounded, clock=clock)
     finally:
         trio_run._ALLOW_DETERMINISTIC_SCHEDULING = previous_switch
         trio_run._r.setstate(previous_state)

@@ -7,7 +7,6 @@ no randomness but the Random that is passed in: a run under virtual time depends
 """
 
 from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
 from functools import partial
 
 import attrs
@@ -54,6 +53,7 @@ from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import Failed, Reply, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from tests.drives.memory.disk_image import DiskImage, StoredShard
+from tests.sim.clock import call_at
 
 _COLLECT_BATCH = 256
 _NOTICE_SECONDS = 0.0  # until the event loop hears of a commit; the simulator lengthens it
@@ -157,17 +157,20 @@ class MemoryDrive:
     # -- the disk
 
     def _soon(self, call: Callable[[], None]) -> None:
-        with suppress(RuntimeError):  # a deferred commit may be due after the nursery has closed
-            self._nursery.start_soon(self._next_tick, call)
+        self._later(0.0, call)
 
-    async def _next_tick(self, call: Callable[[], None]) -> None:
-        call()
+    def _later(self, seconds: float, call: Callable[[], None]) -> None:
+        call_at(trio.current_time() + seconds, call, self._nursery)
 
     def _begin_commit(self, start: int, batch: Batch, landed: OnCommitted) -> None:
-        self._nursery.start_soon(self._commit, start, batch, landed)
+        seconds = self._about(self.faults.commit_seconds)
+        self._later(seconds, partial(self._commit, start, batch, landed))
 
-    async def _commit(self, start: int, batch: Batch, landed: OnCommitted) -> None:
-        await self._wait(self.faults.commit_seconds)
+    def _commit(self, start: int, batch: Batch, landed: OnCommitted) -> None:
+        def notify() -> None:
+            if start == self._starts:
+                landed(batch, error)
+
         if start != self._starts:
             return
         if self.faults.fsync_fails or self.hits_eio():
@@ -176,9 +179,9 @@ class MemoryDrive:
             self.disk.index.apply(batch)
             error, batch.is_written = "", True
         if _NOTICE_SECONDS:
-            await trio.sleep(_NOTICE_SECONDS)
-        if start == self._starts:
-            landed(batch, error)
+            self._later(_NOTICE_SECONDS, notify)
+        else:
+            notify()
 
     def _commit_failed(self, start: int, reason: str) -> None:
         if start == self._starts and self._state is not DriveState.MISSING:
@@ -186,22 +189,24 @@ class MemoryDrive:
             self._reads.fail(reason)
 
     def _begin_reads(self, start: int, reads: list[Read], deliver: Deliver) -> None:
-        self._nursery.start_soon(self._answer, start, reads, deliver)
+        def answer() -> None:
+            if start == self._starts:
+                deliver(results if is_early else self._read_index(reads))
 
-    async def _answer(self, start: int, reads: list[Read], deliver: Deliver) -> None:
         # Half of the reads miss commits of the last moment, as a late thread of a real drive does.
         is_early = self._runtime.rng.random() < 0.5
         results = self._read_index(reads) if is_early else []
-        await self._wait(self.faults.read_seconds)
-        if start == self._starts:
-            deliver(results if is_early else self._read_index(reads))
+        self._later(self._about(self.faults.read_seconds), answer)
 
     def _read_index(self, reads: list[Read]) -> list[Result]:
         index = _IndexWithShards(self)
         return [(done, work(index), "", False) for work, done in reads]
 
     async def _wait(self, seconds: float) -> None:
-        await trio.sleep(seconds * (0.5 + self._runtime.rng.random()))
+        await trio.sleep(self._about(seconds))
+
+    def _about(self, seconds: float) -> float:
+        return seconds * (0.5 + self._runtime.rng.random())
 
     def hits_eio(self) -> bool:
         """Draw whether this write fails."""
