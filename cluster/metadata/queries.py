@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 import attrs
 import trio
 
+from cluster.base.ids import DriveId
 from cluster.drives.distance import order_by_distance, order_by_node
 from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
@@ -20,6 +21,7 @@ from cluster.register.messages import (
 )
 
 _SHARD_PATIENCE_SECONDS = 0.5
+_AVOID_SECONDS = 2.0
 
 
 @attrs.define
@@ -46,6 +48,25 @@ class Refusals:
         return self.is_fenced or bool(self.newer_epoch)
 
 
+class OvertakenDrives:
+    """The drives that have lately lost against a hedge. Without this, every read would wait for a slow drive."""
+
+    def __init__(self) -> None:
+        self._until: dict[DriveId, float] = {}
+
+    def add(self, drive: Drive) -> None:
+        """Avoids the drive for two seconds."""
+        self._until[drive.drive_id] = trio.current_time() + _AVOID_SECONDS
+
+    def put_last(self, drives: Sequence[Drive], order: Sequence[int]) -> Sequence[int]:
+        """Returns the indexes in `order`, with those of the avoided drives moved to the end."""
+        if not self._until:
+            return order
+        now = trio.current_time()
+        self._until = {drive: until for drive, until in self._until.items() if until > now}
+        return sorted(order, key=lambda index: drives[index].drive_id in self._until)
+
+
 class QuorumQuery:
     """A hedged read from the nearest read quorum, which falls back to the other voters if drives fail or are slow."""
 
@@ -54,6 +75,7 @@ class QuorumQuery:
         members: Members,
         request: Request,
         timer: RoundTimer,
+        overtaken: OvertakenDrives,
         *,
         beside: Request | None = None,
         shards: int = 0,
@@ -68,8 +90,9 @@ class QuorumQuery:
         self.needed = members.electorate.read.needed
         self._wanted = max(self.needed, shards)
         order = order_by_node if shards else order_by_distance
-        readers = order(members.drives, members.readers)
-        self._order = iter(readers)
+        readers = overtaken.put_last(members.drives, order(members.drives, members.readers))
+        self._readers, self._overtaken = readers, overtaken
+        self._asked_before_hedge: Sequence[int] = ()
         self._pending = self._answered = 0
         self._unasked = len(readers)
         self._asks_all = False
@@ -91,6 +114,9 @@ class QuorumQuery:
             self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds)
         self._round.close()
+        for index in self._asked_before_hedge:
+            if index not in self.values:
+                self._overtaken.add(self.members.drives[index])
 
     @property
     def has_quorum(self) -> bool:
@@ -105,7 +131,7 @@ class QuorumQuery:
         return self._answered >= self._wanted or (not self._unasked and not self._pending)
 
     def _ask_next(self, request: Request) -> None:
-        index = next(self._order)
+        index = self._readers[-self._unasked]
         self._unasked -= 1
         self._pending += 1
         self._round.ask(index, request)
@@ -113,6 +139,7 @@ class QuorumQuery:
     def _hedge(self) -> None:
         """Asks the other drives. If that does not help soon, the query ends as soon as it has its quorum."""
         if self._unasked:
+            self._asked_before_hedge = self._readers[: -self._unasked]
             self._round.hedge_at = trio.current_time() + _SHARD_PATIENCE_SECONDS
             self._round.on_hedge = self._hedge
             self._ask_rest()

@@ -37,7 +37,7 @@ from cluster.metadata.commit import Committer, Revise, TableSettings, Unreleased
 from cluster.metadata.cover import AskCover, Cover, CoverQuery
 from cluster.metadata.directory import CurrentMembers, FixedMembers, MemberDirectory
 from cluster.metadata.members import DrivesOf, Members
-from cluster.metadata.queries import BodySearch, QuorumQuery, ask_each
+from cluster.metadata.queries import BodySearch, OvertakenDrives, QuorumQuery, ask_each
 from cluster.metadata.rounds import RoundTimer
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
 from cluster.register.changes import Announcement, tell_observer
@@ -128,6 +128,7 @@ class Table:
         self._settings = settings if settings is not None else TableSettings()
         self._fetch_layout = fetch_layout
         self.timer = RoundTimer()
+        self._overtaken = OvertakenDrives()
         self._locks = WriteLocks(locks)
         self._committer = Committer(
             timer=self.timer,
@@ -195,13 +196,12 @@ class Table:
                 row=ref.row, epoch=members.epoch, bucket_epoch=ref.bucket_epoch, bodies=bodies,
                 set_id=ref.set_id, with_shards=k > 0,
             )  # fmt: skip
-            beside = (
-                replace(request, bodies=False) if bodies else None
-            )  # one drive's copy is enough
-            query, begun = (
-                QuorumQuery(members, request, self.timer, beside=beside, shards=k),
-                trio.current_time(),
+            # One drive's copy of inline data is enough.
+            beside = replace(request, bodies=False) if bodies else None
+            query = QuorumQuery(
+                members, request, self.timer, self._overtaken, beside=beside, shards=k
             )
+            begun = trio.current_time()
             await query.run(
                 ask_all=ask_all,
                 hedge_seconds=settings.hedge_seconds,

@@ -10,7 +10,7 @@ import trio
 from cluster.base.errors import UnavailableError
 from cluster.erasure.shard_format import block_crc
 from cluster.layout.levels import SECOND_LEVEL
-from cluster.metadata.queries import QuorumQuery
+from cluster.metadata.queries import OvertakenDrives, QuorumQuery
 from cluster.metadata.table import Table
 from cluster.objects.read.chunk_read import decode_small
 from cluster.rpc import drive_requests, node
@@ -147,6 +147,17 @@ async def read_beside_hung_drives(client):
         await found.open(0, 1)
 
 
+async def read_beside_a_slow_drive(client):
+    await client.put()
+    await trio.sleep(2)
+    client.world.drives[0].faults.read_seconds = 0.5
+    await client.get()
+    if max([await client.get() for _ in range(10)]) > 1.5 * TRIP:
+        raise ViolationError("reads wait for a slow drive")
+    await trio.sleep(2)
+    assert await client.get() > 1.5 * TRIP, "the drive gets no second chance"
+
+
 async def work_at_the_first_level(client):
     with recording(sent := []):
         await client.put()
@@ -175,6 +186,11 @@ RULES = {
         in_world(read_beside_hung_drives),
         lambda: edited(QuorumQuery._hedge, "self._wanted = self.needed", "pass"),
         "waits for a shard",
+    ),
+    "a slow drive is asked last": (
+        in_world(read_beside_a_slow_drive),
+        lambda: edited(OvertakenDrives.put_last, "not self._until", "True"),
+        "a slow drive",
     ),
     "reads wait for the feature level": (
         in_world(work_at_the_first_level, QuietWorld),
