@@ -15,6 +15,7 @@ from cluster.base.clock_trust import ClockReading, describe_problem
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
+from cluster.engine.local.shards.stage import row_shard_limit
 from cluster.layout.document import decode_layout
 from cluster.node.clock_watch import explain_doubt
 from cluster.node.coordinator import Coordinator, CoreSettings
@@ -91,6 +92,8 @@ class GatewayCore(Coordinator):
                 self.vault.hold(state.master_keys)
         if state.layout:
             await self.agreement.adopt(state.layout)
+        if self._files is not None:
+            self._files.row_bytes = row_shard_limit(self.layout)
         for peer in self.peers.known():
             if not peer.is_up and peer.peer in self._state.peers_up:
                 peer.monitor.ping_now()

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, LocalShard, Stage
-from cluster.engine.local.shards.stage import is_row_shard
 from cluster.erasure.shard_format import ShardHeader
 from cluster.node.gateways.leased_stage import LeasedStage
 from cluster.node.gateways.shard_files import ShardFiles
@@ -48,8 +47,9 @@ class OwnNodeDrive(RemoteDrive):
         into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
-        if self._files is not None and self.state in ANSWERING and not is_row_shard(first, lengths):
-            blocks = await self._files.read(self.drive_id, header, first, lengths, into)
+        files = self._files if self.state in ANSWERING else None
+        if files is not None and (first or sum(lengths) > files.row_bytes):
+            blocks = await files.read(self.drive_id, header, first, lengths, into)
             if blocks is not None:
                 return blocks
         return await super().read_blocks(header, first, lengths, into)

@@ -24,7 +24,6 @@ from cluster.engine.local.shards.files import ShardWriter
 from cluster.erasure.shard_format import ShardHeader
 from cluster.node.gateways.messages import BeginLease, EndLease, FileReply
 from cluster.node.gateways.shard_files import ShardFiles
-from cluster.register.records import SMALL_SHARD_BYTES
 from cluster.rpc.node import RemoteNode
 
 _WRITABLE = STAGING | {DriveState.READONLY}  # once admitted, a shard may use half of the reserve
@@ -65,7 +64,7 @@ class LeasedStage:
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
         """See Stage. The shard counts only when the storage process has found its drive still in service (I14)."""
-        is_small = sum(map(len, last)) <= SMALL_SHARD_BYTES
+        is_small = sum(map(len, last)) <= self._files.row_bytes
         if await self._try_step(lambda writer: writer.finish(digests, last), is_small=is_small):
             assert self._writer is not None
             self._is_over = True

@@ -22,6 +22,7 @@ from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.shards.files import read_blocks
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.page_cache import CachedFileOps
+from cluster.engine.local.shards.stage import row_shard_limit
 from cluster.erasure.shard_format import ShardHeader
 from cluster.node.gateways.messages import DriveActivity, FileReply, FileRequest, FileRequests
 from cluster.transport.base import TransportError
@@ -60,6 +61,7 @@ class ShardFiles:
         """`cluster` is the id in the headers of the files. See DriveSettings for `hung_seconds`."""
         self.cluster, self.background, self.ops = cluster, background, ops
         self.paths: Mapping[DriveId, bytes] = {}  # of the drives that are in service
+        self.row_bytes = row_shard_limit(None)  # up to which new shards go into the index
         self.lease_numbers = count()
         self._ask, self._hung_seconds = ask, hung_seconds
         self._cached: dict[tuple[DriveId, bytes], tuple[Path, CachedFileOps]] = {}

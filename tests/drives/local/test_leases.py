@@ -10,6 +10,7 @@ import trio
 
 from cluster.drives.drive import DriveError, DriveFullError, DriveState
 from cluster.engine.local.shards.files import shard_path
+from cluster.erasure.shard_format import DIGEST_BYTES
 from cluster.rpc.drive import RemoteDrive
 from tests.contracts.benches import BLOCK, LocalBench, Tools, header, stage
 from tests.contracts.gateway_bench import GatewayBench, through_gateway
@@ -138,3 +139,12 @@ async def test_a_shard_that_does_not_fit_is_refused_before_its_first_block(bench
             with pytest.raises(DriveFullError):
                 await RemoteDrive(node, drive.drive_id).open_stage(header(1), 1 << 60).write([b"a"])
         nursery.cancel_scope.cancel()
+
+
+async def test_the_gateway_writes_every_shard_that_is_too_large_for_the_index(bench):
+    async with bench.open() as drive:
+        drive.files.ops, bench.tools.failing = Tools(), "sync"
+        block = bytes(drive.files.row_bytes + 1)
+        await drive.open_stage(header(1), len(block)).close(bytes(DIGEST_BYTES), [block])
+        assert file_of(bench).exists()
+        assert await drive.read_blocks(header(1), 0, [len(block)]) == [block]
