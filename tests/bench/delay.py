@@ -28,7 +28,9 @@ from tests.e2e.cluster import Place, running_cluster
 
 NEAR, FAR = "10.77.0.1", "10.77.0.2"
 ROUND_TRIPS_MS = (0, 1, 20)
-_TUNSETIFF, _TUN_WITHOUT_HEADER = 0x400454CA, 0x1001  # <linux/if_tun.h>
+_TUNSETIFF, _TUN_WITH_VNET_HEADER = 0x400454CA, 0x5001  # <linux/if_tun.h>
+_TUNSETOFFLOAD, _CHECKSUMS_AND_TSO = 0x400454D0, 0x03
+_VNET_HEADER_BYTES = 10
 _SETTLE_SECONDS = 5.0  # for the pings to learn a new round-trip time
 
 
@@ -71,10 +73,11 @@ class _DistantPlace(Place):
 def _delaying_network():
     """Yields the one-way delay in seconds, as a shared value that can be changed."""
     tun = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
-    fcntl.ioctl(tun, _TUNSETIFF, struct.pack("16sH22x", b"delay", _TUN_WITHOUT_HEADER))
-    # Large packets keep the cost of relaying them in Python low.
+    fcntl.ioctl(tun, _TUNSETIFF, struct.pack("16sH22x", b"delay", _TUN_WITH_VNET_HEADER))
+    # TCP leaves its segmentation to the device, as with a network card. That keeps the cost of the relay low.
+    fcntl.ioctl(tun, _TUNSETOFFLOAD, _CHECKSUMS_AND_TSO)
     script = f"""PATH=$PATH:/usr/sbin; ip link set lo up; ip address add {NEAR} peer {FAR} dev delay
-        ip link set delay mtu 65000 txqueuelen 10000 up"""
+        ip link set delay mtu 1500 txqueuelen 10000 up"""
     subprocess.run(["sh", "-ec", script], check=True)
     seconds = multiprocessing.RawValue("d", 0.0)
     relay = multiprocessing.Process(target=_reflect, args=(tun, seconds), daemon=True)
@@ -93,12 +96,13 @@ def _reflect(tun, seconds):
         select.select([tun], [], [], timeout)
         with contextlib.suppress(BlockingIOError):
             for _ in range(64):
-                packet = os.read(tun, 65535)
-                if packet[0] >> 4 == 4:  # IPv4
+                packet = os.read(tun, _VNET_HEADER_BYTES + 65535)
+                if packet[_VNET_HEADER_BYTES] >> 4 == 4:  # IPv4
                     waiting.append((time.monotonic() + seconds.value, memoryview(packet)))
         while waiting and waiting[0][0] <= time.monotonic():
-            packet = waiting.popleft()[1]
-            os.writev(tun, [packet[:12], packet[16:20], packet[12:16], packet[20:]])
+            frame = waiting.popleft()[1]
+            header, packet = frame[:_VNET_HEADER_BYTES], frame[_VNET_HEADER_BYTES:]
+            os.writev(tun, [header, packet[:12], packet[16:20], packet[12:16], packet[20:]])
 
 
 def _measure(directory, size):
