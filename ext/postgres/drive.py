@@ -16,7 +16,7 @@ from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.periodic import Job
 from cluster.engine.local.kinds.storage import DriveOpening
-from cluster.engine.local.scrubbing import ShardCheck
+from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.engine.rows.shards import ShardKey
 from cluster.erasure.shard_format import ShardHeader

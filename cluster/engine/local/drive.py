@@ -27,7 +27,7 @@ from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.periodic import Job
 from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.reconciler import Reconciler
-from cluster.engine.local.scrubbing import ShardCheck
+from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import shard_path
 from cluster.engine.local.shards.lease import ShardLease

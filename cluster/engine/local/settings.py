@@ -6,7 +6,7 @@ import attrs
 
 from cluster.base.ids import RowKey
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
-from cluster.engine.local.scrubbing import DriveScrubber, ScrubTarget
+from cluster.engine.local.scrubber_interface import DriveScrubber, ScrubTarget
 from cluster.register.age_rule import Limits
 
 

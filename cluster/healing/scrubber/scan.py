@@ -20,7 +20,7 @@ from cluster.engine.index.check import SqlChecks
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_threads import low_priority
 from cluster.engine.local.kinds.storage import SCRUB
-from cluster.engine.local.scrubbing import ScrubTarget
+from cluster.engine.local.scrubber_interface import ScrubTarget
 from cluster.healing.scrubber.progress import (
     EARLY_SHARDS,
     LATE_SHARDS,

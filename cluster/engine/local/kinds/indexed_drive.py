@@ -41,7 +41,7 @@ from cluster.engine.local.kinds.storage import (
     DriveOpening,
     DriveStorage,
 )
-from cluster.engine.local.scrubbing import ScrubTarget, ShardCheck
+from cluster.engine.local.scrubber_interface import ScrubTarget, ShardCheck
 from cluster.engine.local.shards.stage import row_shard_limit
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
