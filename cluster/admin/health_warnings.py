@@ -19,6 +19,7 @@ from cluster.node.core import Core
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
 from cluster.node.running import Node
 from cluster.node.space_warnings import list_space_warnings
+from cluster.rpc.node import RemoteNode
 
 
 def list_warnings(
@@ -92,7 +93,7 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
     silent = Counter(
         entry.machine
         for entry in members
-        if not core.is_up(entry.node) and core.peers.node(entry.node).wall_clock is None
+        if not core.is_up(entry.node) and not _is_refusing(core.peers.node(entry.node))
     )
     for entry in members:
         member, name, machine = entry.node, names[entry.node], entry.machine
@@ -102,8 +103,8 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
                     f"node {name} is in maintenance, so new objects are stored without its drives: restart it, or run "
                     f"`storectl node maintenance off --node {name}`"
                 )
-        elif (peer := core.peers.node(member)).wall_clock is not None and peer.refusal:
-            yield peer.reason  # it is running, and has said why it refuses the connection
+        elif _is_refusing(peer := core.peers.node(member)):
+            yield peer.reason
         elif silent[machine] == sizes[machine] > 1:
             yield (
                 f"all {sizes[machine]} nodes of machine {machine} are down. Check its power and its network; its "
@@ -115,6 +116,14 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
                 f"{peer.reason}. Check that it is running and reachable; its drives then return to service "
                 f"automatically. Only if it is permanently lost, run `storectl node retire {name}`"
             )
+
+
+def _is_refusing(peer: RemoteNode) -> bool:
+    """Returns whether a peer that counts as down is running, and has said why it refuses the connection.
+
+    A reading of its clock does not prove that, because a dead peer keeps its last one until the next ping.
+    """
+    return peer.wall_clock is not None and bool(peer.refusal)
 
 
 def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:

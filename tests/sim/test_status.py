@@ -7,10 +7,14 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.admin.health_warnings import _warn_of_nodes
 from cluster.drives.drive import Backlog, DriveState
 from cluster.layout.document import SYSTEM
 from cluster.node.recent_writes import RecentWrites, discount_recent_writes
+from cluster.rpc.messages import Ping
+from cluster.topology.changes.members import change_node
 from cluster.topology.changes.system_set import begin_system_change
+from cluster.transport.base import PeerDownError
 from tests.objects.local_store import Bytes, put_request
 from tests.sim.cluster import NODES
 from tests.sim.quiet import quiet_world
@@ -51,6 +55,34 @@ async def test_those_of_a_node_that_is_down_are_missing(world, core):
     world.processes[NODES[2]].die()
     await trio.sleep(5)
     assert core.describe_lost_quorum() == "set 0: read and write quorum lost (2 of 6 drives vote)"
+
+
+async def kill_between_pings(world, core, node):
+    """Lets a failed dial mark a node as down, while the clock reading of the last ping is still there."""
+    world.processes[node].die()
+    peer = core.peers.node(node)
+    with pytest.raises(PeerDownError):
+        await peer.ask(Ping({}))
+    assert not peer.is_up
+    assert peer.wall_clock is not None
+
+
+@in_quiet_world
+async def test_the_warning_of_a_node_that_has_just_died_has_advice(world, core):
+    await kill_between_pings(world, core, NODES[1])
+    (warning,) = _warn_of_nodes(core)
+    assert "Check that it is running and reachable" in warning
+
+
+@in_quiet_world
+async def test_a_machine_that_has_just_died_gets_one_warning(world, core):
+    for node in NODES[1:]:
+        await core.agreement.propose(core.table, partial(change_node, node=node, machine="big"))
+    world.processes[NODES[1]].die()
+    await trio.sleep(5)
+    await kill_between_pings(world, core, NODES[2])
+    (warning,) = set(_warn_of_nodes(core))
+    assert warning.startswith("all 2 nodes of machine big are down")
 
 
 @in_quiet_world
