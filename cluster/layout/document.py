@@ -395,6 +395,20 @@ class Layout(_Document, frozen=True, dict=True):
         return machines_of(self.nodes)
 
     @cached_property
+    def zones(self) -> Machines | None:
+        """The zone of each node as the planner sees it, or None if fewer than two zones have names.
+
+        A machine without a zone is a zone of its own. If its nodes disagree, the last name in the alphabet counts.
+        """
+        machines = self.machines
+        named = dict(
+            sorted((machines[one.node], f"zone {one.zone}") for one in self.nodes if one.zone)
+        )
+        if len(set(named.values())) < 2:
+            return None
+        return Machines({node: named.get(machine, machine) for node, machine in machines.items()})
+
+    @cached_property
     def by_id(self) -> Mapping[int, Partition]:
         """The partitions by their ids."""
         return {one.id: one for one in self.partitions}

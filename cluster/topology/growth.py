@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import DriveRef, Layout, Machines, system_sizes
+from cluster.layout.document import DriveRef, Layout, system_sizes
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.refusals import NotInLayoutError
 from cluster.topology.changes.system_set import choose_system_drives
@@ -23,7 +23,7 @@ def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | No
     # From level 2 on, it should also survive as many drives as the code does, and be readable without one of two
     # machines, which takes an even size.
     parity = max(layout.target_code(one).m for one in layout.by_set) if layout.drives else 0
-    zones = _find_zones(layout)
+    zones = layout.zones
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, ...]:
         quorum = Quorum(len(system))
@@ -49,9 +49,3 @@ def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | No
             if survives > best:
                 best, found = survives, size
     return found
-
-
-def _find_zones(layout: Layout) -> Machines | None:
-    """Returns the zone of each node as the planner sees it, or None if fewer than two zones have names."""
-    named = {one.node: f"zone {one.zone}" for one in layout.nodes if one.zone}
-    return Machines(layout.machines | named) if len(set(named.values())) > 1 else None

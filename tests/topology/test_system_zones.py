@@ -27,3 +27,15 @@ def test_the_system_set_spreads_over_zones(zones, code, expected):
         layout = replace(layout, system=choose_system_drives(layout, size))
     assert "".join(sorted(zones[ref.node - 1] for ref in layout.system)) == expected
     assert find_system_size(layout) is None
+
+
+def test_a_node_without_a_zone_is_in_the_zone_of_its_machine():
+    layout = store(5, 1, 2, 1)
+    sites = [("one", "a"), ("two", ""), ("three", "b"), ("two", "a"), ("four", "c")]
+    nodes = tuple(
+        replace(one, machine=machine, zone=zone)
+        for one, (machine, zone) in zip(layout.nodes, sites, strict=True)
+    )
+    layout = replace(layout, nodes=nodes)
+    assert find_system_size(layout) == 3
+    assert {ref.node for ref in choose_system_drives(layout, 3)} == {1, 3, 5}

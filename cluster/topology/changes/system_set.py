@@ -71,15 +71,15 @@ def choose_system_drives(
         )
     chosen: list[DriveRef] = []
     machines, on_machine, in_zone = layout.machines, Counter[str](), Counter[str]()
-    zones = {node.node: node.zone for node in layout.nodes}
+    zones = layout.zones or machines
     while len(chosen) < size:
         ref = min(
             (s for s in wanted if s not in chosen),
-            key=lambda s: (in_zone[zones.get(s.node, "")], on_machine[machines[s.node]]),
+            key=lambda s: (in_zone[zones[s.node]], on_machine[machines[s.node]]),
         )
         chosen.append(ref)
         on_machine[machines[ref.node]] += 1
-        in_zone[zones.get(ref.node, "")] += 1
+        in_zone[zones[ref.node]] += 1
     return tuple(chosen)
 
 
