@@ -59,6 +59,8 @@ def _print_outlooks(columns: Mapping[str, Outlook]) -> None:
         *losses,
         ("machines that may fail", *(str(one.tolerates_machines) for one in outlooks)),
     ]
+    if all(one.tolerates_zones is not None for one in outlooks):
+        rows.append(("zones that may fail", *(str(one.tolerates_zones) for one in outlooks)))
     table(("store", *columns), rows)
     if shares_disks:
         paragraph("Some drives are directories on the same disk, so they fail together.")

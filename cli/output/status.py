@@ -38,6 +38,8 @@ def print_cluster_status(status: ClusterStatus) -> None:
     paragraph("ready" if status.ready else f"NOT READY: {status.reason}")
     paragraph(f"reads: {_describe_reads(status)}")
     paragraph(f"writes: {_describe_writes(status)}")
+    if status.tolerates.write_zones is not None:
+        paragraph(f"zones: {describe_zone_tolerance(status.tolerates)}")
     print()
     sets = [
         (
@@ -177,6 +179,22 @@ def _describe_tolerance(
         return f"; can tolerate the loss of {plural(disks, 'more disk')}{or_nodes}"
     directories = _format_directories(drives, "more ")
     return f"; can tolerate the loss of {directories}{or_nodes}, but not of a shared disk"
+
+
+def describe_zone_tolerance(counts: FaultTolerance) -> str:
+    """Returns how many more zones may fail, for reads and for writes if these differ."""
+
+    def describe(zones: int | None) -> str:
+        if zones is None:
+            return "have an unknown tolerance"
+        if zones < 0:
+            return "fail already"
+        if zones == 0:
+            return "may fail after the loss of one more zone"
+        return f"can tolerate the loss of {plural(zones, 'more zone')}"
+
+    reads, writes = describe(counts.read_zones), describe(counts.write_zones)
+    return f"reads and writes {reads}" if reads == writes else f"reads {reads}; writes {writes}"
 
 
 def format_code_change(change: CodeChangeInfo) -> str:

@@ -12,7 +12,7 @@ from cluster.admin.api.nodes import NodeInfo
 
 def print_nodes(rows: list[NodeInfo]) -> None:
     """Prints the output of `node list`."""
-    has_machines = names_machines(rows)
+    has_machines, has_zones = names_machines(rows), any(row.zone for row in rows)
     cells = [
         (
             row.name,
@@ -22,13 +22,14 @@ def print_nodes(rows: list[NodeInfo]) -> None:
             "-" if row.clock_ahead_ms is None else f"{row.clock_ahead_ms / 1000:+.2f} s",
             row.version,
             *([row.machine or "-"] if has_machines else []),
+            *([row.zone or "-"] if has_zones else []),
             row.address or "-",
         )
         for row in rows
     ]
-    machine = ["machine"] if has_machines else []
+    domains = ["machine"] * has_machines + ["zone"] * has_zones
     table(
-        ("node", "state", "drives", "connected over", "clock", "version", *machine, "address"),
+        ("node", "state", "drives", "connected over", "clock", "version", *domains, "address"),
         cells,
     )
 

@@ -89,9 +89,11 @@ def judge_store(
     # A shared disk is a failure domain, just as a machine is.
     grouped = [Disk(one.id, shared.get(one.id, one.id), "", one.capacity) for one in serving]
     by_disk = forecast.tolerance(grouped, spaces)
+    zones = max(0, min(losses.read.zones, losses.write.zones))
     return api.Outlook(
         usable_bytes=forecast.usable_bytes(disks, spaces),
         tolerates_drives=max(0, min(losses.read.drives, losses.write.drives)),
         tolerates_machines=max(0, min(losses.read.machines, losses.write.machines)),
         tolerates_disks=max(0, min(by_disk.read.machines, by_disk.write.machines)),
+        tolerates_zones=None if inventory.layout.zones is None else zones,
     )

@@ -76,6 +76,16 @@ def set_tolerates(
     return needs.tolerance(layout.machines, disks)
 
 
+def group_by_zone(layout: Layout) -> dict[DriveId, int]:
+    """Returns the `disks` with which the drives of each zone count as one. It is empty in a store without zones."""
+    if (zones := layout.zones) is None:
+        return {}
+    numbers: dict[str, int] = {}
+    return {
+        ref.drive: numbers.setdefault(zones[ref.node], len(numbers)) for ref in layout.all_drives()
+    }
+
+
 @attrs.define
 class _Needs:
     """The thresholds of reads and of writes."""

@@ -85,6 +85,10 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
         "How many more nodes may fail. It is -1 if requests fail already, and absent while it is unknown.",
     ): lambda status: status.tolerates.nodes,
     GaugeMeter(
+        "cluster_tolerated_zone_failures",
+        "How many more zones may fail. It can be -1, and is absent while it is unknown or fewer than two are named.",
+    ): lambda status: status.tolerates.zones,
+    GaugeMeter(
         "cluster_unreadable_objects", "Objects that are known to have too few reachable shards."
     ): lambda status: status.unreadable.objects,
     GaugeMeter(
@@ -251,6 +255,9 @@ _BUILD = GaugeMeter(
     "python",
     "cluster_id",
 )
+_ZONE = GaugeMeter(
+    "node_zone", "Always 1. The label gives this node's zone. It is absent without one.", "zone"
+)
 _NODES = GaugeMeter("cluster_nodes", "The members of the cluster that are `up` or `down`.", "state")
 _DRIVES = GaugeMeter(
     "cluster_drives", "The drives in erasure sets that are `up` or `down`.", "state"
@@ -309,6 +316,8 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     for member in members:
         if not member.is_asked:
             yield from measure(_OF_PEER, member, member.name)
+        elif member.zone:
+            yield _ZONE, (member.zone,), 1
     for peer in node.core.peers.known():
         if peer.is_up:
             yield _ROUND_TRIP, (peer.name,), peer.cost

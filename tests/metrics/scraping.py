@@ -20,12 +20,14 @@ from tests.programs import require
 load_extensions((), {})  # registers the meters of the built-in extensions
 
 ADMIN_LISTENER = {"STORECTL_ADMIN_LISTEN": "127.0.0.1:0"}
+# See tests/console/test_zone_display.py.
+ZONE_FAMILIES = {"node_zone", "cluster_tolerated_zone_failures"}
 # The families that need several nodes or drives to change. A single node changes all others.
 CLUSTER_FAMILIES = {
     name
     for name in METERS
     if name.startswith(("cluster_", "set_", "drive_", "peer_", "repair_"))
-    and name not in {"cluster_buckets", "cluster_objects", "cluster_stored_bytes"}
+    and name not in {"cluster_buckets", "cluster_objects", "cluster_stored_bytes", *ZONE_FAMILIES}
 }
 # These need a consumer of the change feed. See test_change_feed.py and test_queue_limit.py in tests/e2e.
 FEED_FAMILIES = {name for name in METERS if name.startswith("feed_")}

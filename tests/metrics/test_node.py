@@ -35,6 +35,7 @@ from tests.metrics.scraping import (
     GRPC_FAMILIES,
     LDAP_FAMILIES,
     MOVE_FAMILIES,
+    ZONE_FAMILIES,
     Scraper,
     becomes,
     eventually,
@@ -124,7 +125,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
     finally:
         node.kill()
     assert len(METERS) >= 66
-    elsewhere = FEED_FAMILIES | GRPC_FAMILIES | LDAP_FAMILIES | MOVE_FAMILIES
+    elsewhere = FEED_FAMILIES | GRPC_FAMILIES | LDAP_FAMILIES | MOVE_FAMILIES | ZONE_FAMILIES
     assert METERS.keys() - metrics.checked - elsewhere == CLUSTER_FAMILIES | {
         "internal_errors_total",
         "node_may_be_copy",  # see tests/e2e/test_copied_stores.py

@@ -18,6 +18,7 @@ class Outlook(AdminResponse, frozen=True):
     tolerates_machines: int
     # Drives on one file system or one device count as one disk, and each imagined drive as another.
     tolerates_disks: int | None = None
+    tolerates_zones: int | None = None  # null unless the nodes name at least two zones
 
 
 class PlannedDrive(AdminResponse, frozen=True):

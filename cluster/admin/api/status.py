@@ -12,10 +12,11 @@ from cluster.admin.api.tiers import TierScrub
 
 
 class FaultTolerance(AdminResponse, frozen=True):
-    """How many more drives, disks or nodes may fail.
+    """How many more drives, disks, nodes or zones may fail.
 
     -1 means that requests fail already, and null that the number is unknown. Each directory is a drive of its own.
-    Drives on one file system or one device fail together, and count as one disk.
+    Drives on one file system or one device fail together, and count as one disk. The numbers of zones are also null
+    unless the nodes name at least two zones.
     """
 
     drives: int | None  # for both reads and writes
@@ -27,6 +28,9 @@ class FaultTolerance(AdminResponse, frozen=True):
     disks: int | None = None  # for both reads and writes
     read_disks: int | None = None
     write_disks: int | None = None
+    zones: int | None = None  # for both reads and writes
+    read_zones: int | None = None
+    write_zones: int | None = None
 
 
 class UnreadableCount(AdminResponse, frozen=True):

@@ -46,6 +46,7 @@ def _describe_node(node: Node, entry: NodeEntry, name: str) -> api.NodeInfo:
         name=name,
         address=entry.address,
         machine=entry.machine,
+        zone=entry.zone,
         drives=len(node.drives if peer is None else peer.drives),
         is_asked=peer is None,
         is_excluded=entry.node in node.layout.excluded,

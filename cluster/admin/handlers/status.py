@@ -35,6 +35,7 @@ from cluster.objects.tier_format import copy_name
 from cluster.register.keys import object_row
 from cluster.register.records import Part, decode_parts
 from cluster.topology.remaining import remaining_tolerance
+from cluster.topology.tolerance import group_by_zone
 
 _SEARCH_SECONDS = 3.0  # for unreadable objects; GetRepairStatus searches longer
 
@@ -150,12 +151,17 @@ def _measure_tolerance(
     )
     counts, shared = count(), find_shared_disks(drives)
     by_disk = count(disks=shared) if shared else counts
+    zones = group_by_zone(layout)
+    by_zone = count(disks=zones) if zones else None
     return api.FaultTolerance(
         drives=counts.drives,
         nodes=counts.nodes,
         disks=by_disk.drives,
         read_disks=by_disk.read_drives,
         write_disks=by_disk.write_drives,
+        zones=None if by_zone is None else by_zone.drives,
+        read_zones=None if by_zone is None else by_zone.read_drives,
+        write_zones=None if by_zone is None else by_zone.write_drives,
         **asdict(counts),
     )
 

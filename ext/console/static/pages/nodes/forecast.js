@@ -52,11 +52,13 @@ function toRequest({ size, node, remove }) {
 /** Returns the table that compares states of the store. `columns` has pairs of a title and an outlook. */
 export function outlookTable(columns) {
   const sharesDisks = columns.some(([, one]) => one.tolerates_disks < one.tolerates_drives);
+  const hasZones = columns.every(([, one]) => one.tolerates_zones !== null);
   const rows = [
     ["Usable space", (one) => formatBytes(one.usable_bytes)],
     [`${sharesDisks ? "Disks" : "Drives"} that may fail`, (one) => one.tolerates_disks],
     ...(sharesDisks ? [["Directories that may fail", (one) => one.tolerates_drives]] : []),
     ["Machines that may fail", (one) => one.tolerates_machines],
+    ...(hasZones ? [["Zones that may fail", (one) => one.tolerates_zones]] : []),
   ];
   const column = ([title, one]) => ({ title, numeric: true, cell: ([, show]) => show(one) });
   return [

@@ -80,6 +80,7 @@ function nodeHeading(node) {
     "div.node-heading",
     icon("nodes"),
     h("h3", node.name),
+    node.zone !== "" && h("span.muted", `zone ${node.zone}`),
     tone !== "ok" && badge(tone, label),
     menu(`Actions for node ${node.name}`, nodeActions(node)),
   );

@@ -47,6 +47,7 @@ export function nodeTable({ status }) {
       title: "State",
       cell: (node) => [stateBadge(nodeState(node)), node.reason && h("span.hint", node.reason)],
     },
+    status.nodes.some((node) => node.zone) && { title: "Zone", cell: (node) => node.zone || "–" },
     { title: "Address", cell: (node) => h("span.mono", node.address || "–") },
     {
       title: "Version",

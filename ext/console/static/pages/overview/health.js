@@ -79,7 +79,7 @@ function capacityFigure(status) {
   );
 }
 
-function toleranceFigure({ tolerates: { drives, disks, nodes }, nodes: members, code }) {
+function toleranceFigure({ tolerates: { drives, disks, nodes, zones }, nodes: members, code }) {
   if (drives === null)
     return figure("Can still lose", "–", "Unknown until the drives have caught up");
   if (drives < 0)
@@ -91,17 +91,18 @@ function toleranceFigure({ tolerates: { drives, disks, nodes }, nodes: members, 
       "Requests may fail after the next loss",
     );
   const domain = members.some((member) => member.machine) ? "machine" : "node";
+  const ofZones = zones === null ? "" : ` · ${zones > 0 ? plural(zones, "zone") : "no zone"} may fail`;
   if (disks === 0) {
     const directories = plural(drives, "directory", "directories");
     const survived = nodes > 0 ? `${directories} or ${plural(nodes, domain)}` : directories;
-    return figure("Can still lose", toned("warning", "No disk"), `Only ${survived}`);
+    return figure("Can still lose", toned("warning", "No disk"), `Only ${survived}${ofZones}`);
   }
   const orNodes = nodes > 0 && [" ", h("span.muted.nowrap", `or ${plural(nodes, domain)}`)];
   const limit = nodes > 0 ? "" : members.length > 1 ? `, but no whole ${domain}` : ", on one node";
   return figure(
     "Can still lose",
     [plural(disks, disks < drives ? "disk" : "drive"), orNodes],
-    `Erasure code ${code}${limit}`,
+    `Erasure code ${code}${limit}${ofZones}`,
   );
 }
 
