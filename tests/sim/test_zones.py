@@ -1,0 +1,100 @@
+"""A cluster that has grown from one zone to three survives the loss of each of them."""
+
+from functools import partial
+
+import pytest
+import trio
+
+from cluster.admin.handlers.status import _measure_tolerance
+from cluster.base.ids import NodeId
+from cluster.erasure.profile import Profile
+from cluster.layout.document import NodeEntry
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.topology.changes.members import add_node, change_node
+from cluster.topology.planner import assignment
+from tests.objects.local_store import read_all
+from tests.sim.cluster import NODES
+from tests.sim.content import content, put_request
+from tests.sim.moving import STILL, MovingWorld, upgraded
+from tests.sim.quiet import QuietWorld, quiet_world
+from tests.sim.run import simulate
+
+pytestmark = pytest.mark.sim
+# Most machines are in one zone, so spreading over machines alone would not survive its loss.
+ZONES = {"a": NODES, "b": (NodeId(4),), "c": (NodeId(5),)}
+
+
+class ZonedWorld(MovingWorld):
+    """Three machines with one drive each and no faults, which do not rebuild the drives of a lost zone."""
+
+    profiles = (Profile(2, 1),)
+    shares, rebuild_seconds = QuietWorld.shares, QuietWorld.rebuild_seconds
+
+
+async def propose(core, change):
+    await core.agreement.propose(core.table, change)
+
+
+async def count_tolerated_zones(core):
+    drives = await core.drive_statuses()
+    return _measure_tolerance(core.layout, drives, can_read=True, can_write=True).zones
+
+
+async def grow(world, *, names_zones_last):
+    core = world.processes[NODES[0]].core
+    await propose(core, upgraded)
+    for zone, nodes in ZONES.items():
+        for node in nodes:
+            if node not in NODES:
+                world.start(node)
+                entry = NodeEntry(node, f"n{node}", supported_level=SECOND_LEVEL)
+                await propose(core, lambda now, entry=entry: add_node(now, entry))
+                world.add_drive(node)
+            if not names_zones_last:
+                await propose(core, partial(change_node, node=node, zone=zone))
+        await world.come_to_rest()
+    if names_zones_last:
+        assert await count_tolerated_zones(core) is None
+        for zone, nodes in ZONES.items():
+            for node in nodes:
+                await propose(core, partial(change_node, node=node, zone=zone))
+        assert await count_tolerated_zones(core) == 0  # nothing has moved yet
+        await world.come_to_rest()
+
+
+async def lose(world, zone):
+    core = next(one.core for node, one in world.processes.items() if node not in ZONES[zone])
+    assert await count_tolerated_zones(core) == 1
+    for node in ZONES[zone]:
+        world.processes[node].die()
+    await trio.sleep(5)
+    assert core.describe_lost_quorum() == ""
+    assert await count_tolerated_zones(core) == 0
+    old = await core.store.get_bucket("sim")
+    for key, value in STILL.items():
+        assert await read_all(core.store, old, key) == content(value)
+    await propose(core, partial(change_node, node=core.me, name=f"outlived-{zone}"))
+    new = await core.store.create_bucket(f"without-{zone}", "root", b"")
+    await core.store.put(new, b"1", put_request(STILL[b"1"], world.rng))
+    assert await read_all(core.store, new, b"1") == content(STILL[b"1"])
+    for node in ZONES[zone]:
+        world.start(node)
+    with trio.fail_after(120):
+        while await count_tolerated_zones(core) != 1:  # noqa: ASYNC110 - a simulator may poll
+            await trio.sleep(1)
+    await world.settle()
+
+
+@pytest.mark.parametrize("names_zones_last", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_each_of_three_zones_may_be_lost(monkeypatch, names_zones_last):
+    async def main(rng, trace):
+        quiet = quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=ZonedWorld)
+        async with quiet as (world, bucket):
+            for key, value in STILL.items():
+                await world.processes[NODES[0]].store.put(bucket, key, put_request(value, rng))
+            await grow(world, names_zones_last=names_zones_last)
+            for zone in ZONES:
+                await lose(world, zone)
+
+    monkeypatch.setattr(assignment, "POSITIONS_PER_DISK", 4)
+    simulate(main, seed=1)
