@@ -106,7 +106,7 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
     rows = call_node(state, api.GetScrubStatus()).drives
     before = {row.drive: row.begun_ms for row in rows if only in {None, row.drive}}
     if not before:
-        fail(f"{drive} is in no erasure set, so it has no data to verify", exits.CONFIG)
+        fail(f"{drive} holds no objects, so it has no data to verify", exits.CONFIG)
     call_node(state, api.StartScrub(drive))
     _wait(partial(_poll_scrubs, state, before), "the scrub has ended", quiet=as_json)
     tiers = call_node(state, api.GetScrubStatus()).tiers

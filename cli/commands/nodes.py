@@ -80,7 +80,7 @@ def node_remove(*, name: str, yes: bool, state: Path | None, as_json: bool) -> N
     """Remove a node from the cluster permanently.
 
     NODE is a name from `node list`, a peer address, an id, or the name of a machine. The command is refused while the
-    node's drives are in erasure sets: use `node retire` first.
+    node's drives hold data: use `node retire` first.
     """
     nodes, name = _find_nodes(state, name)
     listed = ", ".join(call_node(state, api.PlanNodeRemoval(node)).name for node in nodes)

@@ -15,7 +15,8 @@ def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None
         columns["node"] = [row.node_name for row in rows]
     if names_machines(rows) and not is_summary:
         columns["machine"] = [row.machine.removeprefix("machine ") for row in rows]
-    columns["set/pos"] = [_place(row) for row in rows]
+    if any(row.has_fixed_position for row in rows):
+        columns["set/pos"] = [_place(row) for row in rows]
     columns["state"] = [row.state for row in rows]
     if not is_summary:
         columns["size"] = [format_size(row.total_bytes) for row in rows]
@@ -29,9 +30,7 @@ def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None
 
 
 def _place(row: api.DriveInfo) -> str:
-    if row.set is None:
-        return "-"
-    return str(row.set) if row.position is None else f"{row.set}/{row.position}"
+    return "-" if row.set is None else f"{row.set}/{row.position}"
 
 
 def _used(row: api.DriveInfo) -> str:
@@ -41,10 +40,11 @@ def _used(row: api.DriveInfo) -> str:
 def print_drive(drive: api.DriveInfo) -> None:
     """Prints the output of `drive info`."""
     scrub, state = drive.scrub, drive.state + (f": {drive.reason}" if drive.reason else "")
+    position = "none" if drive.set is None else f"{drive.position} of set {drive.set}"
     rows = [
         ("node", drive.node_name),
         ("path", drive.path),
-        ("position", "none" if drive.set is None else f"{'several' if drive.position is None else drive.position} of set {drive.set}"),
+        *([("position", position)] if drive.has_fixed_position else []),
         ("state", state),
         ("size", format_size(drive.total_bytes)),
         ("free", format_size(drive.free_bytes)),
@@ -83,7 +83,7 @@ def _print_replacement_plan(plan: api.ReplacementPlan) -> None:
     paragraph(f"{name_drive(old)} of node {old.node_name} is {old.state}{reason}")
     where = f" of node {plan.node_name}" if plan.node != old.node else ""
     if plan.new is not None:
-        new = f"The free {name_drive(plan.new)}{where}"
+        new = f"The unused {name_drive(plan.new)}{where}"
     elif plan.renews_index:
         new = f"The directory {plan.directory} gets a new index, keeps the shard files of large objects, and"
     else:

@@ -15,6 +15,7 @@ from cluster.admin.api.status import (
     SetHealth,
 )
 from cluster.layout.forks import OUTBOUND_WORK
+from cluster.layout.levels import SECOND_LEVEL
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
 _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive
@@ -36,22 +37,7 @@ def print_cluster_status(status: ClusterStatus) -> None:
     if status.sign_of_copy is not None:
         paragraph(f"MAY BE A COPY   turned off: {', '.join(OUTBOUND_WORK)}")
     paragraph("ready" if status.ready else f"NOT READY: {status.reason}")
-    paragraph(f"reads: {_describe_reads(status)}")
-    paragraph(f"writes: {_describe_writes(status)}")
-    if status.tolerates.write_zones is not None:
-        paragraph(f"zones: {describe_zone_tolerance(status.tolerates)}")
-    print()
-    sets = [
-        (
-            row.set,
-            f"{row.voting} of {row.drives}",
-            _reads(row.tolerates),
-            _writes(row),
-            _format_losses(row.tolerates),
-        )
-        for row in status.sets
-    ]
-    table(("set", "drives up", "reads", "writes", "drive losses tolerated"), sets)
+    _print_availability(status)
     print()
     print_drives(status.drives, is_summary=True)
     print()
@@ -81,6 +67,32 @@ def print_cluster_status(status: ClusterStatus) -> None:
             f"with the code {advice.code}, the store would {advice.benefit}: `storectl layout code {advice.code}`",
             label="advice: ",
         )
+
+
+def _print_availability(status: ClusterStatus) -> None:
+    paragraph(f"reads: {_describe_reads(status)}")
+    paragraph(f"writes: {_describe_writes(status)}")
+    if status.tolerates.write_zones is not None:
+        paragraph(f"zones: {describe_zone_tolerance(status.tolerates)}")
+    if status.feature_level < SECOND_LEVEL:
+        print()
+        _print_sets(status)
+    elif len(status.sets) == 1:  # several sets would count the same drives
+        paragraph(f"drives up: {status.sets[0].voting} of {status.sets[0].drives}")
+
+
+def _print_sets(status: ClusterStatus) -> None:
+    sets = [
+        (
+            row.set,
+            f"{row.voting} of {row.drives}",
+            _reads(row.tolerates),
+            _writes(row),
+            _format_losses(row.tolerates),
+        )
+        for row in status.sets
+    ]
+    table(("set", "drives up", "reads", "writes", "drive losses tolerated"), sets)
 
 
 def _print_other_space(status: ClusterStatus) -> None:

@@ -10,6 +10,7 @@ from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import DriveState, DriveStatus
 from cluster.layout.document import DriveRef, Layout
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import node_names, with_node_names
 from cluster.node.core import ask_statuses
 from cluster.node.running import Node
@@ -119,6 +120,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         path=status.path,
         set=at.set_id if at is not None else None,
         position=at.position if at is not None and len(held) < 2 else None,
+        has_fixed_position=layout.feature_level < SECOND_LEVEL,
         state=state,
         reason=with_node_names(layout, status.reason) if state != "free" else "",
         votes=bool(held) and all(one.voting for one in held),

@@ -70,3 +70,12 @@ def test_what_may_be_lost_while_a_node_is_retired_is_told(capsys):
     assert "set 3 can lose no other drive; afterwards 2." in capsys.readouterr().out
     output.print_node_retirement("7", [replace(plan, degraded_sets=[])])
     assert "serve their data until the others have all of it" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("is_fixed", [False, True])
+def test_only_a_fixed_position_is_shown(capsys, is_fixed):
+    row = replace(ROW, has_fixed_position=is_fixed)
+    output.print_drives([row])
+    assert ("set/pos" in capsys.readouterr().out) == is_fixed
+    output.print_drive(row)
+    assert ("11 of set 12" in capsys.readouterr().out) == is_fixed

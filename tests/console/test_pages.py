@@ -205,7 +205,8 @@ def test_the_keyboard_is_enough_and_updates_keep_the_focus(console, node):
     expect(page.get_by_text("At most 7 MiB/s")).to_be_visible()
     expect(tile).to_be_focused()
     press("Enter")
-    expect(page.get_by_role("dialog")).to_contain_text("0 of set 0")
+    expect(page.get_by_role("dialog")).to_contain_text(str(node.drive(1)))
+    expect(page.get_by_role("dialog")).not_to_contain_text("of set")
     press("Escape")
     expect(tile).to_be_focused()
 

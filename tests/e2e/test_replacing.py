@@ -113,7 +113,7 @@ def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
         node.drive(7).mkdir()
         said(node, "drive", "add", str(node.drive(7)), "--yes", "--force")
         spare = node.storectl("scrub", "start", str(node.drive(7)), "--wait")
-        assert "is in no erasure set" in spare.stderr
+        assert "holds no objects, so it has no data to verify" in spare.stderr
         begun, again = (
             said(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
             for _ in range(2)

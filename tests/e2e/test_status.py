@@ -22,6 +22,8 @@ def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
                 if shard.is_file():
                     shard.unlink()
         told = node.storectl("cluster", "status").stdout
+        assert "drives up: 6 of 6\n" in told
+        assert not {"set", "set/pos"} & set(told.split())
         assert (
             "reads: yes; can tolerate the loss of 2 more directories, but not of a shared disk\n"
             in told

@@ -41,6 +41,8 @@ class DriveInfo(AdminResponse, frozen=True):
     scrub: ScrubProgress
     # The part of `used_bytes` that is free pages of its index. They return to the file system in the background.
     reclaimable_bytes: int | None = None
+    # False from feature level 2 on, where a drive may hold data of any set, and `set` names only the first of them.
+    has_fixed_position: bool = True
 
 
 class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):

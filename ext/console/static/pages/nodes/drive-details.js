@@ -39,9 +39,9 @@ function details(drive, status, dialog) {
     facts([
       ["State", badge(tone, label)],
       isReachable && ["Path", h("span.mono", drive.path)],
-      [
+      drive.has_fixed_position && [
         "Position",
-        drive.set === null ? "In no erasure set" : `${drive.position ?? "Several"} of set ${drive.set}`,
+        drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,
       ],
       ...(hasFailed(drive) ? [] : figures(drive, status.scrub.now_ms)),
       ["Id", h("span.mono", drive.drive)],

@@ -1,4 +1,4 @@
-// The erasure sets and the unused drives, as tiles that are grouped by node and coloured by state.
+// The drives, as tiles that are grouped by node and coloured by state.
 
 import { h } from "../../lib/dom.js";
 import { formatLatency, formatPercent, plural } from "../../lib/format.js";
@@ -11,13 +11,29 @@ import { showDrive } from "./drive-details.js";
 import { nodeActions } from "./node-actions.js";
 import { isUnderRepair, usedFraction } from "./snapshot.js";
 
-/** Returns a card for each erasure set, and one for the drives outside the sets. */
-export function erasureSets(snapshot) {
+/** Returns cards for the used and the unused drives. At feature level 1, each set has its own. */
+export function driveMap(snapshot) {
   const others = snapshot.drives.filter((drive) => drive.set === null);
   return h(
     "div.stack",
-    snapshot.status.sets.map((set) => setCard(set, snapshot)),
+    snapshot.drives.some((drive) => drive.has_fixed_position)
+      ? snapshot.status.sets.map((set) => setCard(set, snapshot))
+      : storeCard(snapshot),
     others.length > 0 && unusedCard(others, snapshot),
+  );
+}
+
+function storeCard(snapshot) {
+  const { code, sets, tolerates } = snapshot.status;
+  const drives = snapshot.drives.filter((drive) => drive.set !== null);
+  const weakest = sets.find((set) => !set.can_write) ?? sets[0];
+  return card(
+    {
+      title: "Drives in use",
+      description: `Erasure code ${code} · ${plural(drives.length, "drive")}`,
+      actions: toleranceBadge({ ...weakest, tolerates }),
+    },
+    nodeGroups(drives, snapshot),
   );
 }
 

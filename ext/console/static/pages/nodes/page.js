@@ -1,4 +1,4 @@
-// Nodes and drives: the erasure sets as a grid, background work, and the tables behind them.
+// Nodes and drives: the drives as a grid, background work, and the tables behind them.
 
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
@@ -15,7 +15,7 @@ import { repairCard, scrubCard } from "./background.js";
 import { changeCode, codeAdviceBanner } from "./code.js";
 import { addDrive, replaceDrive } from "./drive-actions.js";
 import { showForecast } from "./forecast.js";
-import { erasureSets } from "./grid.js";
+import { driveMap } from "./grid.js";
 import { addNode } from "./node-actions.js";
 import { fullName, loadSnapshot } from "./snapshot.js";
 import { driveTable, nodeTable } from "./tables.js";
@@ -23,8 +23,8 @@ import { driveTable, nodeTable } from "./tables.js";
 const MOST_BANNERS = 3;
 const VIEWS = {
   sets: {
-    label: "Erasure sets",
-    draw: (now) => [erasureSets(now), h("div.columns", repairCard(now), scrubCard(now))],
+    label: "Map",
+    draw: (now) => [driveMap(now), h("div.columns", repairCard(now), scrubCard(now))],
   },
   drives: { label: "Drives", draw: driveTable },
   nodes: { label: "Nodes", draw: nodeTable },
@@ -96,7 +96,7 @@ function failureBanner(drive, status) {
 }
 
 function historyTable(entries) {
-  const text = "Nothing has changed since the first erasure sets were formed.";
+  const text = "Nothing has changed since the store was formed.";
   const columns = [
     { title: "Change", wide: true, cell: (entry) => message(entry.change) },
     { title: "Time", cell: (entry) => formatTime(entry.at_ms) },

@@ -91,7 +91,8 @@ function toleranceFigure({ tolerates: { drives, disks, nodes, zones }, nodes: me
       "Requests may fail after the next loss",
     );
   const domain = members.some((member) => member.machine) ? "machine" : "node";
-  const ofZones = zones === null ? "" : ` · ${zones > 0 ? plural(zones, "zone") : "no zone"} may fail`;
+  const ofZones =
+    zones === null ? "" : ` · ${zones > 0 ? plural(zones, "zone") : "no zone"} may fail`;
   if (disks === 0) {
     const directories = plural(drives, "directory", "directories");
     const survived = nodes > 0 ? `${directories} or ${plural(nodes, domain)}` : directories;
