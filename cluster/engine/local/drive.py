@@ -33,9 +33,10 @@ from cluster.engine.local.shards.files import shard_path
 from cluster.engine.local.shards.lease import ShardLease
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
-from cluster.engine.local.shards.stage import LocalStage, row_shard_limit
+from cluster.engine.local.shards.stage import LocalStage
 from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.engine.rows.shards import ShardKey
+from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.engine.running_calls import DiskFaultInjector
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.anti_entropy import FindLacking

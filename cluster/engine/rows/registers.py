@@ -219,7 +219,8 @@ class Registers:
             )
         elif request.with_shards and live is not None and (part := live.small_part) is not None:
             answer = partial(self.rows.reply_when_durable, row.seq, reply)
-            self.small_shards.read(part.data_id, lambda shards: answer(Value(register, {}, shards)))
+            layout = self._acceptor.holdings.layout
+            self.small_shards.read(part, layout, lambda shards: answer(Value(register, {}, shards)))
         else:
             self.rows.reply_when_durable(row.seq, reply, Value(register))
 

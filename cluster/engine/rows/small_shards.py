@@ -8,9 +8,23 @@ from functools import partial
 
 from cluster.base.ids import DataId
 from cluster.engine.index.group_read import GroupRead
+from cluster.layout.document import Layout
+from cluster.layout.levels import SECOND_LEVEL
+from cluster.register.records import SMALL_SHARD_BYTES, Part
 
 _MAX_WAITING = 256  # requests; this bounds the memory of one statement's result
 _Then = Callable[[Mapping[int, bytes]], None]
+FIRST_LEVEL_ROW_BYTES = 16 * 1024  # version 1.0 looks for a larger shard only in a file
+
+
+def row_shard_limit(layout: Layout | None) -> int:
+    """Returns the size in bytes up to which a new shard goes into the index, which saves two fsyncs.
+
+    A single node keeps the lower limit, because it has no round trip to save, and reads cached files without a thread.
+    """
+    if layout is None or layout.feature_level < SECOND_LEVEL or len(layout.nodes) == 1:
+        return FIRST_LEVEL_ROW_BYTES
+    return min(layout.block, SMALL_SHARD_BYTES)
 
 
 class SmallShards:
@@ -22,16 +36,16 @@ class SmallShards:
         self._is_reading = False
         self.count = 0  # of requests, from which the throttle learns that clients use the drive
 
-    def read(self, data_id: DataId, then: _Then) -> None:
-        """Calls `then` with the body's intact shards by position.
+    def read(self, part: Part, layout: Layout | None, then: _Then) -> None:
+        """Calls `then` with the part's intact shards by position, if this layout keeps such shards in the index.
 
         It gets none if the index fails or is overloaded. The coordinator then uses Drive.read_blocks, which says why.
         """
         self.count += 1
-        if len(self._waiting) >= _MAX_WAITING:
+        if part.size > part.k * row_shard_limit(layout) or len(self._waiting) >= _MAX_WAITING:
             then({})
             return
-        self._waiting.append((data_id, then))
+        self._waiting.append((part.data_id, then))
         if not self._is_reading:
             self._launch()
 

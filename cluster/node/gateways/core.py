@@ -15,7 +15,7 @@ from cluster.base.clock_trust import ClockReading, describe_problem
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
-from cluster.engine.local.shards.stage import row_shard_limit
+from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.layout.document import decode_layout
 from cluster.node.clock_watch import explain_doubt
 from cluster.node.coordinator import Coordinator, CoreSettings

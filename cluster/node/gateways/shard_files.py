@@ -22,7 +22,7 @@ from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.shards.files import read_blocks
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.page_cache import CachedFileOps
-from cluster.engine.local.shards.stage import row_shard_limit
+from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.erasure.shard_format import ShardHeader
 from cluster.node.gateways.messages import DriveActivity, FileReply, FileRequest, FileRequests
 from cluster.transport.base import TransportError

@@ -5,8 +5,9 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from cluster.engine.index.group_read import GroupRead
 from cluster.engine.local.shards.files import shard_path
-from cluster.engine.local.shards.stage import row_shard_limit
+from cluster.engine.rows.small_shards import SmallShards, row_shard_limit
 from cluster.register.messages import Accepted, Value
 from tests.contracts.benches import (
     BLOCK,
@@ -51,3 +52,10 @@ async def test_a_repair_that_goes_into_the_index_removes_the_former_file(tmp_pat
         await stage(drive, header(), [block])
         await until(lambda: not path.exists())
         assert await drive.read_blocks(header(), 0, [len(block)]) == [block]
+
+
+def test_the_index_is_not_searched_for_shards_that_are_files():
+    scheduled, found = [], []
+    shards = SmallShards(GroupRead(lambda *_: None, scheduled.append))
+    shards.read(SimpleNamespace(data_id=b"", size=4 * 16_384 + 1, k=4), None, found.append)
+    assert (scheduled, found) == ([], [{}])

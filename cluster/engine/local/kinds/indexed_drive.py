@@ -42,7 +42,6 @@ from cluster.engine.local.kinds.storage import (
     DriveStorage,
 )
 from cluster.engine.local.scrubber_interface import ScrubTarget, ShardCheck
-from cluster.engine.local.shards.stage import row_shard_limit
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,
@@ -54,6 +53,7 @@ from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.engine.rows.registers import Registers
 from cluster.engine.rows.scan_cursors import ScanCursors
 from cluster.engine.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
+from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
 from cluster.engine.running_calls import InjectedDiskFault, inject_disk_fault
 from cluster.erasure.shard_format import ShardHeader

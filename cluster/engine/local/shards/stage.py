@@ -14,22 +14,9 @@ from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.shards.files import ShardWriter, shard_path
 from cluster.engine.rows.shards import ShardKey, ShardRows
+from cluster.engine.rows.small_shards import FIRST_LEVEL_ROW_BYTES
 from cluster.erasure.shard_format import ShardHeader
-from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.records import SMALL_SHARD_BYTES
-
-_FIRST_LEVEL_ROW_BYTES = 16 * 1024  # version 1.0 looks for a larger shard only in a file
-
-
-def row_shard_limit(layout: Layout | None) -> int:
-    """Returns the size in bytes up to which a new shard goes into the index, which saves two fsyncs.
-
-    A single node keeps the lower limit, because it has no round trip to save, and reads cached files without a thread.
-    """
-    if layout is None or layout.feature_level < SECOND_LEVEL or len(layout.nodes) == 1:
-        return _FIRST_LEVEL_ROW_BYTES
-    return min(layout.block, SMALL_SHARD_BYTES)
 
 
 def is_row_shard(first: int, lengths: Sequence[int]) -> bool:
@@ -184,7 +171,7 @@ class LocalStage:
     async def _commit(self, row: ShardRow, body: bytes | None) -> None:
         try:
             await self._rows.add(row, body, self._remove_file)
-            if body is not None and len(body) > _FIRST_LEVEL_ROW_BYTES:
+            if body is not None and len(body) > FIRST_LEVEL_ROW_BYTES:
                 self._discard_later(self._discard_former_file)
             else:
                 self._release()
