@@ -59,8 +59,11 @@ async def test_those_of_a_node_that_is_down_are_missing(world, core):
 
 async def kill_between_pings(world, core, node):
     """Lets a failed dial mark a node as down, while the clock reading of the last ping is still there."""
-    world.processes[node].die()
     peer = core.peers.node(node)
+    reading = peer.wall_clock
+    while peer.wall_clock is reading:  # noqa: ASYNC110 - a simulator may poll
+        await trio.sleep(0.1)
+    world.processes[node].die()
     with pytest.raises(PeerDownError):
         await peer.ask(Ping({}))
     assert not peer.is_up
@@ -162,12 +165,12 @@ async def test_a_long_upload_is_recent_when_it_ends(world, core):
     recent, bucket = RecentWrites(core), await core.store.get_bucket("sim")
     recent.discount([])
     await trio.sleep(5)
-    world.drives[3].faults.commit_seconds = 1.5
+    world.drives[3].faults.commit_seconds = 2.5  # even its fastest sync is given up
     data, seen = bytes(36 << 17), set()
     await core.store.put(
         bucket, b"long", replace(put_request(data), source=SlowBytes(data, 1 << 17))
     )
-    for _ in range(40):
+    for _ in range(100):
         raw = await core.drive_statuses()
         seen.add((any(one.missing_shards for one in raw), has_backlog(recent.discount(raw)[0])))
         await trio.sleep(0.2)
