@@ -26,7 +26,7 @@ from cluster.metadata import usage
 from cluster.metadata.cover import CoverQuery
 from cluster.objects.write import moved_shards
 from cluster.register import acceptor, partitions
-from cluster.register.holdings import Holdings
+from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Learn
 from cluster.topology.changes.drive_list import list_drives, set_drive_state
@@ -546,3 +546,32 @@ async def hints_that_nobody_else_asks_for(rng, trace):
 
 def test_no_hint_outlives_a_move():
     simulate(hints_that_nobody_else_asks_for, seed=1)
+
+
+async def hint_for_a_purged_row(rng, trace):
+    """The old drive keeps its rows until the move is complete, and shares another partition with the new one."""
+    async with moves(rng, trace, 2, 2) as (world, bucket):
+        rows = {object_row(bucket.bucket_id, b"%d" % n): b"%d" % n for n in range(16)}
+        for key in rows.values():
+            await world.store.put(bucket, key, put_request((1, 1), rng))
+        with no_completion(), replaced(assignment, "POSITIONS_PER_DISK", lambda _: 8):
+            await world.grow(2)
+            await world.until(lambda: "finished" in map(step_of, world.positions))
+            await trio.sleep(3)
+            old, row, position = next(
+                (drive, row, holding.position)
+                for drive in world.hosted
+                for row in rows
+                if (holding := holdings_of(drive).find(0, row)) and holding.role is DriveRole.FORMER
+            )
+            world.kept = [old]
+            await world.store.delete(bucket, rows[row])
+            assert await world.purge(row)
+            old._registers.rows.hints.put(row, 1 << position)
+            await trio.sleep(1)
+        world.kept = []
+        await world.until_moved()
+
+
+def test_the_hint_of_a_former_drive_does_not_hold_up_a_move():
+    simulate(hint_for_a_purged_row, seed=1)

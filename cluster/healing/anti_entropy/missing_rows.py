@@ -110,8 +110,9 @@ async def find_missed_rows(
 ) -> Sequence[RowKey]:
     """Returns some rows that a drive lacks according to the hints of its peers, or none if it has them all.
 
-    Writes whose hybrid time in milliseconds is in `ignored` do not count. Raises UnavailableError if a drive does not
-    respond.
+    Writes whose hybrid time in milliseconds is in `ignored` do not count. Neither do the hints of a peer that has left
+    the row's partition: it hears of no more deletions, so it may name a row that no drive needs. Raises
+    UnavailableError if a drive does not respond.
     """
     cursors = [(peer, span_of(copier.set_id)[0]) for peer in peers]
     while cursors:
@@ -120,12 +121,21 @@ async def find_missed_rows(
         for (peer, _), page in zip(asked, pages, strict=True):
             if page is None:
                 raise UnavailableError(f"drive {peer.drive_id.hex()[:8]} does not answer")
-            missed = [row for row in page.rows if row.ballot.hlc not in ignored]
+            missed = [
+                row
+                for row in page.rows
+                if row.ballot.hlc not in ignored and _is_member(copier, peer, row.row)
+            ]
             if lacking := set(missed).difference(await held_by(copier, drive, missed, epoch) or ()):
                 return [one.row for one in lacking]
             if page.next is not None:
                 cursors.append((peer, page.next))
     return ()
+
+
+def _is_member(copier: Copier, drive: Drive, row: RowKey) -> bool:
+    members = copier.table.members_of(copier.locate(row))
+    return any(one.drive_id == drive.drive_id for one in members.drives)
 
 
 def _plan_drops(
