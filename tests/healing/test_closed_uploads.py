@@ -6,7 +6,8 @@ import trio
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import UploadId
-from cluster.healing.anti_entropy.scan import ScannedPage, drop_closed_parts
+from cluster.healing.anti_entropy.closed_parts import drop_closed_parts
+from cluster.healing.anti_entropy.pages import ScannedPage
 from cluster.metadata.table import RegisterRef
 from cluster.register.keys import part_row
 from cluster.register.messages import Accepted, Learn, Query

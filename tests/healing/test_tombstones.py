@@ -3,7 +3,8 @@
 import trio
 from msgspec.structs import replace
 
-from cluster.healing.anti_entropy.scan import ScannedPage, purge
+from cluster.healing.anti_entropy.pages import ScannedPage
+from cluster.healing.anti_entropy.tombstones import purge
 from cluster.healing.settings import HealingSettings, is_settled
 from cluster.layout.document import SYSTEM
 from cluster.register.order import DELETIONS_KEPT_MS, NoteDeletion

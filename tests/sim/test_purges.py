@@ -7,7 +7,7 @@ import trio
 
 from cluster.drives.drive import DriveState
 from cluster.engine.rows.registers import Registers
-from cluster.healing.anti_entropy import scan
+from cluster.healing.anti_entropy import tombstones
 from cluster.objects.buckets.records import record_ref
 from cluster.topology.changes.system_set import begin_system_change
 from tests.sim.checkers import ViolationError
@@ -77,8 +77,8 @@ async def purge_while_a_drive_joins(rng, trace):
 
 def test_a_purge_without_a_drive_that_is_joining_is_caught():
     with (
-        replaced(scan, "is_settled", lambda _: lambda *_: True),
-        replaced(scan, "ANSWERING", lambda _: frozenset(DriveState)),
+        replaced(tombstones, "is_settled", lambda _: lambda *_: True),
+        replaced(tombstones, "ANSWERING", lambda _: frozenset(DriveState)),
     ):
         find_violation(purge_while_a_drive_joins, [1], "is below")
 

@@ -7,8 +7,8 @@ from cluster.drives.drive import DriveState
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.engine.rows.superseded import SupersededData
-from cluster.healing.anti_entropy import scan as anti_entropy_scan
-from cluster.healing.anti_entropy.scan import ScannedPage
+from cluster.healing.anti_entropy import scan as anti_entropy_scan, tombstones
+from cluster.healing.anti_entropy.pages import ScannedPage
 from cluster.healing.row_repair import Copier
 from cluster.objects.write import moved_shards, staging
 from cluster.register import acceptor
@@ -74,7 +74,7 @@ def test_a_tombstone_that_goes_before_all_hold_it(monkeypatch):
 
     simulate(deleted_while_a_node_is_away, seed=1)
     monkeypatch.setattr(Copier, "ask_each", take_silence_for_yes)
-    monkeypatch.setattr(anti_entropy_scan, "ANSWERING", frozenset(DriveState))
+    monkeypatch.setattr(tombstones, "ANSWERING", frozenset(DriveState))
     find_violation(deleted_while_a_node_is_away, [1], "I9")
 
 

@@ -22,7 +22,7 @@ from cluster.drives.drive import DriveError
 from cluster.drives.throttle import BackgroundSwitch, Priority
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.rows.outdated_rows import OutdatedRow, OutdatedRows
-from cluster.healing.anti_entropy.scan import drop_closed_parts
+from cluster.healing.anti_entropy.closed_parts import drop_closed_parts
 from cluster.healing.recoding.bodies import BodyRecoder, UnreadableBodyError, has_all_drives
 from cluster.healing.repair.shards import RoundPacing
 from cluster.healing.row_repair import Copier, for_each

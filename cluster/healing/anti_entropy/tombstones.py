@@ -1,0 +1,76 @@
+"""Purges old tombstones, once all drives of their partition hold them (I9)."""
+
+from collections.abc import Collection, Sequence
+
+from cluster.base.ids import PartitionId, RowKey
+from cluster.drives.drive import ANSWERING, Drive
+from cluster.healing.anti_entropy.pages import (
+    HeldRow,
+    ScannedPage,
+    ask_ballots,
+    find_missing,
+    list_rows,
+)
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import is_settled
+from cluster.layout.document import Layout
+from cluster.metadata.fan_out import group_by_drives
+from cluster.register.anti_entropy import (
+    Purge,
+    RowAt,
+    RowKind,
+)
+from cluster.register.messages import Done
+
+
+async def purge(
+    copier: Copier,
+    layout: Layout,
+    own: Drive,
+    start: RowKey | None = None,
+    *,
+    after_ms: int,
+    leads: Collection[PartitionId] | None = None,
+) -> ScannedPage:
+    """Purges one drive's next page of old tombstones from all n drives of their partitions, which must respond (I9).
+
+    If a drive lacks a tombstone, the tombstone is copied to it and purged in a later round. Such a drive may still hold
+    the deleted state, or an earlier purge may have reached only some drives. See AntiEntropyScan.step for `leads`.
+    """
+    now_ms, members_of = copier.table.clock.tick().hlc, copier.table.members_of
+    # A drive may be away for months.
+    before_ms = {
+        one: now_ms - after_ms * (1 if leads is None or one in leads else 2)
+        for one in copier.partitions_of(own.drive_id)
+        if layout.epoch == copier.epoch and is_settled(layout, one)
+        if all(drive.state in ANSWERING for drive in members_of(one).drives)
+    }
+    page = before_ms and await list_rows(
+        copier, own, RowKind.TOMBSTONE, start, before_ms=max(before_ms.values())
+    )
+    if not page or layout.epoch != copier.epoch:
+        return ScannedPage(next=start)
+    rows = [one for one in page.rows if one.ballot.hlc < before_ms.get(copier.locate(one.row), 0)]
+    answers = await ask_ballots(copier, rows)
+    missing = find_missing(answers)
+
+    async def copy(target: tuple[Drive, RowKey]) -> bool:
+        return await copier.copy_from(own, *target)
+
+    await for_each(missing, copier.settings.at_once, copy)
+    ready = held_by_all(rows, answers) if layout.epoch == copier.epoch else []
+    requests = [
+        (drive, request)
+        for drives, some in group_by_drives(copier.table, copier.set_id, ready)
+        for request in [Purge(rows=some, epoch=layout.epoch, set_id=copier.set_id)]
+        for drive in drives
+    ]
+    if not all(isinstance(reply, Done) for reply in await copier.ask_each(requests)):
+        ready = []
+    return ScannedPage(len(ready) + len(missing), page.next)
+
+
+def held_by_all(named: Sequence[RowAt], answers: Sequence[HeldRow]) -> list[RowAt]:
+    """Returns the rows that every asked drive holds at the same or a higher ballot. A corrupt copy does not count."""
+    lacking = {one.row for one in answers if one.held is None or one.held < one.row.ballot}
+    return [row for row in named if row not in lacking]
