@@ -101,6 +101,12 @@ class GroupCommit:
         return self.batch.operations >= MAX_BATCH_OPERATIONS
 
     @property
+    def pending_body_bytes(self) -> int:
+        """The size of the body rows that are not durable yet."""
+        batches = [self.batch] if self.in_flight is None else [self.batch, self.in_flight]
+        return sum(len(body) for batch in batches for body in batch.bodies.values())
+
+    @property
     def newest(self) -> int:
         """The number of the last non-empty batch. Once it is durable, so are all changes made so far."""
         return self.seq if self.batch.operations or self.batch.has_deferred else self.seq - 1

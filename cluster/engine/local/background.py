@@ -88,7 +88,8 @@ class DriveTasks:
         free_pages = self._directory.free_pages
         with suppress(DriveError):  # the index is busy; try again next time
             free_list = await self._rows.read(lambda index: index.spare_bytes())
-        try:  # query the file system last, because the update clears all reservations
+        committed = self._space.logged_bytes - self._commits.pending_body_bytes
+        try:  # query the file system last, because the update clears the reservations
             reclaimable, (total, free), inodes, file_system, self._disk = await self._threads.run(
                 lambda: (
                     free_pages.measure(free_list or 0),
@@ -105,7 +106,9 @@ class DriveTasks:
             return
         if free_list is not None:
             self._reclaimable = max(0, reclaimable - free_pages.residue)
-            self._space.update(total, free, self._reclaimable, inodes, file_system, self._disk)
+            self._space.update(
+                total, free, self._reclaimable, inodes, file_system, self._disk, committed=committed
+            )
             if self._should_reclaim():
                 self._has_free_pages.unpark_all()
         state = self._space.decide_state(self._health.state)

@@ -135,6 +135,8 @@ class LocalDrive(IndexedDrive):
             row_bytes=row_shard_limit(self._acceptor.holdings.layout),
             states=states,
             awaits_record=header.home is None and not for_repair,
+            # A repair has reserved the space for its commit already.
+            reserve_log=None if for_repair else self._space.reserve_log,
         )
 
     def lease_shard(self, header: ShardHeader, size_hint: int) -> ShardLease | None:

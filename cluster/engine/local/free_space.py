@@ -12,6 +12,9 @@ class FreeSpace:
     Until the free pages of the index have been returned to the file system, only new rows can reuse them. A drive that
     was filled with small objects therefore accepts records again before its file system shows more free space.
 
+    A shard in the index takes its space twice until a checkpoint has copied it from the write-ahead log. If that copy
+    did not fit, the log could never be emptied again, and not even a deletion could be committed.
+
     Inodes have a reserve too. A drive that is out of inodes is READONLY and never OUT_OF_SPACE, because records need no
     inodes. A file system that reports no size (ramfs, some FUSE mounts) counts as full only when a write fails with
     ENOSPC.
@@ -21,6 +24,8 @@ class FreeSpace:
         self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
         self._reserved_bytes = 0  # reserved for stages since the last measurement
         self._spare_bytes = 0
+        self.logged_bytes = 0  # the total that `reserve_log` has granted
+        self._measured_log_bytes = 0  # the part of it that the last measurement has seen
         self._free_inodes, self._inode_reserve = 0, 0
         self.usage: DriveUsage | None = None
         self.counts_as_full = False  # fault injection: simulate a full drive
@@ -33,8 +38,13 @@ class FreeSpace:
         inodes: tuple[int, int] = (0, 0),
         file_system: int = 0,
         disk: int = 0,
+        *,
+        committed: int = 0,
     ) -> None:
-        """Records the file system's bytes, the `spare` bytes inside the index, the (total, free) inodes, and ids."""
+        """Records the file system's bytes, the `spare` bytes inside the index, the (total, free) inodes, and ids.
+
+        `committed` is the part of `logged_bytes` that was on the disk before the measurement. The rest stays reserved.
+        """
         if self.counts_as_full:
             total, free, spare = total or UNLIMITED, 0, 0
         self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
@@ -47,7 +57,12 @@ class FreeSpace:
             disk=disk,
             reclaimable=spare,
         )
-        self._spare_bytes, self._reserved_bytes = spare, 0
+        self._measured_log_bytes = committed
+        self._spare_bytes, self._reserved_bytes = spare, self._log_bytes
+
+    @property
+    def _log_bytes(self) -> int:
+        return self.logged_bytes - self._measured_log_bytes
 
     def reserve(self, size: int, *, in_index: bool = False, for_repair: bool = False) -> bool:
         """Reserves `size` bytes for a stage, and returns False if they are not available.
@@ -63,10 +78,26 @@ class FreeSpace:
         kept = self._reserve(self.usage.total)
         if for_repair:
             kept //= 4
+        else:
+            kept = max(kept, kept // 2 + self._log_bytes)
         if self._reserved_bytes + size > free - kept:
             return False
         # A repair also reserves space for its commit, since the write-ahead log could otherwise fill the disk.
         self._reserved_bytes += size + for_repair * _COMMIT_BYTES
+        return True
+
+    def reserve_log(self, size: int) -> bool:
+        """Reserves space in the write-ahead log for an admitted shard, and returns False if it is not available.
+
+        The log may use half of the reserve, but not the free pages of the index.
+        """
+        if self.usage is not None and self.usage.total:
+            log, free = self._log_bytes + size, self.usage.free
+            # The reservations of stages that were opened before the last measurement have been cleared.
+            growth = max(self._reserved_bytes, log) - self._spare_bytes
+            if log > free or log + growth > free - self._reserve(self.usage.total) // 2:
+                return False
+        self.logged_bytes += size
         return True
 
     def decide_state(self, state: DriveState) -> DriveState:

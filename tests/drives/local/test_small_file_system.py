@@ -6,16 +6,21 @@ Each case runs in a process with a mount namespace of its own, on a tmpfs of 24 
 import errno
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import apsw
+import attrs
 import pytest
+import trio
 
 from cluster.base.ids import DriveId
+from cluster.drives.drive import DriveFullError
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import CHECKSUM_VFS, Index
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_ops import FileOps
+from tests.contracts.benches import LocalBench, header, stage
 from tests.programs import in_mount_namespace
 
 
@@ -72,6 +77,37 @@ def a_drive_opens_although_its_log_has_taken_the_last_byte(root):
     open_drive(root).apply(update(1))
 
 
+async def send_waves_of_small_shards(root, waves):
+    """Offers more shards than fit while no commit can end, and measures the free space after each wave."""
+    bench, stored = LocalBench(root), []
+    bench.settings = attrs.evolve(bench.settings, min_free_bytes=1 << 30)
+    fill(root, leave=12 << 20)
+
+    async def store(number):
+        with suppress(DriveFullError):
+            stored.append(await stage(drive, header(number), [bytes(16_000)]))
+
+    async with bench.open() as drive:
+        await drive.measure()
+        async with trio.open_nursery() as nursery:
+            with drive.directory._committing:
+                for wave in range(waves):
+                    for number in range(wave, 800, waves):
+                        nursery.start_soon(store, number)
+                    await trio.sleep(0.01)
+                    await drive.measure()
+        assert len(stored) > 250
+    assert FileOps().free_bytes(root)[1] > 512 << 10
+
+
+def a_burst_of_small_shards_leaves_space_for_their_checkpoint(root):
+    trio.run(send_waves_of_small_shards, root, 1)
+
+
+def a_measurement_does_not_forget_the_shards_that_wait_for_a_commit(root):
+    trio.run(send_waves_of_small_shards, root, 8)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "case",
@@ -79,6 +115,8 @@ def a_drive_opens_although_its_log_has_taken_the_last_byte(root):
         the_log_stays_short,
         commits_go_on_without_free_space,
         a_drive_opens_although_its_log_has_taken_the_last_byte,
+        a_burst_of_small_shards_leaves_space_for_their_checkpoint,
+        a_measurement_does_not_forget_the_shards_that_wait_for_a_commit,
     ],
     ids=lambda case: case.__name__,
 )

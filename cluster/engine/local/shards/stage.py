@@ -45,18 +45,20 @@ class LocalStage:
         row_bytes: int,
         states: Collection[DriveState] = STAGING,
         awaits_record: bool = False,
+        reserve_log: Callable[[int], bool] | None = None,
     ) -> None:
         """Registers the shard in `writing`, where it stays until it is stored or its row and file are removed.
 
         `discard_later` must arrange for its argument, which removes an aborted file, to run in a worker thread.
         `awaits_record` says that this drive will soon commit the shard's record, so the row of a file can wait for
-        that.
+        that. `reserve_log` is asked before a shard goes into the index (see FreeSpace).
         """
         self._root, self._cluster, self._header = root, cluster, header
         self._health, self._rows, self._threads, self._files = health, rows, threads, files
         # The drive states in which this stage may continue. Once admitted, a shard may use half of the reserve.
         self._states = {*states, DriveState.READONLY}
         self._discard_later, self._awaits_record = discard_later, awaits_record
+        self._reserve_log = reserve_log
         self._buffered: list[bytes] = []
         self._bytes, self._row_bytes = 0, row_bytes
         self._writer: ShardWriter | None = None
@@ -146,6 +148,9 @@ class LocalStage:
         header, left = self._header, self._buffer(last, is_last=True)
         if not self._has_file and not left:
             body = b"".join(self._buffered)
+            if self._reserve_log is not None and not self._reserve_log(len(body)):
+                self.abort()
+                raise DriveFullError("the object does not fit")
             row = ShardRow(
                 data_id=header.data_id, position=header.position, owner=header.owner,
                 payload_bytes=len(body), digests=digests, home=header.home,
