@@ -8,7 +8,13 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
-from cluster.base.errors import OutcomeUnknownError, PreconditionError, QuorumError
+from cluster.base.errors import (
+    OutcomeUnknownError,
+    PreconditionError,
+    QuorumError,
+    StorageFullError,
+)
+from cluster.drives.drive import DriveError, DriveFullError
 from cluster.objects.model import Absent, Imported, Seal, Versioning
 from cluster.objects.write.refused import CommitWatch
 from tests.sim.content import put_request, tag_of
@@ -48,6 +54,29 @@ async def refusals(rng, trace, *, is_shared, sets):
 @pytest.mark.parametrize(("is_shared", "sets"), [(False, 1), (False, 2), (True, 1)])
 def test_the_shards_of_an_upload_that_stored_nothing_are_collected(is_shared, sets):
     simulate(partial(refusals, is_shared=is_shared, sets=sets), seed=1)
+
+
+@pytest.mark.parametrize(
+    ("fault", "error"), [(DriveFullError, StorageFullError), (DriveError, QuorumError)]
+)
+def test_the_shards_of_an_upload_that_too_few_drives_took_are_collected(fault, error):
+    async def refuse(*_, **__):
+        await trio.sleep(0.1)
+        raise fault("refused")
+
+    async def work(rng, trace):
+        async with scene(rng, trace, limits=A_DAY) as world:
+            bucket = await world.store.create_bucket("plain", "root", b"", Versioning.ENABLED)
+            for drive in list(world.drives())[1:]:
+                drive.keep_shard = refuse
+            with pytest.raises(error):
+                await world.store.put(bucket, b"key", put_request(REFUSED, rng))
+            await trio.sleep(0.2)
+            assert world.shards() > 0
+            await trio.sleep(30)
+            assert world.shards() == 0
+
+    simulate(work, seed=1)
 
 
 @pytest.mark.parametrize("error", [OutcomeUnknownError("lost"), QuorumError(2, 1), TimeoutError()])

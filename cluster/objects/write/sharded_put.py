@@ -11,6 +11,7 @@ from contextlib import aclosing
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import QuorumError, StorageFullError
@@ -237,13 +238,18 @@ class _Body:
         if self._on_received is not None:
             await self._on_received(self._size, seal)
         self._on_closing()
-        staged = await self._staging.close(digests, timeout)
         part = Part(
             number=number, size=self._size, etag=seal.etag,
             attributes=seal.attributes, data_id=header.data_id, intro=BALLOT_ZERO,
             codec=header.codec, set_id=self._set_id, k=header.k, m=header.m,
-            block=header.block, staged=staged, digest_root=digest_root(digests),
+            block=header.block, staged=0, digest_root=digest_root(digests),
         )  # fmt: skip
+        try:
+            part = replace(part, staged=await self._staging.close(digests, timeout))
+        except (QuorumError, StorageFullError):
+            # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
+            give_up_body(self._context, self._ref, part)
+            raise
         return await follow_moves(self._context, self._ref, part, self._target), seal
 
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
