@@ -26,6 +26,7 @@ _T = TypeVar("_T")
 ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
 _DueGarbage: TypeAlias = tuple[DataId, int, list[ShardRow]]  # data id, due time, shards
 BEING_WRITTEN = "the shard is still being written, or removed again"
+ROW_CORRUPT = "the shard's row fails its checksum"
 
 _WRITTEN = CounterMeter(
     "shard_written_bytes_total", "Bytes of shards that the node's drives have stored."
@@ -133,6 +134,12 @@ class ShardRows:
         if row.body is not None:
             batch.drop_bodies.add(row.body)
         self._commits.schedule()
+
+    def withdraw_corrupt(self, row: ShardRow) -> None:
+        """Withdraws a small shard that fails its checksum, and reports the damage."""
+        _DAMAGED.add()
+        self.on_damage(ROW_CORRUPT)
+        self.withdraw(row, ROW_CORRUPT)
 
     def queue_repair(self, header: ShardHeader | ShardRow, reason: str) -> None:
         """Queues a shard for repair in the open batch.

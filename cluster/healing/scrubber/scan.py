@@ -140,7 +140,7 @@ class Scrubber:
         # This must happen before any delay, during which a repair could rewrite the row.
         for row in (row for row, is_sound in found if not is_sound):
             self._checkpoint.corruptions += 1
-            self._rows.withdraw(row, "the shard's row fails its checksum")
+            self._rows.withdraw_corrupt(row)
         if found:
             await self._rows.cleanup.look_for_strays([row for row, _ in found])
             await self._registers.reference_checks.add_unreferenced(

@@ -5,7 +5,9 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from cluster.drives.drive import ShardCorruptError
 from cluster.engine.index.group_read import GroupRead
+from cluster.engine.local.health import ShardDamaged
 from cluster.engine.local.shards.files import shard_path
 from cluster.engine.rows.small_shards import SmallShards, row_shard_limit
 from cluster.register.messages import Accepted, Value
@@ -59,3 +61,13 @@ def test_the_index_is_not_searched_for_shards_that_are_files():
     shards = SmallShards(GroupRead(lambda *_: None, scheduled.append))
     shards.read(SimpleNamespace(data_id=b"", size=4 * 16_384 + 1, k=4), None, found.append)
     assert (scheduled, found) == ([], [{}])
+
+
+async def test_a_corrupt_shard_in_the_index_is_reported_like_a_corrupt_file(tmp_path):
+    bench = LocalBench(tmp_path)
+    async with bench.open() as drive:
+        await stage(drive, header(), [b"data"])
+        drive.directory.writer._db.execute("UPDATE body SET data = x'00000000'")
+        with pytest.raises(ShardCorruptError):
+            await drive.read_blocks(header(), 0, [4])
+        assert [one.total for one in bench.runtime.events if isinstance(one, ShardDamaged)] == [1]

@@ -14,7 +14,7 @@ from cluster.engine.local.shards.files import read_blocks, read_footer, shard_pa
 from cluster.engine.local.shards.page_cache import CachedFileOps
 from cluster.engine.local.shards.stage import is_row_shard
 from cluster.engine.os_errors import ErrorClass, classify_error
-from cluster.engine.rows.shards import ShardRows
+from cluster.engine.rows.shards import ROW_CORRUPT, ShardRows
 from cluster.erasure.shard_format import ShardHeader
 
 _T = TypeVar("_T")
@@ -113,8 +113,8 @@ class ShardReads:
         row, data = found
         if data is None:
             # The shard is a single block, so no part of it is worth keeping.
-            self._rows.withdraw(row, "the shard's row fails its checksum")
-            raise ShardCorruptError("the shard's row fails its checksum")
+            self._rows.withdraw_corrupt(row)
+            raise ShardCorruptError(ROW_CORRUPT)
         return row, data
 
     def _report_corrupt(self, header: ShardHeader | ShardRow, reason: str) -> ShardCorruptError:
