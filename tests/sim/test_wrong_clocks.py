@@ -118,3 +118,20 @@ def test_clocks_that_jump_together_wait_for_one_operator():
         assert await named(world) == set()
 
     run(story)
+
+
+def test_the_drives_of_an_idle_store_keep_the_time_of_a_peer_that_started_in_the_future():
+    """Otherwise the shards of a failed PUT seem too young to be collected."""
+
+    async def story(world, bucket):
+        world.set_clocks([THIRD], 3650 * DAY_MS)
+        await world.restart([THIRD])
+        await world.settle()
+        await world.processes[THIRD].store.put(bucket, b"key", put_request((1, 10), Random(1)))
+        await trio.sleep(0.1)
+        world.calendar.leap(100)
+        now_ms = world.processes[THIRD].core.clock.tick().hlc
+        for drive in world.drives:
+            assert abs(drive.reference_checks._clock.hybrid_ms() - now_ms) < HOUR_MS
+
+    run(story)

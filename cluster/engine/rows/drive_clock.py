@@ -23,7 +23,7 @@ class DriveClock:
         self._acceptor, self._commits, self._steady_ms = acceptor, commits, steady_ms
         self._lead_ms = max(0, acceptor.control.clock_ms - steady_ms())
         self._hybrid = HybridClock(steady_ms, 0)
-        self.hybrid_ms()  # the estimate continues from the stored ceiling
+        self.follow_ceiling()
 
     def now_ms(self) -> int:
         """Returns the current time in milliseconds, for comparison with due times."""
@@ -42,6 +42,9 @@ class DriveClock:
 
         The estimate only determines when a check is made. The outcome depends on the chosen state of the register.
         """
+        return self._hybrid.tick().hlc
+
+    def follow_ceiling(self) -> None:
+        """Lets the estimate continue from the ceiling. Call it when that rises, or the time in between is lost."""
         seen_ms = self._acceptor.control.ceiling_ms - self._acceptor.limits.ceiling_lease_ms
         self._hybrid.advance_past(Ballot(seen_ms, 0, 0))
-        return self._hybrid.tick().hlc

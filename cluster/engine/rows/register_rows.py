@@ -272,6 +272,7 @@ class RegisterRows:
         """Adds the acceptor's new ceiling to the open batch."""
         self._commits.batch.ctl["ceiling_ms"] = b"%d" % ceiling_ms
         self.ceiling_seq = self._commits.seq
+        self.clock.follow_ceiling()
 
     def _update_uploads(self, key: RowKey, row: Row, old: KeyState, new: KeyState) -> None:
         if old.uploads == new.uploads:
