@@ -32,9 +32,13 @@ class Priority(enum.Enum):
     # repair runs at half of its full speed, and the p99 of their requests is the same as without a repair.
     REPAIR = (0.5, 0.5)
     REBALANCE = (2.0, 2.0)  # also anti-entropy and reference checks
-    # These two yield to every other use of the drive, including the work above, and more so while it is congested.
+    # The others yield to every other use of the drive, including the work above, and more so while it is congested.
     SCRUB = (3.0, 8.0)
     CLEANUP = (0.0, 1 / LEAST_SHARE - 1)  # removing garbage; operators cannot pause it
+    PARTITION_CLEANUP = (0.0, 2.0)  # the same after a split or a move, which further moves wait for
+
+
+_CLEANUPS = (Priority.CLEANUP, Priority.PARTITION_CLEANUP)
 
 
 class BackgroundSettings(msgspec.Struct, frozen=True, array_like=True):
@@ -162,7 +166,7 @@ class Throttle:
     def __init__(self, switch: BackgroundSwitch) -> None:
         self.switch = switch
         self.load: Callable[[], DriveLoad] = DriveLoad
-        self._congestion = {p: CongestionControl() for p in (Priority.SCRUB, Priority.CLEANUP)}
+        self._congestion = {p: CongestionControl() for p in (Priority.SCRUB, *_CLEANUPS)}
         self._last_load = dict.fromkeys(self._congestion, DriveLoad())
         self._speed, self._paid_at = math.inf, 0.0  # when the speed limit has covered all bytes
 
@@ -188,7 +192,7 @@ class Throttle:
     ) -> None:
         """Waits after a piece of work that began at the Trio time `begun`, and read or wrote `moved` bytes."""
         switch, delay = self.switch, self.delay(priority, trio.current_time() - begun, late_seconds)
-        if priority is Priority.CLEANUP:
+        if priority in _CLEANUPS:
             await trio.sleep(delay)
             return
         self._charge(moved, begun)

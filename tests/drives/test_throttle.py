@@ -139,7 +139,7 @@ class BusyNode:
 
 async def test_under_load_each_priority_keeps_its_share_whatever_else_runs(autojump_clock):
     shares = await BusyNode().share_of_time(*Priority)
-    assert shares == pytest.approx([2 / 3, 1 / 3, 1 / 9, LEAST_SHARE], rel=0.1)
+    assert shares == pytest.approx([2 / 3, 1 / 3, 1 / 9, LEAST_SHARE, 1 / 3], rel=0.1)
 
 
 async def test_an_overdue_scrub_runs_at_full_speed_under_load(autojump_clock):

@@ -38,7 +38,9 @@ class GarbageCollector:
     async def _collect_due(self) -> None:
         begun = trio.current_time()
         while (late := await self.collect()) is not None:
-            await self._throttle.pause(Priority.CLEANUP, begun, late_seconds=late)
+            delays_moves = self._rows.cleanup.is_running
+            priority = Priority.PARTITION_CLEANUP if delays_moves else Priority.CLEANUP
+            await self._throttle.pause(priority, begun, late_seconds=late)
             begun = trio.current_time()
 
     async def collect(self) -> float | None:

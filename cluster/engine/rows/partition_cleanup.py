@@ -54,6 +54,11 @@ class PartitionCleanup:
         self._has_strays = False
         self._lock = trio.Lock()
 
+    @property
+    def is_running(self) -> bool:
+        """Whether a pass has begun, and has not ended."""
+        return self._pass is not None
+
     async def look_for_strays(self, shards: Sequence[ShardRow]) -> None:
         """Requests a pass if one of these shards does not belong here, as after a slow PUT. Raises DriveError."""
         holdings = self._registers.holdings
