@@ -90,12 +90,13 @@ class Soak:
     def _schedule(self, begun):
         """Yields the kinds of faults until the time is up, and begins to spare a node when that is due."""
         yield from _OPENING
-        kinds, order = list(self._stores.scenarios), []
+        kinds, rng = list(self._stores.scenarios), self._cluster.rng
+        order = [kind for kind in rng.sample(kinds, len(kinds)) if kind not in _OPENING]
         while (part := (time.monotonic() - begun) / (60 * self._minutes)) < 1:
             if part > _SPARED_FROM and self._spared_since is None:
                 say(f"node {self._spared.number} is no longer restarted")
                 self._spared_since = time.time()
-            order = order or self._cluster.rng.sample(kinds, len(kinds))
+            order = order or rng.sample(kinds, len(kinds))
             yield order.pop()
 
     def _inject(self, kind):
