@@ -15,6 +15,7 @@ from cluster.topology.planner.quotas import (
     balanced_quotas,
     ideal_peak,
 )
+from cluster.topology.planner.spread import keep_spread
 from cluster.topology.planner.water_filling import ideal_shares, shard_bytes
 
 POSITIONS_PER_DISK = 32  # splitting stops here; rounding then costs at most about 3 % of the space
@@ -26,11 +27,11 @@ PASSES = 8  # a bound on replanning; the second pass nearly always finds nothing
 def assign(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> tuple[KeySpace, ...]:
     """Returns the key spaces, in the same order, with their partitions on these disks.
 
-    The aims are, in this order: the failure-domain rule (`Domains.rule`), the most usable space, the fewest moves, and
-    the fewest distinct groups of drives. Nothing moves for less than 1 % of usable space, except to satisfy the rule or
-    to fill a disk that has less than three quarters of its share. A key space may be split, so that partition i becomes
-    2i and 2i + 1. A drive that stays in a partition keeps its position. If a partition obeyed the rule before, it does
-    so after any subset of its moves.
+    The aims are, in this order: the failure-domain rule (`Domains.rule`), the most usable space, the present spread
+    (`keep_spread`), the fewest moves, and the fewest distinct groups of drives. Nothing moves for less than 1 % of
+    usable space, except to satisfy the rule or to fill a disk that has less than three quarters of its share. A key
+    space may be split, so that partition i becomes 2i and 2i + 1. A drive that stays in a partition keeps its position.
+    If a partition obeyed the rule before, it does so after any subset of its moves.
 
     The result may have less space or tolerance than before: `forecast.shortage` tells. A large store takes seconds.
 
@@ -44,11 +45,12 @@ def assign(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> tuple[KeySpace,
     if lack := too_few_drives(disks, spaces):
         raise ShortageError(lack)
     domains = Domains(disks)
-    shares = [share * LOAD_UNIT for share in ideal_shares(domains, spaces)]
     groups = [[_group(domains, row) for row in space.partitions] for space in spaces]
     # Planning until nothing changes makes the function idempotent, also where it approximates.
     for _ in range(PASSES):
-        quotas = _balance(domains, _demands(domains, spaces, groups), shares)
+        strict = keep_spread(domains, spaces, {group for rows in groups for group in rows})
+        shares = [share * LOAD_UNIT for share in ideal_shares(strict, spaces)]
+        quotas = _balance(strict, _demands(strict, spaces, groups), shares)
         before, groups = groups, _place_all(quotas, groups)
         if groups == before:
             break

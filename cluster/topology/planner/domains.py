@@ -22,9 +22,12 @@ class Domains:
 
     Consecutive disks are on different machines where possible, so that ties spread a partition widely. With fewer than
     two named zones, everything is in one zone. Otherwise a machine without a zone is a zone of its own.
+
+    `at_most` makes the rules of all codes stricter. The caller must check that the codes still fit.
     """
 
-    def __init__(self, disks: Sequence[Disk]) -> None:
+    def __init__(self, disks: Sequence[Disk], at_most: Rule | None = None) -> None:
+        self._at_most = at_most
         self.disks = _interleave(disks)
         self.index = {disk.id: number for number, disk in enumerate(self.disks)}
         assert len(self.index) == len(disks)
@@ -50,6 +53,8 @@ class Domains:
         limits = range(max(1, min(m, n - Quorum(n).accept)), m + 1)
         machine = next((limit for limit in limits if self.widest(limit, n) >= n), n)
         zone = next((limit for limit in limits if self.widest(machine, limit) >= n), n)
+        if (most := self._at_most) is not None:
+            machine, zone = min(machine, most.per_machine), min(zone, most.per_zone)
         return Rule(per_machine=machine, per_zone=zone)
 
     def widest(self, per_machine: int, per_zone: int) -> int:

@@ -105,8 +105,8 @@ def shortage(
 ) -> Shortage | None:
     """Returns the first thing that the store lacks: machines, zones, drives for its code, or space. None if nothing.
 
-    The failure-domain rule promises to survive one machine and one zone. To survive more is luck that `assign` does not
-    preserve, so that a higher `tolerance_to_keep` counts as one. `user_bytes` must include any reserve.
+    The failure-domain rule promises to survive one machine and one zone. `assign` preserves more only if that costs no
+    space, so a higher `tolerance_to_keep` counts as one. `user_bytes` must include any reserve.
     """
     if disks and tolerance_to_keep is not None:
         domains = Domains(disks)

@@ -114,6 +114,25 @@ def test_naming_zones_makes_the_store_survive_one():
     assert tolerance(disks, assign(disks, before)).write.zones == 1
 
 
+@pytest.mark.parametrize(
+    ("count", "drives", "code", "survived"),
+    [(6, 4, (4, 2), 2), (12, 3, (8, 4), 4), (6, 4, (8, 4), 2)],
+)
+def test_adding_and_removing_a_machine_keeps_a_tolerance_of_several(count, drives, code, survived):
+    more = machines(*[[4] * drives] * (count + 1))
+    spaces = planned(more[:-drives], *code)
+    for disks in more[:-drives], more, more[drives:]:
+        before, spaces = spaces, assign(disks, spaces)
+        assert tolerance(disks, spaces).read.machines == survived
+        assert usable_bytes(disks, spaces) > 0.96 * usable_bound(Domains(disks), spaces)
+        assert moved_share(before, spaces) <= 1.1 * least_moved(disks, before, spaces)
+
+
+def test_a_further_zone_keeps_a_tolerance_of_several():
+    disks = machines(*[[4, 4]] * 14, zones="aabbccddeeffgg")
+    assert tolerance(disks, assign(disks, planned(disks[:-4]))).read.zones == 2
+
+
 def test_an_empty_disk_gets_data_even_without_a_gain():
     disks = machines([4, 4, 4], [4, 4], [4, 4])
     assert all(shares(disks, assign(disks, planned(THREE))).values())
@@ -245,5 +264,7 @@ def test_a_hundred_machines_are_planned_in_seconds():
         assert time.process_time() - start < 10
         assert usable_bytes(step, spaces) > 0.97 * len(step) * 8 * TB / 1.5
         assert moved_share(before, spaces) < 1.1 * least_moved(step, before, spaces)
-        assert len(groups(spaces)) < 500
+        assert tolerance(step, spaces).read.machines == 2
+        # There are 200 at first. The new machine may hold one shard of a partition, so each of its 480 makes another.
+        assert len(groups(spaces)) < 750
         assert all(shares(step, spaces).values())
