@@ -171,7 +171,8 @@ async def _choose_new(
             why = str(error)
     raise ConfigError(
         f"{failed.name} cannot be replaced, because {why}. Mount an empty disk, and run "
-        f"`storectl drive replace {failed.ref.drive.hex()[:8]} DIRECTORY`; add --node if the disk is on another node"
+        f"`storectl drive replace {failed.ref.drive.hex()[:8]} DIRECTORY`; add --node if the disk is on another node. "
+        "To rebuild its data on the drives that the store has, use `storectl drive retire` or `storectl node retire`"
     )
 
 

@@ -98,7 +98,7 @@ def test_a_pod_with_new_volumes_is_replaced_and_a_further_pod_joins(release):
     release.wait_ready(0)
     pod = release.pods[0]
     (former,) = re.findall(r"^(storectl-0#\d+) +DOWN", pod.storectl("node", "list"), re.MULTILINE)
-    pod.storectl("drive", "replace", "--yes")
+    pod.storectl("node", "retire", former, "--yes")
     pod.storectl("node", "remove", former, "--yes")
 
     release.render(ALL_PARTS, "--set=replicas=4")
