@@ -96,6 +96,7 @@ def test_mc_adds_rules_and_watches_the_writes_of_all_nodes(tmp_path):
                 cluster.nodes[2].kill()
                 run(*mc, "rm", "s3/data/a/b 0.jpg")
                 block_until(lambda: "ObjectRemoved" in output.read_text())
+                block_until(lambda: "ObjectAccessed" in output.read_text())
                 assert len(hook.records(4)) >= 4
                 run(*mc, "event", "rm", "s3/data", "--force")
                 assert not run(*mc, "event", "ls", "s3/data")
@@ -105,7 +106,9 @@ def test_mc_adds_rules_and_watches_the_writes_of_all_nodes(tmp_path):
                 watcher.kill()
     events = [json.loads(line).get("events", {}) for line in output.read_text().splitlines()]
     seen = [(one["type"], one["path"].split("/data/")[1]) for one in events if one]
-    assert [one for one in seen if one[1] != "probe"] == [
+    read = ("s3:ObjectAccessed:Head", "a/b 0.jpg")  # `mc rm` looks at the object first
+    assert read in seen
+    assert [one for one in seen if one[1] != "probe" and one != read] == [
         *(("s3:ObjectCreated:Put", f"a/b {number}.jpg") for number in range(3)),
         ("s3:ObjectRemoved:Delete", "a/b 0.jpg"),
     ]
