@@ -8,6 +8,7 @@ import trio
 
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.drives.drive import DriveFullError
+from cluster.engine.rows.outdated_rows import OutdatedRows
 from cluster.healing.anti_entropy import scan
 from cluster.healing.rebalance import code_changes
 from cluster.healing.recoding.recoder import Recoder
@@ -291,6 +292,30 @@ async def slow_recoding(rng, trace):
                 await world.until_step(None)
         await world.until_changed()
         assert await read_all(world.store, bucket, b"key") == content(LARGE)
+
+
+def test_a_change_ends_soon_after_the_last_outdated_body_has_gone_although_scans_are_slow():
+    scan_seconds = 10
+
+    def slowly(begin_census):
+        async def begin(rows):
+            await trio.sleep(0 if rows.is_recoded else scan_seconds)
+            return await begin_census(rows)
+
+        return begin
+
+    async def main(rng, trace):
+        async with changing(rng, trace, 2, 1) as (world, bucket):
+            await world.store.put(bucket, b"key", put_request(LARGE, rng))
+            with without(Recoder, "_recode_rows"), replaced(OutdatedRows, "begin_census", slowly):
+                await world.begin_change(1, 1)
+                await world.until_step("recoding")
+                await trio.sleep(4 * scan_seconds)  # all nodes have backed off by now
+                await world.store.put(bucket, b"key", put_request(LARGE, rng))
+                with trio.fail_after(3 * scan_seconds):
+                    await world.until_step(None)
+
+    simulate(main, seed=1)
 
 
 async def upload_that_outlasts_the_recoding(rng, trace):

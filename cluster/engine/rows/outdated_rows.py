@@ -110,20 +110,27 @@ class OutdatedRows:
             if census.arrivals == self._arrivals:
                 self._store(census.epoch)
 
-    async def read_page(self, start: RowKey) -> tuple[list[OutdatedRow], RowKey | None]:
+    async def read_page(
+        self, start: RowKey, limit: int = _PAGE_ROWS
+    ) -> tuple[list[OutdatedRow], RowKey | None]:
         """Returns the outdated ones of the next rows, and the start of the next page. Raises DriveError."""
         found, following = await self._reads.run(
-            partial(_find_outdated, self._acceptor.holdings, start)
+            partial(_find_outdated, self._acceptor.holdings, start, limit)
         )
         dead = self._acceptor.control.dead
         return [one for one in found if bucket_of(one.row) not in dead], following
 
+    async def includes(self, row: RowKey) -> bool:
+        """Returns whether a row is outdated. Raises DriveError."""
+        found, _ = await self.read_page(row, 1)
+        return any(one.row == row for one in found)
+
 
 def _find_outdated(
-    holdings: Holdings, start: RowKey, index: IndexReads
+    holdings: Holdings, start: RowKey, limit: int, index: IndexReads
 ) -> tuple[list[OutdatedRow], RowKey | None]:
     """Reads a page. A corrupt row is skipped, because nobody can read its state, and a repair is an arrival."""
-    heads, found = index.checked_heads(start, None, _PAGE_ROWS), []
+    heads, found = index.checked_heads(start, None, limit), []
     for head in (head for _, head in heads if head is not None):
         outdated = [part for part in _list_parts(head, index) if holdings.is_outdated(part)]
         holding = holdings.find(holdings.set_of(head.flags), head.row) if outdated else None
@@ -131,7 +138,7 @@ def _find_outdated(
         if holding is not None and holding.role is not DriveRole.FORMER:
             size = sum(part.size for part in outdated)
             found.append(OutdatedRow(head.row, head.ballot, holding, size))
-    return found, RowKey(heads[-1][0] + b"\0") if len(heads) == _PAGE_ROWS else None
+    return found, RowKey(heads[-1][0] + b"\0") if len(heads) == limit else None
 
 
 def _list_parts(head: HeadRow, index: IndexReads) -> Iterator[Part]:

@@ -5,6 +5,9 @@ but the records themselves says what is left, and so the work goes on after any 
 
 A drive may also hold an old state of a row that is not its share, or the responsible drive may have missed the row.
 Whenever a scan recodes nothing, a sample of the other drives' rows is therefore brought up to date on both drives.
+
+Scans that recode nothing become rare, yet a change of the code ends only after a last scan of every drive. So the
+recoder watches some of the rows in between, and scans again as soon as none of them is outdated.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -66,6 +69,7 @@ class _Scan:
     own_bytes: int = 0  # of this drive's share, without what the pass has recoded
     stuck: set[RowKey] = attrs.field(factory=set)
     others: list[OutdatedRow] = attrs.field(factory=list)  # a sample of the other drives' shares
+    last_share: Sequence[OutdatedRow] = ()  # this drive's rows on the last page that had any
 
 
 def find_responsible(layout: Layout, outdated: OutdatedRow) -> int:
@@ -86,6 +90,9 @@ class Recoder:
     ) -> None:
         self._context, self._own, self._settings, self._switch = context, own, settings, switch
         self._reported: set[RowKey] = set()
+        self._awaited: list[
+            tuple[OutdatedRows, RowKey]
+        ] = []  # some of what the last round has left
         self.count = RecodingCount()
 
     async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
@@ -98,11 +105,25 @@ class Recoder:
             with trio.move_on_after(
                 pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
             ):
-                if self._context.layout() is layout:
-                    await wait_for_layout()
+                while self._context.layout() is layout and not await self._are_awaited_rows_done():
+                    with trio.move_on_after(pacing.period_seconds):
+                        await wait_for_layout()
+
+    async def _are_awaited_rows_done(self) -> bool:
+        """Returns whether the last of the awaited rows has been recoded since the previous call."""
+        with suppress(DriveError), trio.move_on_after(_DRIVE_SECONDS):
+            while self._awaited:
+                rows, row = self._awaited[-1]
+                if await rows.includes(row):
+                    break
+                self._awaited.pop()
+                if not self._awaited:
+                    return True
+        return False
 
     async def recode_all(self) -> None:
         """Goes once through the drives that may have outdated bodies. All count theirs first, for the progress."""
+        self._awaited.clear()
         for is_counting in (True, False):
             for drive in list(self._own().values()):
                 with suppress(DriveError, trio.TooSlowError):
@@ -136,12 +157,15 @@ class Recoder:
                 page, start = await rows.read_page(start)
             await throttle.pause(Priority.REBALANCE, begun)
             share = self._take_share(scan, page)
+            scan.last_share = share or scan.last_share
             if not is_counting:
                 await self._recode_rows(scan, share)
         rows.end_census(census, own_bytes=max(0, scan.own_bytes), has_found=scan.found > 0)
         if not is_counting:
             rows.stuck = len(scan.stuck)
             if self.count.bodies == before:
+                if context.layout().code_change is not None:
+                    self._awaited += [(rows, one.row) for one in (*scan.others, *scan.last_share)]
                 await for_each(scan.others, self._settings.at_once, partial(self._reconcile, scan))
 
     def _take_share(self, scan: _Scan, page: Sequence[OutdatedRow]) -> list[OutdatedRow]:
