@@ -11,6 +11,7 @@ from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.known_drives import list_named_drives
 from cluster.admin.moves import list_move_warnings
 from cluster.admin.redundancy import has_parity, warn_of_redundancy
+from cluster.admin.space_warnings import list_space_warnings
 from cluster.drives.drive import FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import EXCLUDED, REMOVED
@@ -18,7 +19,6 @@ from cluster.layout.names import node_names
 from cluster.node.core import Core
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
 from cluster.node.running import Node
-from cluster.node.space_warnings import list_space_warnings
 from cluster.rpc.node import RemoteNode
 
 

@@ -7,7 +7,6 @@ from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.peer_watermarks import PeerWatermarks
 from cluster.node.key_deletion import delete_due_keys
 from cluster.node.running import Node
-from cluster.node.space_warnings import log_unequal_drives
 from cluster.state.config import Config
 
 
@@ -25,7 +24,6 @@ def list_services(
         "suspicion of a copy": partial(node.suspicion.keep, lambda: node.waits is None),
         "drives that left": node.node_drives.follow_layout,
         "outages of drives": node.recent_writes.watch,
-        "unequal drives": partial(log_unequal_drives, core),
     }
     if member is not None:
         services |= {

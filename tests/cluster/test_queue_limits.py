@@ -3,11 +3,11 @@
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
+from cluster.admin.space_warnings import list_space_warnings
 from cluster.drives.drive import DriveUsage
 from cluster.feed.limit import plan_overflow, queue_limits
 from cluster.feed.model import FeedSettings
 from cluster.feed.sizes import QueueSize
-from cluster.node.space_warnings import list_space_warnings
 from cluster.rpc.messages import pack_status, unpack_status
 from tests.topology.test_remaining import LAYOUT, status
 

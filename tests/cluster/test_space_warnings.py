@@ -1,11 +1,10 @@
-"""Unequal drives, and drives without inodes, are named in the log and in the status."""
+"""Unequal drives, and drives without inodes, are named in the status."""
 
 import pytest
 import trio
 
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.health import DriveSpaceChanged
-from cluster.node.space_warnings import UnequalDrives
 from tests.cluster.test_drive_changes import Machine
 from tests.objects.local_store import ThreadRuntime
 
@@ -27,7 +26,7 @@ async def logged(events, kind):
     return found
 
 
-async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch, events):
+async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch):
     sizes = {"d1": 100 * GIB, "d2": 95 * GIB, "d3": 100 * GIB, "d4": 40 * GIB}
     monkeypatch.setattr(FileOps, "free_bytes", lambda _, path: (sizes[path.name], 20 * GIB))
     async with Machine(tmp_path, drives=2).running() as machine:
@@ -35,10 +34,9 @@ async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch, ev
             machine.directory(number).mkdir()
             await machine.tell("/drive/add", directory=str(machine.directory(number)))
         await machine.add_set()
-        (event,) = await logged(events, UnequalDrives)
-        assert f"{machine.directory(4)} has 40% of the size" in event.warning
         warnings = (await machine.ask("/cluster/status"))["warnings"]
-        assert [line for line in warnings if "unequal" in line] == [event.warning]
+        (warning,) = [line for line in warnings if "unequal" in line]
+        assert f"{machine.directory(4)} has 40% of the size" in warning
 
 
 async def test_a_store_without_inodes_says_so(tmp_path, monkeypatch, events):

@@ -21,11 +21,11 @@ from cluster.admin.api.diagnosis import CheckName, CheckResult, Diagnosis, GetDi
 from cluster.admin.api.status import ClusterStatus
 from cluster.admin.handlers.status import describe_cluster
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.admin.space_warnings import describe_unequal, list_narrow_sets
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import Node
-from cluster.node.space_warnings import describe_unequal, list_narrow_sets
 from cluster.state.config import Config, expand_drives
 
 _DISK_SECONDS = 2.0

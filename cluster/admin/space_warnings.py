@@ -2,23 +2,11 @@
 
 from collections.abc import Iterator, Sequence
 
-import msgspec
-import trio
-
-from cluster.base.ids import DriveId
 from cluster.drives.drive import FULL, DriveStatus
 from cluster.layout.document import Layout, Partition
-from cluster.node.core import Core, ask_statuses
 
 _EQUAL_ENOUGH = 0.9  # disks of one nominal size differ by less than this ratio
 _NOTABLE_RATIO = 0.02  # of a drive; an index keeps a fifth of that as free pages on purpose
-_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 1.0, 600.0  # while a drive does not report its size
-
-
-class UnequalDrives(msgspec.Struct, frozen=True):
-    """Event: the drives of a set differ in size."""
-
-    warning: str
 
 
 def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterator[str]:
@@ -60,35 +48,7 @@ def describe_unequal(drives: Sequence[DriveStatus]) -> str:
         return ""
     (least, small), (most, large) = sizes[0], sizes[-1]
     return (
-        f"drives of one set are of unequal size: {small} has {least / most:.0%} of the size of {large}. When it is "
+        f"the drives are of unequal size: {small} has {least / most:.0%} of the size of {large}. When it is "
         "full, new objects take more space on the other drives. `storectl layout plan` shows which further drive "
         "would make the space usable"
     )
-
-
-async def log_unequal_drives(core: Core) -> None:
-    """Logs drives of unequal size in this node's sets, at startup and whenever the drives of a set change.
-
-    Runs until cancelled.
-    """
-    checked: set[frozenset[DriveId]] = set()
-    pause = _FIRST_RETRY_SECONDS
-    while True:
-        layout, is_complete = core.layout, True
-        for partition in list_narrow_sets(layout):
-            members = frozenset(position.drive for position in partition.positions)
-            if members in checked or all(p.node != core.me for p in partition.positions):
-                continue
-            drives = await ask_statuses(
-                [core.layout_drives.drive(p.ref) for p in partition.positions]
-            )
-            if unequal := describe_unequal(drives):
-                core.runtime.emit(UnequalDrives(unequal))
-            if unequal or all(drive.usage is not None for drive in drives):
-                checked.add(members)
-            else:
-                is_complete = False
-        if core.layout is layout:
-            with trio.move_on_after(float("inf") if is_complete else pause):
-                await core.agreement.wait_changed()
-        pause = _FIRST_RETRY_SECONDS if is_complete else min(2 * pause, _LAST_RETRY_SECONDS)
