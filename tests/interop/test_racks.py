@@ -20,11 +20,11 @@ from cluster.admin.api.nodes import ListNodes
 from cluster.admin.api.status import GetClusterStatus, InspectObject
 from tests.e2e.cluster import ClusterOfProcesses, running_cluster
 from tests.e2e.lan import Lan, NoNamespacesError, Wire, open_lan
-from tests.e2e.node import NO_RESERVE
-from tests.e2e.test_growing import refused, said, wait_for
+from tests.e2e.node import NO_RESERVE, lose_directory
+from tests.e2e.test_growing import said, wait_for
 
 pytestmark = pytest.mark.interop
-NODES, PER_RACK, DRIVES = 12, 3, 3  # three sets of 8+4
+NODES, PER_RACK, DRIVES = 12, 3, 3
 WITH_SPARE_RACK = NODES + PER_RACK
 WITHIN_A_RACK = Wire(delay=0.0002, loss=0.001)
 BETWEEN_RACKS = Wire(delay=0.002, loss=0.01)
@@ -153,10 +153,15 @@ class Racks:
             for part in send_request(self.operator.state, InspectObject("racks", key)).parts:
                 assert {shard.state for shard in part.shards} == {"present"}, key
 
+    def count_shards(self):
+        """Returns how many shards of an object each rack holds on average."""
+        (only,), shards = said(self.operator, "layout", "show")["sets"], Counter()
+        for at in only["positions"]:
+            shards[int(at["node_name"].removeprefix("store")) // PER_RACK] += at["share"]
+        return shards
+
     def check_spread(self):
-        """Each node has one drive of each set."""
-        for one in said(self.operator, "layout", "show")["sets"]:
-            assert max(Counter(at["node_name"] for at in one["positions"]).values()) == 1, one
+        assert list(self.count_shards().values()) == pytest.approx([3] * 4)
 
 
 @pytest.fixture
@@ -180,7 +185,7 @@ def fail_and_return(racks, rack):
     racks.wait_until_missed(PER_RACK)
     status = racks.wait_for_status(lambda status: status.tolerates.read_drives == 1)
     assert {node.machine for node in status.nodes if not node.is_up} == {f"rack{rack}"}
-    assert [one.voting for one in status.sets] == [9, 9, 9]
+    assert [one.voting for one in status.sets] == [(NODES - PER_RACK) * DRIVES]
     told = racks.operator.storectl("cluster", "status")
     text = " ".join(told.stdout.split() + told.stderr.split())
     assert told.returncode == exits.OK, text
@@ -202,25 +207,16 @@ def lose_and_replace(racks, rack, root):
     racks.cut_power(*nodes_of(rack))
     racks.read_everything()  # the objects of the outage now need their repaired shards
     token = cluster.token(NODES - 1, "--uses", str(PER_RACK))
-
-    def join(*numbers):
-        for number in numbers:
-            cluster.join(root / f"node{number}", DRIVES, token, NODES - 1)
-        cluster.wait_ready(*numbers)
-        wait_for(lambda: len(said(operator, "drive", "list")) == len(cluster.nodes) * DRIVES)
-
-    join(NODES)
-    status, why = refused(operator, "node", "retire", name, "--yes", "--no-wait")
-    assert (status, "add 6 empty drives" in " ".join(why.split())) == (exits.CONFIG, True), why
-    assert not any(node.is_retiring for node in racks.status().nodes)
-    join(NODES + 1, NODES + 2)
+    for number in range(NODES, WITH_SPARE_RACK):
+        cluster.join(root / f"node{number}", DRIVES, token, NODES - 1)
+    cluster.wait_ready(*range(NODES, WITH_SPARE_RACK))
+    wait_for(lambda: len(said(operator, "drive", "list")) == WITH_SPARE_RACK * DRIVES)
 
     said(operator, "node", "retire", name, "--yes", "--no-wait")
     for round_ in itertools.count():  # clients go on while the layout changes
         racks.ask(round_, "PUT", "/racks/busy", body_of("busy", 20_000 + round_))
         racks.sizes["busy"] = 20_000 + round_
-        status = racks.status()
-        if not any(one.machine == f"machine {name}" for one in status.drives):
+        if rack not in racks.count_shards():
             break
         assert 2 * round_ < HEALING_SECONDS
         time.sleep(2)
@@ -247,10 +243,12 @@ def test_racks_fail_return_and_are_replaced(racks, tmp_path):
     lose_and_replace(racks, 1, tmp_path)
     racks.check_spread()
 
-    # Exactly k drives of each set remain, so every rebuilt shard is needed.
-    racks.cut_power(*nodes_of(2), nodes_of(3)[0])
+    # Exactly k shards remain of the objects on that drive, so all their rebuilt shards are needed.
+    lose_directory(racks.cluster.nodes[nodes_of(3)[0]].drive(1))
+    racks.wait_for_status(lambda status: status.tolerates.drives == 3)
+    racks.cut_power(*nodes_of(2))
     racks.read_everything()
-    racks.wait_until_missed(PER_RACK + 1)  # until then, a large PUT may need a retry
+    racks.wait_until_missed(PER_RACK)  # until then, a large PUT may need a retry
     racks.write("last")
     for log in tmp_path.glob("node*/log-*.txt"):
         assert "Traceback" not in log.read_text(), log
