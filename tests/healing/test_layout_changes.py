@@ -21,7 +21,6 @@ from cluster.topology.changes.positions import (
     begin_replacement,
     find_positions,
     position_at,
-    replace_drive,
 )
 from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.layout_drives import LayoutDrives
@@ -93,7 +92,7 @@ async def test_a_drive_takes_anothers_place_and_votes_when_it_knows_what_was_pro
     async with world() as w:
         place, old = PositionRef(0, 3), w.layout.partitions[0].positions[3].ref
         w.drives[old.drive].faults.hung = True
-        await w.change(lambda layout: replace_drive(layout, place, drive_ref(1, 9)))
+        await w.change(lambda layout: begin_replacement(layout, place, drive_ref(1, 9)))
         new = w.drives[drive_ref(1, 9).drive]
         assert new.state is DriveState.REBUILDING
         # Rows of two would do; the ceilings have to be those of three.
@@ -114,7 +113,7 @@ async def begin_rebuild(w, count):
     rows = [object_row(BUCKET, b"%02d" % number) for number in range(count)]
     for row in rows:
         await w.table.write_value(RegisterRef(row, 0, 1), b"value", size=5)
-    await w.change(lambda layout: replace_drive(layout, PositionRef(0, 3), drive_ref(1, 9)))
+    await w.change(lambda layout: begin_replacement(layout, PositionRef(0, 3), drive_ref(1, 9)))
     return rows, w.drives[drive_ref(1, 9).drive]
 
 

@@ -17,7 +17,7 @@ from cluster.register.keys import object_row
 from cluster.register.mutations import AbortUpload, OpenUpload
 from cluster.register.records import Upload
 from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement
-from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.healing.test_layout_changes import ME, world
 from tests.healing.world import BUCKET
 from tests.topology.layouts import drive_ref
@@ -46,7 +46,7 @@ async def test_a_layout_that_its_coordinator_took_along_when_it_died_comes_into_
     async with healing_world() as (w, events):
         died = LayoutAgreement(w.layout, list)  # of a node none of whose drives is there any more
         chosen = await died.propose(
-            w.table, lambda layout: replace_drive(layout, PositionRef(0, 3), drive_ref(1, 9))
+            w.table, lambda layout: begin_replacement(layout, PositionRef(0, 3), drive_ref(1, 9))
         )
         await trio.sleep(6)
         assert w.layout.epoch == chosen.epoch - 1

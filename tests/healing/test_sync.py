@@ -21,7 +21,7 @@ from cluster.register.messages import (
     Value,
 )
 from cluster.register.records import BodyId, BodyRef, KeyState, Register
-from cluster.topology.changes.positions import Evidence, PositionRef, replace_drive
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement
 from cluster.topology.changes.refusals import NotSyncedError
 from tests.contracts.benches import live, version
 from tests.healing.world import BUCKET, world
@@ -33,7 +33,7 @@ PAGES = 1000
 
 async def replace_last(w, adopted=(0, 1, 2)):
     """Gives position 3 to an empty drive; the old one is gone. These drives adopt the layout."""
-    layout = replace_drive(w.layout, PLACE, drive_ref(4, 9))
+    layout = begin_replacement(w.layout, PLACE, drive_ref(4, 9))
     new = w.make(layout.partitions[0].positions[3].drive, 3)
     w.drives = [*w.drives[:3], new]
     await new.layout.keep(layout.epoch, encode_layout(layout))

@@ -7,7 +7,7 @@ from hypothesis import given, settings, strategies as st
 
 from cluster.layout.document import SYSTEM, check_layout, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
-from cluster.topology.changes.positions import Evidence, PositionRef, replace_drive, switch_move
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
 from cluster.topology.changes.refusals import LayoutRefusedError
 from cluster.topology.changes.system_set import (
     begin_system_change,
@@ -67,7 +67,7 @@ def attempts(layout, numbers):
             new = drive_ref(node.node, next(numbers))
             yield (
                 "replace",
-                partial(replace_drive, layout, place, new, accept_data_loss=True, force=True),
+                partial(begin_replacement, layout, place, new, accept_data_loss=True, force=True),
             )
             yield "move", partial(begin_move, layout, place, new, force=True)
         yield "switch", partial(switch_move, layout, place)

@@ -22,7 +22,7 @@ from cluster.layout.document import DriveRef
 from cluster.objects.model import PartChoice, Seal
 from cluster.objects.read.source import object_source
 from cluster.register.age_rule import Limits
-from cluster.topology.changes.positions import PositionRef, position_at, replace_drive
+from cluster.topology.changes.positions import PositionRef, begin_replacement, position_at
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import content, part_request, put_request
 from tests.sim.run import simulate
@@ -212,7 +212,7 @@ def test_a_drive_that_takes_over_a_position_owes_what_other_sets_registers_keep_
             DriveId(b"N" * 16), world.runtime, world.nursery, set_id=1, position=2, limits=limits
         )
         world.lives[node].core._own()[new.drive_id] = Face(new, world.lives[node].died)
-        replace = partial(replace_drive, target=place, new=DriveRef(new.drive_id, node))
+        replace = partial(begin_replacement, target=place, new=DriveRef(new.drive_id, node))
         await life.core.agreement.propose(life.core.table, replace)
         old.vanish()
         with trio.fail_after(60):

@@ -22,7 +22,7 @@ from cluster.register.acceptor import Acceptor
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import Accept, Failed, Scan
 from cluster.register.records import decode_state
-from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim import feed
 from tests.sim.checkers import ViolationError
@@ -155,7 +155,7 @@ async def all_drives_are_replaced(rng, trace):
             for position, old in enumerate(list(world.drives)):
                 place, node = PositionRef(0, position), world.node_of(old)
                 new = DriveRef(world.add_drive(node, place).drive_id, node)
-                await world.propose(partial(replace_drive, target=place, new=new))
+                await world.propose(partial(begin_replacement, target=place, new=new))
                 world.discard(old)
                 await world.until_whole()
         assert not clients.deliveries

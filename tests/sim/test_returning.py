@@ -9,7 +9,7 @@ import trio
 from cluster.base.errors import UnavailableError
 from cluster.drives.drive import DriveState
 from cluster.layout.document import DriveRef
-from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.drives.memory import drive as memory_drive
 from tests.sim.checkers import ViolationError
 from tests.sim.content import put_request, value_of
@@ -66,7 +66,9 @@ async def read_after_a_lost_commit(rng, trace):
         await world.settle()
         place = PositionRef(0, world.drives.index(failing))
         new = world.add_drive(FIRST, place)
-        await world.propose(lambda now: replace_drive(now, place, DriveRef(new.drive_id, FIRST)))
+        await world.propose(
+            lambda now: begin_replacement(now, place, DriveRef(new.drive_id, FIRST))
+        )
         world.discard(failing)
         await world.until_whole()
         assert new.state is DriveState.ACTIVE

@@ -10,7 +10,7 @@ from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.layout.document import SYSTEM, DriveRef
 from cluster.objects.context import StoreContext
 from cluster.topology.changes import positions as changes, system_set as system_changes
-from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.sim.changing import ChangingWorld
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
@@ -63,7 +63,7 @@ async def read_beside_a_new_drive(rng, trace):
         gone, witness = (drive for drive in world.drives if world.node_of(drive) == FIRST)
         place = PositionRef(0, world.drives.index(gone))
         new = DriveRef(world.add_drive(FIRST, place).drive_id, FIRST)
-        await world.propose(lambda now: replace_drive(now, place, new))
+        await world.propose(lambda now: begin_replacement(now, place, new))
         world.discard(gone)
         witness.faults.hung = True
         world.network.partition(FIRST, SECOND)

@@ -10,7 +10,7 @@ import attrs
 
 from cluster.base.ids import DriveId
 from cluster.layout.votes import voters_of
-from cluster.topology.changes.positions import Evidence, PositionRef, replace_drive, switch_move
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
 from cluster.topology.changes.refusals import LayoutRefusedError
 from tests.topology.layouts import (
     activate,
@@ -149,7 +149,7 @@ class History:
         new = drive_ref(present.node, next(self.numbers))
 
         def replace():
-            changed = replace_drive(layout, place, new, accept_data_loss=True)
+            changed = begin_replacement(layout, place, new, accept_data_loss=True)
             if (
                 self.rng.random() < 0.5
             ):  # it really is dead; else it only seemed so, and lives on far away

@@ -20,7 +20,7 @@ from cluster.topology.agreement import (
     LayoutRacedError,
 )
 from cluster.topology.changes.members import add_node
-from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, begin_replacement
 from cluster.topology.changes.refusals import DriveInUseError
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.run import SimRuntime
@@ -179,7 +179,7 @@ async def test_a_refused_change_changes_nothing(autojump_clock):
         agreement, table = w.nodes[0]
         with pytest.raises(DriveInUseError):
             await agreement.propose(
-                table, lambda layout: replace_drive(layout, PositionRef(0, 0), drive_ref(2, 0))
+                table, lambda layout: begin_replacement(layout, PositionRef(0, 0), drive_ref(2, 0))
             )
         assert (await agreement.refresh(table), w.drives[0].layout.data) == (LAYOUT, b"")
 

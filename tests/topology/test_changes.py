@@ -9,7 +9,7 @@ from cluster.layout.document import SYSTEM, NodeEntry, Partition
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.holdings import Holdings
 from cluster.topology.changes.members import add_node, remove_node, set_node_state
-from cluster.topology.changes.positions import Evidence, PositionRef, replace_drive, switch_move
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
 from cluster.topology.changes.refusals import (
     ChangeInFlightError,
     DataLossError,
@@ -64,7 +64,7 @@ def evidence(layout, new, sources, *, hold=(), epoch=None, gone=()):
 
 
 def test_a_replaced_drive_rebuilds_then_votes_then_is_complete():
-    rebuilding = replace_drive(LAYOUT, FIRST, NEW)
+    rebuilding = begin_replacement(LAYOUT, FIRST, NEW)
     position = at(rebuilding, FIRST)
     assert (rebuilding.epoch, position.ref, position.previous) == (2, NEW, drive_ref(1, 0))
     assert (position.voting, position.data_complete, position.since, position.vote_since) == (
@@ -88,7 +88,7 @@ def test_a_replaced_drive_rebuilds_then_votes_then_is_complete():
 
 
 def test_activation_needs_rows_of_a_read_quorum_that_had_adopted_the_epoch():
-    rebuilding = replace_drive(LAYOUT, FIRST, NEW)
+    rebuilding = begin_replacement(LAYOUT, FIRST, NEW)
     many = [drive_ref(i, 0) for i in (2, 3, 4, 5)]
     with pytest.raises(NotSyncedError, match="2 other drives, and needs those of 3"):
         activate(rebuilding, FIRST, evidence(rebuilding, NEW, many[:2], hold=many))
@@ -102,7 +102,7 @@ def test_activation_needs_rows_of_a_read_quorum_that_had_adopted_the_epoch():
 
 def test_activation_needs_the_ceilings_of_an_accept_quorum_or_of_all_that_are_left():
     """The ceiling of another drive that gave the same promise covers it, or no such drive is left."""
-    rebuilding = replace_drive(LAYOUT, FIRST, NEW)
+    rebuilding = begin_replacement(LAYOUT, FIRST, NEW)
     three, old = [drive_ref(i, 0) for i in (2, 3, 4)], drive_ref(1, 0)
     for less in ({}, {"hold": [old]}, {"gone": [old]}, {"hold": [drive_ref(5, 0)]}):
         with pytest.raises(NotSyncedError, match=r"3 of the drives.*needs those of 4"):
@@ -116,7 +116,7 @@ def test_activation_needs_the_ceilings_of_an_accept_quorum_or_of_all_that_are_le
 def test_drives_that_were_rebuilding_do_not_count_as_having_voted():
     """Two of four drives are replaced in turn. If the first new one counted, the two old ones could still serve reads."""
     layout = with_system_apart(make_layout(4, 1, 2, 2))  # Qw 3, Qr 2
-    both = replace_drive(replace_drive(layout, FIRST, NEW), SECOND, OTHER)
+    both = begin_replacement(begin_replacement(layout, FIRST, NEW), SECOND, OTHER)
     rest, old, second_old = [drive_ref(3, 0), drive_ref(4, 0)], drive_ref(1, 0), drive_ref(2, 0)
     with pytest.raises(NotSyncedError, match="2 of the drives"):
         activate(both, SECOND, evidence(both, OTHER, [*rest, NEW]))
@@ -135,42 +135,42 @@ def test_drives_that_were_rebuilding_do_not_count_as_having_voted():
 
 
 def test_the_drive_that_voted_last_is_remembered_over_several_that_never_did():
-    twice = replace_drive(replace_drive(LAYOUT, FIRST, NEW), FIRST, drive_ref(1, 8))
+    twice = begin_replacement(begin_replacement(LAYOUT, FIRST, NEW), FIRST, drive_ref(1, 8))
     position = at(twice, FIRST)
     assert (position.ref, position.previous) == (drive_ref(1, 8), drive_ref(1, 0))
     assert (position.since, position.vote_since) == (3, 2)
 
 
 def test_replacing_stops_where_the_layout_could_not_be_changed_any_more():
-    two = replace_drive(replace_drive(LAYOUT, FIRST, NEW), SECOND, OTHER)
+    two = begin_replacement(begin_replacement(LAYOUT, FIRST, NEW), SECOND, OTHER)
     with pytest.raises(TooFewRemainError, match=r"3 voting drives.*4 must"):
-        replace_drive(two, THIRD, MORE, accept_data_loss=True)
+        begin_replacement(two, THIRD, MORE, accept_data_loss=True)
 
 
 def test_replacing_stops_where_fewer_than_a_read_quorum_would_vote():
     layout = with_system_apart(LAYOUT)
-    two = replace_drive(replace_drive(layout, FIRST, NEW), SECOND, OTHER)
+    two = begin_replacement(begin_replacement(layout, FIRST, NEW), SECOND, OTHER)
     with pytest.raises(DataLossError, match=r"3 complete positions.*needs 4"):
-        replace_drive(two, THIRD, MORE)
-    three = replace_drive(two, THIRD, MORE, accept_data_loss=True)
+        begin_replacement(two, THIRD, MORE)
+    three = begin_replacement(two, THIRD, MORE, accept_data_loss=True)
     with pytest.raises(TooFewRemainError, match=r"2 voting drives.*3 must"):
-        replace_drive(three, PositionRef(0, 3), drive_ref(4, 7), accept_data_loss=True)
+        begin_replacement(three, PositionRef(0, 3), drive_ref(4, 7), accept_data_loss=True)
 
 
 def test_drives_with_a_place_unknown_nodes_and_crowds_are_refused():
     with pytest.raises(DriveInUseError):
-        replace_drive(LAYOUT, FIRST, drive_ref(2, 0))
+        begin_replacement(LAYOUT, FIRST, drive_ref(2, 0))
     with pytest.raises(NotInLayoutError):
-        replace_drive(LAYOUT, FIRST, drive_ref(77, 0))
+        begin_replacement(LAYOUT, FIRST, drive_ref(77, 0))
     with pytest.raises(NotInLayoutError):
-        replace_drive(LAYOUT, PositionRef(1, 0), NEW)
+        begin_replacement(LAYOUT, PositionRef(1, 0), NEW)
     with pytest.raises(NotInLayoutError):
-        replace_drive(LAYOUT, PositionRef(0, 6), NEW)
+        begin_replacement(LAYOUT, PositionRef(0, 6), NEW)
     out_of_space = make_layout(3, 2, 4, 2)
     with pytest.raises(TooManyPositionsError, match="3 drives on the machine of node 2"):
-        replace_drive(out_of_space, FIRST, OTHER)
-    assert replace_drive(out_of_space, FIRST, OTHER, force=True)
-    assert replace_drive(out_of_space, FIRST, NEW)
+        begin_replacement(out_of_space, FIRST, OTHER)
+    assert begin_replacement(out_of_space, FIRST, OTHER, force=True)
+    assert begin_replacement(out_of_space, FIRST, NEW)
 
 
 # -- moving
@@ -208,10 +208,10 @@ def test_a_position_without_a_successor_cannot_switch():
 def test_a_voluntary_change_waits_for_the_set_to_be_whole():
     # One that broke in the middle holds the switch up, and its own replacement nothing.
     moving = begin_move(LAYOUT, FIRST, NEW)
-    broken = replace_drive(moving, SECOND, OTHER)
+    broken = begin_replacement(moving, SECOND, OTHER)
     with pytest.raises(ChangeInFlightError):
         switch_move(broken, FIRST)
-    assert at(replace_drive(moving, FIRST, NEW), FIRST).ref == NEW  # the learner may replace
+    assert at(begin_replacement(moving, FIRST, NEW), FIRST).ref == NEW  # the learner may replace
 
 
 def test_moves_of_one_set_may_be_planned_together_and_take_turns():
@@ -234,7 +234,7 @@ def test_nodes_join_without_data_and_leave_when_nothing_is_theirs():
         remove_node(LAYOUT, NodeId(9))
     with pytest.raises(StillInUseError, match="position 0 of set 0"):
         remove_node(LAYOUT, NodeId(1))
-    replaced = replace_drive(joined, FIRST, drive_ref(9, 0))
+    replaced = begin_replacement(joined, FIRST, drive_ref(9, 0))
     with pytest.raises(StillInUseError):  # its vote is not fenced yet, its shards not copied
         remove_node(replaced, NodeId(1))
     sources = [drive_ref(i, 0) for i in (2, 3, 4, 5)]
@@ -361,14 +361,17 @@ def test_from_level_2_the_layout_passes_on_the_promises_so_that_no_new_drive_is_
 
 def test_a_drive_with_system_registers_keeps_its_place():
     layout = make_layout(6, 1, 4, 2, system=3)
-    assert replace_drive(layout, PositionRef(0, 3), drive_ref(4, 7))
-    with pytest.raises(SystemMemberError, match="system set"):
-        replace_drive(layout, FIRST, NEW)
+    fourth, last = PositionRef(0, 3), PositionRef(0, 5)
+    assert at(begin_replacement(layout, fourth, drive_ref(4, 7)), fourth).ref == drive_ref(4, 7)
+    assert at(begin_replacement(layout, FIRST, NEW), FIRST) == replace(
+        at(layout, FIRST), learner=NEW
+    )
     moving = begin_move(layout, FIRST, NEW)
     with pytest.raises(SystemMemberError, match="system set"):
         switch_move(moving, FIRST)
-    with pytest.raises(SystemMemberError):  # the whole set is the system set, and it changes
-        replace_drive(begin_system_change(LAYOUT, 3), PositionRef(0, 5), drive_ref(6, 7))
+    # The whole set is the system set, and it changes.
+    waiting = begin_replacement(begin_system_change(LAYOUT, 3), last, drive_ref(6, 7))
+    assert at(waiting, last) == replace(at(LAYOUT, last), learner=drive_ref(6, 7))
     with pytest.raises(StillInUseError, match="system drive"):
         remove_node(replace(layout, partitions=(Partition(0, at_nodes(layout, 6)),)), NodeId(1))
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, begin_replacement
 from cluster.topology.changes.refusals import TooManyPositionsError
 from cluster.topology.changes.system_set import choose_system_drives
 from cluster.topology.tolerance import tolerates
@@ -26,9 +26,9 @@ def test_the_loss_of_a_machine_is_the_loss_of_its_nodes():
 
 def test_a_drive_of_a_crowded_machine_is_refused_whatever_its_node():
     layout = on_machines(make_layout(6, 1, 4, 2), "a", "a", "b", "b", "c", "c")
-    assert replace_drive(layout, PositionRef(0, 0), drive_ref(2, 7))
+    assert begin_replacement(layout, PositionRef(0, 0), drive_ref(2, 7))
     with pytest.raises(TooManyPositionsError, match="3 drives on the machine of node 3"):
-        replace_drive(layout, PositionRef(0, 0), drive_ref(3, 7))
+        begin_replacement(layout, PositionRef(0, 0), drive_ref(3, 7))
 
 
 def test_system_drives_are_spread_over_machines():

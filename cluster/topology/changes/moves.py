@@ -11,9 +11,9 @@ from cluster.base.ids import DriveId
 from cluster.layout.document import Layout
 from cluster.topology.changes.positions import (
     PositionRef,
+    begin_replacement,
     holds_system_registers,
     position_at,
-    replace_drive,
     switch_move,
 )
 from cluster.topology.changes.refusals import WrongStepError
@@ -38,5 +38,5 @@ def continue_move(layout: Layout, target: PositionRef, down: Collection[DriveId]
     if holds_system_registers(layout, target):
         return leave_system_set(layout, {old.drive, *down})
     if is_down:  # the risks were accepted when the successor was designated
-        return replace_drive(layout, target, old.learner, accept_data_loss=True, force=True)
+        return begin_replacement(layout, target, old.learner, accept_data_loss=True, force=True)
     return switch_move(layout, target)

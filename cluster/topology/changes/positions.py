@@ -4,9 +4,9 @@ This is the way to replace a dead drive. At feature level 1 it also moves a posi
 
 A drive that takes over a position goes through three layouts:
 
-    replace_drive or switch_move   it does not vote, and copies rows
-    activated                      it votes
-    completed                      it has all shards, and the previous drive is dropped from the layout
+    replacing or switch_move   it does not vote, and copies rows
+    activated                  it votes
+    completed                  it has all shards, and the previous drive is dropped from the layout
 
 `activated` checks three conditions, which together are called the activation rule:
 
@@ -122,7 +122,10 @@ def replacing(
     accept_data_loss: bool = False,
     force: bool = False,
 ) -> Position:
-    """Returns the position of a dead drive with its replacement begun, as by replace_drive.
+    """Gives the position of a dead drive, which may itself have been rebuilding, to a new drive that rebuilds.
+
+    This needs Qr other voting drives to copy rows from, or Qw if the set holds the system registers. Several positions
+    may rebuild at once.
 
     If the system registers, a handover or a resize are in the way, the new drive is only designated as the successor,
     and takes over afterwards.
@@ -137,24 +140,6 @@ def replacing(
     ):
         return replace(old, learner=new)
     return _rebuilding(layout, old, new)
-
-
-def replace_drive(
-    layout: Layout,
-    target: PositionRef,
-    new: DriveRef,
-    *,
-    accept_data_loss: bool = False,
-    force: bool = False,
-) -> Layout:
-    """Gives the position of a dead drive, which may itself have been rebuilding, to a new drive that rebuilds.
-
-    This needs Qr other voting drives to copy rows from, or Qw if the set holds the system registers. Several positions
-    may rebuild at once.
-    """
-    _refuse_system_member(layout, target)
-    _check_replacement(layout, target, new, accept_data_loss=accept_data_loss, force=force)
-    return _with_position(layout, target, _rebuilding(layout, position_at(layout, target), new))
 
 
 def find_fallback(position: Position) -> DriveRef | None:
@@ -233,12 +218,16 @@ def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
 
 def switch_move(layout: Layout, target: PositionRef) -> Layout:
     """Gives the position to its learner, which then copies rows from the other drives and from its predecessor."""
-    _refuse_system_member(layout, target)
+    if holds_system_registers(layout, target):
+        raise SystemMemberError(
+            f"the drive at {target} holds system registers: change the system set to other drives first"
+        )
     old = position_at(layout, target)
     if old.learner is None:
         raise WrongStepError(f"no move of {target} has begun: begin it first")
     _require_whole_set(layout, target)
-    return _with_position(layout, target, _rebuilding(layout, old, old.learner))
+    position = _rebuilding(layout, old, old.learner)
+    return change_positions(layout, {target: lambda *_: position})
 
 
 # -- finishing a replacement or a move
@@ -440,17 +429,6 @@ def holds_system_registers(layout: Layout, target: PositionRef) -> bool:
     # From level 2 on, a drive can hold the system registers without holding a position.
     is_tied = old.ref in system and layout.feature_level < SECOND_LEVEL
     return is_tied or (changing and target.partition == layout.system_set)
-
-
-def _refuse_system_member(layout: Layout, target: PositionRef) -> None:
-    if holds_system_registers(layout, target):
-        raise SystemMemberError(
-            f"the drive at {target} holds system registers: change the system set to other drives first"
-        )
-
-
-def _with_position(layout: Layout, target: PositionRef, position: Position) -> Layout:
-    return change_positions(layout, {target: lambda *_: position})
 
 
 def change_positions(layout: Layout, steps: Mapping[PositionRef, PositionStep]) -> Layout:
