@@ -1,7 +1,6 @@
 """Forecasts a change of the erasure code, and refuses one for which the store lacks something. Pure."""
 
 from collections.abc import Sequence
-from contextlib import suppress
 
 from cluster.admin.api.layout_plan import CodePlan
 from cluster.admin.layout_plan import judge_store
@@ -12,8 +11,6 @@ from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import FULL_FRACTION
 from cluster.layout.document import Code
 from cluster.topology.changes.code import begin_code_change
-from cluster.topology.changes.drive_list import list_drives
-from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner import forecast
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Disk, KeySpace, PlannedTolerance, ShortageError
@@ -29,9 +26,7 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
         ConfigError: The store has this code, or lacks drives or space for it. Or, without `force`, it survives the loss
             of a drive, a machine or a zone now, and would not with this code or on the way to it.
     """
-    layout = inventory.layout
-    with suppress(WrongStepError):
-        layout = list_drives(layout, inventory.entries())
+    layout = inventory.with_new_drives()
     disks, refusal = disks_of(layout), f"the code cannot be changed to {target}."
     before = weakest_spaces(inventory.layout, inventory.set_bytes)
     try:

@@ -8,7 +8,6 @@ import trio
 from cluster.admin.api.status import QueueReport, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
-from cluster.admin.known_drives import list_named_drives
 from cluster.admin.moves import list_move_warnings
 from cluster.admin.redundancy import has_parity, warn_of_redundancy
 from cluster.admin.space_warnings import list_space_warnings
@@ -129,7 +128,7 @@ def _is_refusing(peer: RemoteNode) -> bool:
 def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
     """Yields a warning for each drive that is not active although its node is up."""
     names = node_names(core.layout.nodes)
-    hosts = {ref.drive: ref.node for ref in list_named_drives(core.layout)}
+    hosts = {ref.drive: ref.node for ref in core.layout.named_drives.values()}
     placed = {ref.drive for ref in core.layout.holders}
     may_have_failed = False
     for drive in drives:

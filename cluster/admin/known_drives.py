@@ -38,22 +38,13 @@ class KnownDrive(msgspec.Struct, frozen=True, kw_only=True):
         return f"drive {self.ref.drive.hex()[:8]}{path}"
 
 
-def list_named_drives(layout: Layout) -> list[DriveRef]:
-    """Returns all drives that a layout names, including those that hold nothing. Some occur twice."""
-    return [*layout.all_drives(), *(entry.ref for entry in layout.drives)]
-
-
 async def known_drives(node: Node) -> list[KnownDrive]:
     """Returns all drives of the cluster, beginning with those that have a position, in the order of the layout.
 
     It waits up to ten seconds for drives that do not answer.
     """
     core, layout = node.core, node.layout
-    in_layout = {ref.drive: ref for ref in list_named_drives(layout)}
-    statuses = {
-        in_layout.get(status.drive) or DriveRef(status.drive, core.me): status
-        for status in await core.drive_statuses()
-    }
+    statuses = _by_ref(node, layout, await core.drive_statuses())
     listed = set(statuses)
 
     def find_others() -> set[DriveRef]:
@@ -71,8 +62,13 @@ async def known_drives(node: Node) -> list[KnownDrive]:
     statuses.update(zip(others, answers, strict=True))
     # Meanwhile, a peer may have reported that it has removed a drive, or a new one may have got a position.
     listed |= find_others()
-    listed |= {ref for ref in node.layout.all_drives() if ref.drive not in in_layout}
+    listed |= {ref for ref in node.layout.all_drives() if ref.drive not in layout.named_drives}
     return _assign_roles(layout, {ref: statuses[ref] for ref in statuses if ref in listed})
+
+
+def _by_ref(node: Node, layout: Layout, some: Sequence[DriveStatus]) -> dict[DriveRef, DriveStatus]:
+    named, me = layout.named_drives, node.core.me
+    return {named.get(one.drive) or DriveRef(one.drive, me): one for one in some}
 
 
 def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list[KnownDrive]:
@@ -94,8 +90,7 @@ def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list
 
 def describe_drives(node: Node, layout: Layout, statuses: Sequence[DriveStatus]) -> list[DriveInfo]:
     """Describes the drives that `Core.drive_statuses` has returned for a layout."""
-    hosts = {ref.drive: ref.node for ref in list_named_drives(layout)}
-    by_ref = {DriveRef(one.drive, hosts.get(one.drive, node.core.me)): one for one in statuses}
+    by_ref = _by_ref(node, layout, statuses)
     return [describe_drive(layout, drive) for drive in _assign_roles(layout, by_ref)]
 
 

@@ -1,7 +1,6 @@
 """Forecasts the space, the tolerance and the moves of a store with more or fewer drives. Pure."""
 
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 
 from cluster.admin.api import layout_plan as api
 from cluster.base.errors import ConfigError
@@ -10,11 +9,9 @@ from cluster.drives.drive import ANSWERING
 from cluster.drives.shared_space import find_shared_disks
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.names import node_names
-from cluster.topology.changes.drive_list import list_drives
-from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner import forecast
 from cluster.topology.planner.assignment import assign
-from cluster.topology.planner.model import Disk, KeySpace, ShortageError
+from cluster.topology.planner.model import Disk, KeySpace
 from cluster.topology.planning import disks_of, key_spaces, weakest_spaces
 
 
@@ -22,9 +19,7 @@ def plan_layout(
     inventory: Inventory, add: Sequence[api.ImaginedDrive], remove: Collection[DriveId]
 ) -> api.LayoutPlan:
     """Runs the planner, which takes seconds in a large store. Raises ConfigError if too few drives would be left."""
-    layout = inventory.layout
-    with suppress(WrongStepError):
-        layout = list_drives(layout, inventory.entries())
+    layout = inventory.with_new_drives()
     names = node_names(layout.nodes)
     sites = {
         names[one.node]: (layout.machines[one.node].encode(), one.zone) for one in layout.nodes
@@ -38,10 +33,7 @@ def plan_layout(
         disks.append(Disk(b"new %d" % number, machine, zone, one.capacity))
         hosts[disks[-1].id] = one.node
     before = key_spaces(layout, inventory.set_bytes)
-    try:
-        after = assign(disks, before)
-    except ShortageError as error:
-        raise ConfigError(error.shortage.describe()) from error
+    after = assign(disks, before)
     outlook, shares = judge_store(inventory, disks, after), forecast.shares(disks, after)
     stored, advice = inventory.user_bytes, None
     if (best := forecast.next_purchase(disks, after)) is not None:

@@ -1,11 +1,10 @@
-"""Empties drives and nodes that an operator wants to take out of service, while clients continue to work.
+"""Checks and describes the retirement of drives and nodes, which are emptied while clients continue to work.
 
 A retirement only marks the drive or the node in the layout. The rebalancer then moves its data to the other drives, and
 it serves that data until then, so no object loses redundancy.
 """
 
 from collections.abc import Collection
-from contextlib import suppress
 from functools import partial
 
 import attrs
@@ -17,12 +16,9 @@ from cluster.healing.rebalance.removal import find_shortage
 from cluster.layout.document import SYSTEM
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import name_of
-from cluster.node.core import Core
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
-from cluster.topology.changes.drive_list import list_drives, set_drive_state
-from cluster.topology.changes.members import set_node_state, uses_of
-from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.changes.members import is_in_use
 from cluster.topology.tolerance import set_tolerates
 
 
@@ -43,11 +39,7 @@ async def check_retirement(
         raise UnavailableError(f"{lost}, so nothing can be retired. {LAST_RESORT}")
     await core.peers.refresh_drives()
     inventory = await core.rebalancer.take_inventory()
-    # New drives count at once, although they are listed only after a while.
-    with suppress(WrongStepError):
-        inventory = attrs.evolve(
-            inventory, layout=list_drives(inventory.layout, inventory.entries())
-        )
+    inventory = attrs.evolve(inventory, layout=inventory.with_new_drives())
     check = partial(find_shortage, inventory, drives, keeps_tolerance=not force)
     if (shortage := await core.runtime.offload(check)) is not None:
         # A change of the code does not end while one of its drives is out of service.
@@ -57,34 +49,6 @@ async def check_retirement(
             else ""
         )
         raise ConfigError(f"{what} cannot be retired. {shortage.describe()}{later}")
-
-
-async def retire_drive(node: Node, drive: DriveId) -> None:
-    """Begins to empty a drive, which its node removes afterwards. Raises ClusterError."""
-    await node.core.rebalancer.list_drives()
-    await node.core.agreement.propose(
-        node.table, partial(set_drive_state, drives=[drive], state="retiring")
-    )
-
-
-async def cancel_drive_retirement(node: Node, drive: DriveId) -> None:
-    """Lets a drive stay, and get back what it has handed over. Raises ClusterError."""
-    await node.core.agreement.propose(
-        node.table, partial(set_drive_state, drives=[drive], state="active")
-    )
-
-
-async def retire_node(node: Node, target: NodeId) -> None:
-    """Begins to empty all drives of a node. Raises ClusterError."""
-    await node.core.rebalancer.list_drives()
-    await node.core.agreement.propose(
-        node.table, partial(set_node_state, node=target, state="draining")
-    )
-
-
-async def cancel_node_retirement(core: Core, target: NodeId) -> None:
-    """Lets a node stay, and get back what it has handed over. Raises ClusterError."""
-    await core.agreement.propose(core.table, partial(set_node_state, node=target, state="active"))
 
 
 def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
@@ -102,7 +66,7 @@ def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
         name=name_of(layout, target),
         positions=sum(one.node == target for one in positions),
         is_draining=any(one.node == target and one.state == "draining" for one in layout.nodes),
-        is_empty=not uses_of(layout, target),
+        is_empty=not is_in_use(layout, target),
         degraded_sets=[
             DegradedSet(
                 set_id=set_id,
@@ -112,12 +76,3 @@ def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
             for set_id in sorted(degraded)
         ],
     )
-
-
-async def check_node_retirement(
-    node: Node, targets: Collection[NodeId], *, force: bool = False
-) -> None:
-    """Calls `check_retirement` for all drives of these nodes."""
-    drives = [ref.drive for ref in node.core.rebalancer.known_drives() if ref.node in targets]
-    names = ", ".join(name_of(node.layout, one) for one in targets)
-    await check_retirement(node, drives, f"node {names}", force=force)

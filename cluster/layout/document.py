@@ -527,6 +527,11 @@ class Layout(_Document, frozen=True, dict=True):
         return self._all_drives
 
     @cached_property
+    def named_drives(self) -> Mapping[DriveId, DriveRef]:
+        """The result of `all_drives`, followed by the listed drives that hold nothing."""
+        return {ref.drive: ref for ref in (*self.all_drives(), *(one.ref for one in self.drives))}
+
+    @cached_property
     def _all_drives(self) -> tuple[DriveRef, ...]:
         found: dict[DriveRef, None] = {}
         for partition in self.representatives:

@@ -101,7 +101,7 @@ class LayoutDrives:
         own, me, layout = self._own(), self._me, self._layout()
         return {
             ref.drive
-            for ref in (*layout.all_drives(), *(entry.ref for entry in layout.drives))
+            for ref in layout.named_drives.values()
             if (
                 ref.drive not in own
                 if ref.node == me

@@ -1,12 +1,13 @@
 """A node is emptied, alive or dead: its places go to the drives of another one, and nothing is missed after that."""
 
+from functools import partial
+
 import pytest
 import trio
 
-from cluster.admin.retirement import cancel_node_retirement
 from cluster.layout.document import NodeEntry
 from cluster.layout.levels import SECOND_LEVEL
-from cluster.topology.changes.members import add_node, remove_node, set_node_state, uses_of
+from cluster.topology.changes.members import add_node, is_in_use, remove_node, set_node_state
 from cluster.topology.changes.positions import PositionRef
 from tests.objects.local_store import read_all
 from tests.sim.changing import GUEST
@@ -53,7 +54,7 @@ async def retire(rng, trace, *, is_dead):
             world.processes[THIRD].die()
         await world.propose(lambda now: set_node_state(now, THIRD, "draining"))
         with trio.fail_after(300):
-            while uses_of(world.newest_layout, THIRD):
+            while is_in_use(world.newest_layout, THIRD):
                 await trio.sleep(1)
                 await check()
         await world.propose(lambda now: remove_node(now, THIRD))
@@ -88,7 +89,10 @@ async def stop_a_retirement(rng, trace):
         with trio.fail_after(300):
             while not any(one.handover for one in own_positions()):  # noqa: ASYNC110 - a simulator may poll
                 await trio.sleep(0.01)
-        await cancel_node_retirement(world.processes[FIRST].core, THIRD)
+        core = world.processes[FIRST].core
+        await core.agreement.propose(
+            core.table, partial(set_node_state, node=THIRD, state="active")
+        )
         kept = {one.drive for one in own_positions()}
         with trio.fail_after(300):
             while not world.newest_layout.masks or not is_at_rest(world.newest_layout):

@@ -232,7 +232,7 @@ def test_nodes_join_without_data_and_leave_when_nothing_is_theirs():
         add_node(joined, NodeEntry(NodeId(9), "n9:1"))
     with pytest.raises(NotInLayoutError):
         remove_node(LAYOUT, NodeId(9))
-    with pytest.raises(StillInUseError, match="position 0 of set 0"):
+    with pytest.raises(StillInUseError, match="node 1 still holds data"):
         remove_node(LAYOUT, NodeId(1))
     replaced = begin_replacement(joined, FIRST, drive_ref(9, 0))
     with pytest.raises(StillInUseError):  # its vote is not fenced yet, its shards not copied
@@ -372,7 +372,7 @@ def test_a_drive_with_system_registers_keeps_its_place():
     # The whole set is the system set, and it changes.
     waiting = begin_replacement(begin_system_change(LAYOUT, 3), last, drive_ref(6, 7))
     assert at(waiting, last) == replace(at(LAYOUT, last), learner=drive_ref(6, 7))
-    with pytest.raises(StillInUseError, match="system drive"):
+    with pytest.raises(StillInUseError, match="node 1 still holds data"):
         remove_node(replace(layout, partitions=(Partition(0, at_nodes(layout, 6)),)), NodeId(1))
 
 

@@ -1,5 +1,6 @@
 """Handles the operations on drives. Whatever needs a drive's own file system is forwarded to the drive's node."""
 
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -14,7 +15,7 @@ from cluster.admin.replacement import (
     plan_replacement,
     start_replacement,
 )
-from cluster.admin.retirement import cancel_drive_retirement, check_retirement, retire_drive
+from cluster.admin.retirement import check_retirement
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
@@ -22,6 +23,7 @@ from cluster.drive_lifecycle.readmission import readmit_running
 from cluster.drives.drive import ANSWERING
 from cluster.layout.names import name_of
 from cluster.node.running import Node
+from cluster.topology.changes.drive_list import set_drive_state
 
 
 async def _find(node: Node, name: str) -> KnownDrive:
@@ -163,7 +165,9 @@ async def _retire(
     if not has_begun:
         await check_retirement(node, [old.ref.drive], old.name, force=request.force)
         if request.is_change():
-            await retire_drive(node, old.ref.drive)
+            await node.core.rebalancer.list_drives()
+            change = partial(set_drive_state, drives=[old.ref.drive], state="retiring")
+            await node.core.agreement.propose(node.table, change)
     return api.DriveRetirement(
         old=described, moves=len(node.layout.positions_of(old.ref.drive)), has_begun=has_begun
     )
@@ -173,7 +177,8 @@ async def _cancel_retirement(
     context: AdminContext, request: api.CancelDriveRetirement
 ) -> api.DriveInfo:
     drive = await _find(context.node, request.drive)
-    await cancel_drive_retirement(context.node, drive.ref.drive)
+    change = partial(set_drive_state, drives=[drive.ref.drive], state="active")
+    await context.node.core.agreement.propose(context.node.table, change)
     return describe_drive(context.node.layout, drive)
 
 

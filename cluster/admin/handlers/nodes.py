@@ -7,10 +7,8 @@ from msgspec.structs import asdict, replace
 
 from cluster.admin.api import nodes as api
 from cluster.admin.retirement import (
-    cancel_node_retirement,
-    check_node_retirement,
+    check_retirement,
     describe_node_retirement,
-    retire_node,
 )
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
@@ -23,7 +21,7 @@ from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import MAX_USES
 from cluster.node.running import Node
 from cluster.node.stop_gate import Obstacle
-from cluster.topology.changes.members import remove_node
+from cluster.topology.changes.members import remove_node, set_node_state
 from cluster.transport.base import Traffic
 
 _MAX_TOKEN_SECONDS = 30 * 86400
@@ -126,9 +124,13 @@ async def _retire(
         machines = node.layout.machines
         targets = [other for other, machine in machines.items() if machine == machines[target]]
     if not progress.is_empty or len(targets) > 1:
-        await check_node_retirement(node, targets, force=request.force)
+        drives = [ref.drive for ref in node.core.rebalancer.known_drives() if ref.node in targets]
+        names = ", ".join(name_of(node.layout, one) for one in targets)
+        await check_retirement(node, drives, f"node {names}", force=request.force)
     if request.is_change():
-        await retire_node(node, target)
+        await node.core.rebalancer.list_drives()
+        change = partial(set_node_state, node=target, state="draining")
+        await node.core.agreement.propose(node.table, change)
     return describe_node_retirement(node, target)
 
 
@@ -136,7 +138,8 @@ async def _cancel_retirement(
     context: AdminContext, request: api.CancelNodeRetirement
 ) -> api.NodeRetirement:
     node, target = context.node, context.find_node(request.node)
-    await cancel_node_retirement(node.core, target)
+    change = partial(set_node_state, node=target, state="active")
+    await node.core.agreement.propose(node.table, change)
     return describe_node_retirement(node, target)
 
 

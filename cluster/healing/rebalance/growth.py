@@ -91,7 +91,7 @@ class ClusterGrowth:
         unused = {p.drive for one in layout.partitions if not one.is_used for p in one.positions}
         down = [
             ref.drive
-            for ref in (*layout.all_drives(), *(entry.ref for entry in layout.drives))
+            for ref in layout.named_drives.values()
             if ref.drive in unused or self._layout_drives.drive(ref).state not in VOTING
         ]
         size = find_system_size(layout, down)

@@ -17,7 +17,9 @@ from cluster.drives.shared_space import divide_shared_space
 from cluster.layout.document import DriveEntry, DriveRef, Layout, Partition
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import HoldingsReport, ReadHoldings
+from cluster.topology.changes.drive_list import list_drives
 from cluster.topology.changes.positions import find_positions
+from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
 
 _STATUS_SECONDS = 5.0
@@ -127,6 +129,12 @@ class Inventory:
                     )
                 )
         return found
+
+    def with_new_drives(self) -> Layout:
+        """Returns the layout with the result of `entries`, which the rebalancer lists only after a while."""
+        with suppress(WrongStepError):
+            return list_drives(self.layout, self.entries())
+        return self.layout
 
 
 async def take_inventory(

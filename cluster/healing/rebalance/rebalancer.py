@@ -139,9 +139,7 @@ class Rebalancer:
         """Returns the drives of the layout, followed by those that nodes have reported and it does not list yet."""
         layout, free = self._agreement.current, self._drives.free_drives()
         reported = (DriveRef(drive, node) for node, drives in free.items() for drive in drives)
-        return list(
-            dict.fromkeys((*layout.all_drives(), *(one.ref for one in layout.drives), *reported))
-        )
+        return list(dict.fromkeys((*layout.named_drives.values(), *reported)))
 
     async def take_inventory(self) -> Inventory:
         """Measures all drives of the cluster."""

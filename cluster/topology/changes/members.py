@@ -10,7 +10,6 @@ from cluster.layout.document import EXCLUDED, Layout, NodeEntry
 from cluster.layout.levels import FeatureLevelError
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
-    PositionRef,
     next_epoch,
 )
 from cluster.topology.changes.refusals import (
@@ -23,10 +22,7 @@ from cluster.topology.changes.refusals import (
 
 def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "draining"]) -> Layout:
     """Starts or stops draining a node. Raises NotInLayoutError, or WrongStepError if it is already in that state."""
-    entry = next((known for known in layout.nodes if known.node == node), None)
-    if entry is None:
-        raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
-    if entry.state == state:
+    if _find_entry(layout, node).state == state:
         raise WrongStepError(
             f"node {name_of(layout, node)} is {state} already: there is nothing to do"
         )
@@ -54,11 +50,8 @@ def add_node(layout: Layout, node: NodeEntry) -> Layout:
 
 def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
     """Replaces the given fields of a node's entry. Raises NotInLayoutError for an unknown node."""
-    if all(node != known.node for known in layout.nodes):
-        raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
-    nodes = tuple(
-        replace(known, **fields) if known.node == node else known for known in layout.nodes
-    )
+    changed = replace(_find_entry(layout, node), **fields)
+    nodes = tuple(changed if known.node == node else known for known in layout.nodes)
     return next_epoch(layout, nodes=nodes)
 
 
@@ -95,13 +88,11 @@ def remove_node(layout: Layout, node: NodeId) -> Layout:
         NotInLayoutError: There is no such node.
         StillInUseError: The layout still uses drives of the node.
     """
-    if all(node != known.node for known in layout.nodes):
-        raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
-    uses, name = sorted(uses_of(layout, node)), name_of(layout, node)
-    if uses:
+    name = name_of(layout, _find_entry(layout, node).node)
+    if is_in_use(layout, node):
         raise StillInUseError(
-            f"node {name} still has {', '.join(uses[:6])}{' and more' if len(uses) > 6 else ''}: "
-            f"move them to other nodes with `storectl node retire {name}`, and wait until that is complete"
+            f"node {name} still holds data: move it to other nodes with `storectl node retire {name}`, and wait "
+            "until that is complete"
         )
     return next_epoch(
         layout,
@@ -110,13 +101,13 @@ def remove_node(layout: Layout, node: NodeId) -> Layout:
     )
 
 
-def uses_of(layout: Layout, node: NodeId) -> set[str]:
-    """Returns descriptions of the positions and system drives that a node still holds."""
-    uses = {
-        str(PositionRef(s.id, number))
-        for s in layout.partitions
-        for number, p in enumerate(s.positions)
-        if any(ref is not None and ref.node == node for ref in (p.ref, p.learner, p.previous))
-    }
-    system = (*layout.system, *layout.system_next, *layout.system_previous)
-    return uses | ({"a system drive"} if any(ref.node == node for ref in system) else set())
+def is_in_use(layout: Layout, node: NodeId) -> bool:
+    """Returns whether a node still holds a position or a system drive, or is about to."""
+    return any(ref.node == node for ref in layout.all_drives())
+
+
+def _find_entry(layout: Layout, node: NodeId) -> NodeEntry:
+    for entry in layout.nodes:
+        if entry.node == node:
+            return entry
+    raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")

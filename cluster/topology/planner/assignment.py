@@ -43,7 +43,7 @@ def assign(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> tuple[KeySpace,
         ShortageError: A code has more shards than there are disks.
     """
     if lack := too_few_drives(disks, spaces):
-        raise ShortageError(lack)
+        raise ShortageError(lack.describe())
     domains = Domains(disks)
     groups = [[_group(domains, row) for row in space.partitions] for space in spaces]
     # Planning until nothing changes makes the function idempotent, also where it approximates.

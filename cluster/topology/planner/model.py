@@ -93,9 +93,6 @@ class Shortage:
 class ShortageError(ConfigError):
     """The disks are not enough for the store."""
 
-    def __init__(self, shortage: Shortage) -> None:
-        super().__init__(shortage.describe())
-        self.shortage = shortage
 
 
 def _format_size(size: int) -> str:
