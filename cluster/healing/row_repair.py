@@ -1,7 +1,7 @@
 """Repairs a single row on a drive: copies the chosen state to it, or rewrites the row if its copy is corrupt."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TypeVar
+from typing import TypeAlias, TypeVar
 
 import msgspec
 import trio
@@ -43,6 +43,7 @@ from cluster.register.records import BodyId, KeyState, decode_state
 from cluster.topology.changes.positions import find_positions
 
 _T = TypeVar("_T")
+_Work: TypeAlias = Callable[[_T], Awaitable[bool | None]]
 
 
 class Copier(msgspec.Struct, frozen=True):
@@ -243,7 +244,7 @@ def make_install(row: SyncRow, set_id: int, version: int, epoch: int) -> Install
     )  # fmt: skip
 
 
-async def for_each(items: Sequence[_T], at_once: int, work: Callable[[_T], Awaitable[bool]]) -> int:
+async def for_each(items: Sequence[_T], at_once: int, work: _Work[_T]) -> int:
     """Calls `work` for every item, `at_once` at a time, and returns the number of items that failed.
 
     An item fails if `work` returns False or raises ClusterError. Failed items are retried one at a time until one fails
@@ -266,8 +267,8 @@ async def for_each(items: Sequence[_T], at_once: int, work: Callable[[_T], Await
     return 0
 
 
-async def _succeeds(work: Callable[[_T], Awaitable[bool]], item: _T) -> bool:
+async def _succeeds(work: _Work[_T], item: _T) -> bool:
     try:
-        return await work(item)
+        return await work(item) is not False
     except ClusterError:
         return False

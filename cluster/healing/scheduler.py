@@ -159,7 +159,7 @@ class Healing:
         """Copies missed rows to this node's drives, concurrently so that their requests to a node share one RPC."""
         has_more = False
 
-        async def work(target: tuple[int, Drive]) -> bool:
+        async def work(target: tuple[int, Drive]) -> None:
             nonlocal has_more
             set_id, drive = target
             copier = Copier(self._table, set_id, self._settings)
@@ -169,7 +169,6 @@ class Healing:
             hints = await deliver_hints(copier, drive, holders, cursors)
             rows = await fill_missing_rows(copier, drive)
             has_more |= rows.brought > 0 or 2 * hints.dropped > self._settings.rows
-            return True
 
         voting = [(set_id, drive) for set_id, drive in self._sets() if drive.state in VOTING]
         behind = {set_id for set_id in dict(voting) if not self._is_in_sync(set_id)}

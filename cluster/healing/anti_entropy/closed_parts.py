@@ -43,7 +43,7 @@ async def drop_closed_parts(
     unneeded: list[RowAt] = []
     closed_at: dict[RowKey, Ballot] = {}  # by owner
 
-    async def check_owner(owner: RowKey) -> bool:
+    async def check_owner(owner: RowKey) -> None:
         ref = healing_ref(owner, copier.set_id)
         reading = await copier.table.read(ref)
         still_open = {upload.upload_id for upload in reading.state.uploads}
@@ -51,7 +51,6 @@ async def drop_closed_parts(
         if closed and await _knows_chosen(copier, drive, ref, reading.ballot):
             unneeded.extend(closed)
             closed_at[owner] = reading.ballot
-        return True
 
     await for_each(list(by_owner), copier.settings.at_once, check_owner)
     if unneeded:
@@ -67,7 +66,7 @@ async def _drop_on_others(
 ) -> None:
     """Drops part rows from each other drive that holds a chosen state of their key at `closed_at` or later."""
 
-    async def drop(held: tuple[Drive, Sequence[RowAt]]) -> bool:
+    async def drop(held: tuple[Drive, Sequence[RowAt]]) -> None:
         drive, its_parts = held
         owners = list(dict.fromkeys(owner_row(part.row) for part in its_parts))
         values = await copier.ask_each([(drive, _query(copier, owner)) for owner in owners])
@@ -80,7 +79,6 @@ async def _drop_on_others(
         }
         if rows := [part for part in its_parts if owner_row(part.row) in known]:
             await copier.ask(drive, DropUnneeded(rows=rows, epoch=copier.epoch))
-        return True
 
     others = [
         (drive, some)

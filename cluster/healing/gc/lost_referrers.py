@@ -44,7 +44,7 @@ async def restore_referrers(table: Table, bucket: Bucket) -> None:
                 raise UnavailableError(f"the shared data of bucket {bucket.name} cannot be checked")
 
 
-async def _restore_key(table: Table, set_id: int, row: RowKey) -> bool:
+async def _restore_key(table: Table, set_id: int, row: RowKey) -> None:
     ref = healing_ref(row, set_id)
     # Open uploads are read first, so that the parts of one that is completed meanwhile are found in its version.
     parts = await read_open_parts(table, ref, (await table.read(ref)).state)
@@ -54,4 +54,3 @@ async def _restore_key(table: Table, set_id: int, row: RowKey) -> bool:
         if part.shared is not None:
             await add_referrer(table, part, ref)
             await hold_open(table, part.shared)
-    return True

@@ -171,12 +171,11 @@ class ReferenceCheckWorker:
         await for_each(_by_owner(bodies), self._settings.at_once, self._check_bodies)
         return await self._check_homeless() or more
 
-    async def _check_bodies(self, bodies: Sequence[_Body]) -> bool:
+    async def _check_bodies(self, bodies: Sequence[_Body]) -> None:
         """Checks bodies that belong to the same key."""
         for body, verdict, again_ms in await self._judge(bodies):
             for keeper, due in body.found:
                 keeper.apply_verdict(due, verdict, again_ms)
-        return True
 
     async def _judge(self, bodies: Sequence[_Body]) -> list[tuple[_Body, BodyVerdict, int]]:
         """Returns each of a key's bodies with its verdict, and with the delay before it is checked again."""
@@ -214,12 +213,11 @@ class ReferenceCheckWorker:
                     by_owner.setdefault(owner, {}).setdefault(data_id, []).append(keeper)
                 more = more or len(found) == CHECKS_AT_A_TIME
 
-        async def collect(owner: RowKey) -> bool:
+        async def collect(owner: RowKey) -> None:
             garbage = await find_garbage(self._table, owner, by_owner[owner], self._settings)
             for data_id in () if self._layout().is_gc_paused else garbage:
                 for keeper in by_owner[owner][data_id]:
                     keeper.collect_homeless(data_id)
-            return True
 
         await for_each(list(by_owner), self._settings.at_once, collect)
         return more
@@ -231,28 +229,23 @@ class ReferenceCheckWorker:
         found, more = await self._due(CheckKind.SHARED)
         garbage: dict[SharedBody, list[_Body]] = {}
 
-        async def judge(of_one_key: Sequence[_Body]) -> bool:
+        async def judge(of_one_key: Sequence[_Body]) -> None:
             for one, verdict, again_ms in await self._judge(of_one_key):
                 if verdict is BodyVerdict.COLLECT:
                     body = SharedBody(RowKey(one.check.shared), one.check.set_id)
                     garbage.setdefault(body, []).append(one)
                 else:
                     one.finish_shared(verdict, again_ms)
-            return True
 
         await for_each(_by_owner(found), self._settings.at_once, judge)
         await for_each(list(garbage.items()), self._settings.at_once, self._release)
         return more
 
-    async def _release(self, garbage: tuple[SharedBody, Sequence[_Body]]) -> bool:
+    async def _release(self, garbage: tuple[SharedBody, Sequence[_Body]]) -> None:
         """Removes referrers of one body. The checks stay until the body is decided too, so a crash leaks nothing."""
         body, found = garbage
         references = [DataId(one.check.data_id) for one in found if one.check.owner != body.row]
-
-        async def remove(reference: DataId) -> bool:
-            await remove_referrer(self._table, body, reference)
-            return True
-
+        remove = partial(remove_referrer, self._table, body)
         is_gone = None
         with suppress(ClusterError):
             if not await for_each(references, _REFERRERS_AT_ONCE, remove):
@@ -263,7 +256,6 @@ class ReferenceCheckWorker:
             else:
                 is_done = is_gone or one.check.owner != body.row
                 one.finish_shared(BodyVerdict.COLLECT if is_done else BodyVerdict.KEEP)
-        return True
 
 
 def _by_owner(bodies: Sequence[_Body]) -> list[list[_Body]]:

@@ -315,7 +315,7 @@ class LayoutChanger:
         copier = Copier(self._table, SYSTEM, self._settings)
         epochs: dict[DriveId, int] = {}
 
-        async def ask(ref: DriveRef) -> bool:
+        async def ask(ref: DriveRef) -> None:
             reply = await copier.ask(
                 self._layout_drives.drive(ref), ListMissing(limit=1, epoch=layout.epoch)
             )
@@ -323,7 +323,6 @@ class LayoutChanger:
                 epochs[ref.drive] = reply.epoch
             elif isinstance(reply, MissingRows):
                 epochs[ref.drive] = layout.epoch
-            return True
 
         await for_each(sorted(drives, key=attrgetter("drive")), self._settings.at_once, ask)
         return epochs

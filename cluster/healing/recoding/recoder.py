@@ -198,21 +198,21 @@ class Recoder:
     ) -> None:
         slots = trio.CapacityLimiter(at_once)
 
-        async def recode(one: OutdatedRow) -> bool:
+        async def recode(one: OutdatedRow) -> None:
             slots.total_tokens = beside_clients if self._switch.are_clients_active() else at_once
             async with slots:
-                return await self._recode_row(scan, one)
+                await self._recode_row(scan, one)
 
         await for_each(some, at_once, recode)
 
-    async def _recode_row(self, scan: _Scan, outdated: OutdatedRow) -> bool:
+    async def _recode_row(self, scan: _Scan, outdated: OutdatedRow) -> None:
         """Recodes the bodies of a row's chosen state. Raises ClusterError."""
         context, row, set_id = self._context, outdated.row, outdated.holding.set_id
         await self._switch.wait_running()
         if not self._may_work() or not has_all_drives(context, set_id, row):
-            return True
+            return
         if await self._drop_if_closed(scan, outdated):
-            return True
+            return
 
         def on_recoded(part: Part) -> None:
             self.count.bodies += 1
@@ -231,7 +231,6 @@ class Recoder:
                 self._report(scan, row, str(error))
         if not is_current:
             await self._copier(outdated).decide_row(scan.drive, row, outdated.ballot)
-        return True
 
     def _report(self, scan: _Scan, row: RowKey, reason: str) -> None:
         if len(scan.stuck) < _REPORTED_KEPT:
@@ -240,17 +239,16 @@ class Recoder:
             self._reported.add(row)
             self._context.runtime.emit(RecodingFailed(owner_row(row), reason))
 
-    async def _reconcile(self, scan: _Scan, outdated: OutdatedRow) -> bool:
+    async def _reconcile(self, scan: _Scan, outdated: OutdatedRow) -> None:
         """Gives the chosen state of a row to this drive and to the responsible one. Raises ClusterError."""
         if await self._drop_if_closed(scan, outdated):
-            return True
+            return
         context, copier, row = self._context, self._copier(outdated), outdated.row
         await copier.decide_row(scan.drive, row, outdated.ballot)
         members = context.table.members_of(copier.locate(row))
         await copier.install_chosen(
             members.drives[find_responsible(context.layout(), outdated)], row
         )
-        return True
 
     async def _drop_if_closed(self, scan: _Scan, outdated: OutdatedRow) -> bool:
         """Returns whether a row is a part of a closed upload, which is dropped instead. Raises ClusterError."""

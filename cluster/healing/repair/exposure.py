@@ -48,17 +48,16 @@ async def has_exposed_body(
     """
     exposed: list[LackingBody] = []
 
-    async def check(body: LackingBody) -> bool:
+    async def check(body: LackingBody) -> None:
         part = None if exposed else await _find_part(copier, body)
         if part is None:
-            return True
+            return
         # A body that is already unreadable must not block the restart of every node.
         holders, intact = drives_of(body.partition)[: part.k + part.m], body.count_intact(part)
         formers = [one.former for one in holders if isinstance(one, SucceedingDrive)]
         leaving = [one for one in (*holders, *formers) if one.drive_id in stopping]
         if intact < part.k <= intact + await _count_shards(copier, leaving, body):
             exposed.append(body)
-        return True
 
     after: DataId | None = NO_DATA_ID
     while after is not None and not exposed:

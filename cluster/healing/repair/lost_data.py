@@ -30,7 +30,7 @@ async def find_lost_data(
     """
     after: DataId | None = NO_DATA_ID
 
-    async def check(body: LackingBody) -> bool:
+    async def check(body: LackingBody) -> None:
         ref = owner_ref(body.repair, copier.set_id)
         state = (await copier.table.read(ref)).state
         for part in await read_parts(copier.table, ref, state, {body.repair.data_id}):
@@ -39,7 +39,6 @@ async def find_lost_data(
                 owners = await _find_keys(copier.table, ref, limit - len(lost))
                 lost.extend(LostData(owner, body.count_intact(part), part.k) for owner in owners)
                 del lost[limit:]
-        return True
 
     while after is not None and len(lost) < limit:
         drives = copier.table.directory.of_set(copier.set_id).drives

@@ -336,13 +336,11 @@ class ShardRepair:
             home = copier.set_id if body.repair.home is None else body.repair.home
             by_owner.setdefault((body.repair.owner, home), []).append(body.repair)
 
-        async def find(owner: tuple[RowKey, int]) -> bool:
+        async def find(owner: tuple[RowKey, int]) -> None:
             await self._find_parts(*owner, by_owner[owner], parts, gone)
-            return True
 
-        async def repair(body: LackingBody) -> bool:
+        async def repair(body: LackingBody) -> None:
             await self._repair(body, parts[body.repair.data_id], copier.set_id)
-            return True
 
         await for_each(list(by_owner), self._settings.at_once, find)
         known = [body for body in mine if body.repair.data_id in parts]
