@@ -114,6 +114,11 @@ class Position(_Document, frozen=True):
         return self.learner if self.handover == "copying" else self.previous
 
     @property
+    def receiver(self) -> DriveId:
+        """The drive that holds the position once the handover that has begun, if any, is over."""
+        return (self.learner if self.handover == "copying" and self.learner else self).drive
+
+    @property
     def was_handed_over(self) -> bool:
         """Whether `previous` had all shards when it gave up the position, and keeps them until this drive has them."""
         return self.handover == "switched" or (self.voting and self.floor_ms > 0)

@@ -40,8 +40,7 @@ def key_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> list[KeySpace]:
     growth = _EXPECTED_GROWTH * sum(one.capacity for one in layout.drives) / len(layout.by_set) + 1
 
     def holder(position: Position) -> bytes:
-        coming = position.partner if position.handover == "copying" else None
-        return coming.drive if coming is not None and coming.drive in usable else position.drive
+        return position.receiver if position.receiver in usable else position.drive
 
     def row(partition: Partition, n: int) -> tuple[bytes, ...]:
         return (*map(holder, partition.positions), *[b""] * n)[:n]

@@ -84,10 +84,7 @@ def _as_proven(
     """Returns the sets with only those drives marked as complete that are known to have all their shards."""
     # The repair queue of a drive that is receiving a position lists the shards that the previous drive still has.
     receiving = {
-        (p.partner.drive if p.handover == "copying" and p.partner else p.drive)
-        for one in sets
-        for p in one.positions
-        if p.handover or p.was_handed_over
+        p.receiver for one in sets for p in one.positions if p.handover or p.was_handed_over
     }
     lacking = {one.drive for one in drives if one.missing_shards != 0} - receiving
     with_hints = {drive.drive for drive in drives if drive.holds_hints}

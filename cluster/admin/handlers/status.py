@@ -98,7 +98,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
 def _find_receiving(layout: Layout) -> set[DriveId]:
     """Returns the drives whose repair queues list shards that are moving to them, and that other drives still have."""
     positions = [position for one in layout.representatives for position in one.positions]
-    copying = {one.learner.drive for one in positions if one.learner and one.handover == "copying"}
+    copying = {one.receiver for one in positions if one.handover == "copying"}
     incomplete = [one for one in positions if not one.data_complete]
     rebuilding = {one.drive for one in incomplete if not one.was_handed_over}
     return (copying | {one.drive for one in incomplete}) - rebuilding

@@ -1,7 +1,7 @@
 """Measures the drives of the cluster, for the planner and for the moves that it has planned."""
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from statistics import median_low
@@ -161,13 +161,14 @@ async def take_inventory(
 
 
 async def ask_holdings(
-    table: Table, drives: Sequence[Drive], epoch: int, *, sizes: bool = False
+    table: Table, drives: Iterable[Drive], epoch: int, *, sizes: bool = False
 ) -> dict[DriveId, HoldingsReport]:
     """Returns the reports of those drives that respond in this epoch."""
+    asked = [drive for drive in drives if drive.state in ANSWERING]
     request = ReadHoldings(epoch=epoch, sizes=sizes)
-    replies = await table.ask_each([(drive, request) for drive in drives])
+    replies = await table.ask_each([(drive, request) for drive in asked])
     return {
         drive.drive_id: reply
-        for drive, reply in zip(drives, replies, strict=True)
+        for drive, reply in zip(asked, replies, strict=True)
         if isinstance(reply, HoldingsReport)
     }

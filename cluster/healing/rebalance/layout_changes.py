@@ -300,8 +300,7 @@ class LayoutChanger:
 
     async def _ask_floors(self, layout: Layout, refs: Sequence[DriveRef]) -> Evidence:
         drives = [self._layout_drives.drive(ref) for ref in dict.fromkeys(refs)]
-        answering = [drive for drive in drives if drive.state in ANSWERING]
-        reports = await ask_holdings(self._table, answering, layout.epoch)
+        reports = await ask_holdings(self._table, drives, layout.epoch)
         return Evidence(
             epochs=dict.fromkeys(reports, layout.epoch),
             floors={drive: report.floor_ms for drive, report in reports.items()},

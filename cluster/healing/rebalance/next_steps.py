@@ -78,11 +78,7 @@ def find_movable(
     layout: Layout, states: Mapping[DriveId, DriveState]
 ) -> dict[PositionRef, DriveRef]:
     """Returns the positions, with their learners, whose handover could begin as far as the layout and the states tell."""
-    busy = {
-        (p.learner if p.handover == "copying" and p.learner else p).drive
-        for _, p in list_moving(layout)
-        if not p.is_settled
-    }
+    busy = {p.receiver for _, p in list_moving(layout) if not p.is_settled}
     usable, found = {one.drive for one in usable_drives(layout)}, dict[PositionRef, DriveRef]()
     for partition in layout.partitions if layout.has_moves else ():
         if not is_whole(partition, states) or _awaits_resize(layout, partition):

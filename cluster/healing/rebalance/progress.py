@@ -115,11 +115,7 @@ def measure_recoding(before: RecodingProgress, inventory: Inventory) -> Recoding
 
 
 def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obstacle:
-    receivers = {
-        (one.learner if one.handover == "copying" and one.learner else one).drive
-        for one in positions
-        if not one.is_settled
-    }
+    receivers = {one.receiver for one in positions if not one.is_settled}
     if receivers and all(inventory.state_of(drive) in FULL for drive in receivers):
         return "space"
     if receivers:

@@ -298,9 +298,8 @@ class Rebalancer:
             drive.drive_id: drive
             for target in switched
             for drive in self._drives.members_of(target.partition)
-            if drive.state in ANSWERING
         }
-        reports = await ask_holdings(self._table, list(drives.values()), layout.epoch)
+        reports = await ask_holdings(self._table, drives.values(), layout.epoch)
         floors = {drive: report.floor_ms for drive, report in reports.items()}
         gone = self._drives.find_dropped() if switched else ()
         finish = partial(finished, epoch=layout.epoch, floors=floors, gone=gone)
@@ -346,8 +345,7 @@ class Rebalancer:
 
     async def _ask_drives(self, layout: Layout) -> Mapping[DriveId, HoldingsReport]:
         drives = (self._drives.drive(ref) for ref in self.known_drives())
-        answering = [drive for drive in drives if drive.state in ANSWERING]
-        return await ask_holdings(self._table, answering, layout.epoch)
+        return await ask_holdings(self._table, drives, layout.epoch)
 
 
 def _has_impossible_move(layout: Layout, usable: Collection[bytes]) -> bool:
