@@ -109,8 +109,13 @@ class Coordinator(abc.ABC):
         self.excluded = trio.Event()
         self.addresses = addresses or AddressBook(me, lambda: layout)
         self.addresses.layout = lambda: self.layout
+        self.peers = Peers(host, lambda: self.layout, self._make_peer)
         self.gossip = Gossip(
-            self.agreement, self.addresses, self._ping_now, self._list_suspects, runtime.emit
+            self.agreement,
+            self.addresses,
+            self.peers.ping_now,
+            self.peers.list_suspects,
+            runtime.emit,
         )
         # One sequence for each peer, so that RPCs to others do not advance its replay window. It outlives the client.
         self._call_numbers: defaultdict[NodeId, count[int]] = defaultdict(count)
@@ -121,7 +126,6 @@ class Coordinator(abc.ABC):
             name_of=lambda node: name_of(self.layout, node), on_excluded=self.excluded.set,
             feature_level=lambda: self.layout.feature_level,
         )  # fmt: skip
-        self.peers = Peers(host, lambda: self.layout, self._make_peer)
         self.layout_drives = LayoutDrives(
             host, lambda: self.layout, self._own, self.peers.node, self._make_drive
         )
@@ -216,12 +220,6 @@ class Coordinator(abc.ABC):
     def _on_layout(self, old: Layout, new: Layout) -> None:
         """A hook that is called after the layout has changed."""
         del old, new
-
-    def _list_suspects(self) -> tuple[NodeId, ...]:
-        return self.peers.list_suspects()
-
-    def _ping_now(self, peer: NodeId) -> None:
-        self.peers.ping_now(peer)
 
     async def _notify(self, names: Sequence[bytes]) -> None:
         """Notifies all other processes of the cluster that these system documents have changed."""

@@ -96,7 +96,6 @@ class Core(Coordinator):
             table=self.table,
             drives_of=self.layout_drives.drives_of,
             own=own,
-            layout=lambda: self.layout,
             runtime=runtime,
             settings=settings.healing,
             throttle=switch.throttle(),
@@ -116,18 +115,10 @@ class Core(Coordinator):
             switch.throttle(),
             count_outages=self._count_outages,
         )
-        completion = Completion(
+        self._completion = Completion(
             self.agreement, self.table, self.layout_drives, own, settings.healing
         )
-        self.repair = ShardRepair(
-            me,
-            self.store,
-            lambda: self.layout,
-            runtime,
-            settings.healing,
-            after_round=completion.step,
-            switch=self.background.switch,
-        )
+        self.repair = ShardRepair(self.store.context, settings.healing, switch)
         self.recoder = Recoder(self.store.context, own, settings.healing, self.background.switch)
         notices = self.store.context.stop_notices
         self.rebalancer = Rebalancer(
@@ -172,13 +163,12 @@ class Core(Coordinator):
         All drives are queried concurrently.
         """
         layout, own = self.layout, self._own()
-        holders = (p.ref for partition in layout.representatives for p in partition.positions)
         dropped = self.layout_drives.find_dropped()
         # The health of a retired drive that holds nothing does not matter.
         idle = {one.drive for one in layout.drives if one.state == "retiring"} | dropped
         idle -= {ref.drive for ref in layout.all_drives()} - dropped
         listed = (entry.ref for entry in layout.drives if entry.drive not in idle)
-        drives = [self.layout_drives.drive(ref) for ref in dict.fromkeys((*holders, *listed))]
+        drives = list(map(self.layout_drives.drive, dict.fromkeys((*layout.holders, *listed))))
         placed = {drive.drive_id for drive in drives}
         drives += [drive for drive_id, drive in own.items() if drive_id not in placed]
         return await ask_statuses(drives)
@@ -198,15 +188,12 @@ class Core(Coordinator):
         return self._settings.is_restart + of_peers + self.server.gateway_starts
 
     async def _notify(self, names: Sequence[bytes]) -> None:
-        await run_together(partial(super()._notify, names), partial(self._notify_gateways, names))
+        await run_together(partial(super()._notify, names), partial(self.gateways.sync, names))
 
     async def _invalidate(self, names: Sequence[bytes]) -> None:
         """Invalidates, in all processes of this node, cached system documents that another node has changed."""
         self.credentials.invalidate(names)
         self.background.invalidate(names)
-        await self._notify_gateways(names)
-
-    async def _notify_gateways(self, names: Sequence[bytes]) -> None:
         await self.gateways.sync(names)
 
     def _describe_node(self, known_epoch: int, invalidated: Sequence[bytes]) -> NodeState:
@@ -268,7 +255,9 @@ class Core(Coordinator):
                 "gossip": self.gossip.run,
                 "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,
-                "repair": partial(self.repair.run, self.agreement.wait_changed),
+                "repair": partial(
+                    self.repair.run, self.agreement.wait_changed, self._completion.step
+                ),
                 "recoder": partial(self.recoder.run, self.agreement.wait_changed),
                 "rebalancer": self.rebalancer.run,
                 "progress of moves": MoveRecorder(self.rebalancer, self.table, self.runtime).run,

@@ -6,11 +6,9 @@ any write load.
 """
 
 import math
-from collections.abc import Sequence
 
 import trio
 
-from cluster.base.ids import NodeId
 from cluster.node.stop_gate import Obstacle, Outlooks, StopGate
 from cluster.objects.context import StoreContext
 from cluster.objects.stop_notices import NOTICE_SECONDS
@@ -29,7 +27,7 @@ class Maintenance:
     def __init__(self, context: StoreContext, gate: StopGate) -> None:
         self._context, self._gate = context, gate
         self._intent = StopIntent.WITHDRAW
-        self._nodes: Sequence[NodeId] = ()  # the nodes named in the announcement
+        self._nodes = [context.node_id]  # as the gate takes them
         self._kept_until = 0.0  # Trio time
         self._announced = trio.Event()
         self._attempt = trio.Lock()
@@ -48,17 +46,17 @@ class Maintenance:
         whatever the result.
         """
         async with self._attempt:
-            nodes, self._kept_until = [self._context.node_id], math.inf
+            self._kept_until = math.inf
             try:
-                obstacle = None if force else await self._find_obstacle(nodes)
+                obstacle = None if force else await self._find_obstacle()
                 if obstacle is None:
-                    await self._announce(nodes, StopIntent.MAINTAIN)
+                    await self._announce(StopIntent.MAINTAIN)
                 return obstacle
             finally:
                 self._kept_until = trio.current_time() + _PREPARED_SECONDS
 
-    async def _find_obstacle(self, nodes: Sequence[NodeId]) -> Obstacle | None:
-        gate, intent = self._gate, self._intent
+    async def _find_obstacle(self) -> Obstacle | None:
+        gate, nodes, intent = self._gate, self._nodes, self._intent
         if intent is StopIntent.WITHDRAW:
             # After the announcement, new objects get fewer data shards. Check first, so that this does not last
             # throughout a long repair.
@@ -66,23 +64,23 @@ class Maintenance:
             if obstacle is not None:
                 return obstacle
             intent = StopIntent.PREPARE
-        outlooks = await self._announce(nodes, intent)
+        outlooks = await self._announce(intent)
         obstacle = gate.find_shortfall(nodes, outlooks)
         if obstacle is not None:
             if intent is StopIntent.PREPARE:
-                await self._announce(nodes, StopIntent.WITHDRAW)
+                await self._announce(StopIntent.WITHDRAW)
             return obstacle
         if uploads := sum(one.uploads for one in outlooks.values()):
             return Obstacle(f"uploads that may use its drives are still in flight ({uploads})")
         # A drive may have failed during the search.
         return await gate.find_exposure(nodes, outlooks) or gate.find_shortfall(
-            nodes, await self._announce(nodes, intent)
+            nodes, await self._announce(intent)
         )
 
     async def leave(self) -> None:
         """Ends maintenance, or the preparation for it."""
         async with self._attempt:
-            await self._announce([self._context.node_id], StopIntent.WITHDRAW)
+            await self._announce(StopIntent.WITHDRAW)
 
     async def drain(self, seconds: float) -> None:
         """Prepares this node for an unconditional stop, for at most `seconds`.
@@ -93,12 +91,12 @@ class Maintenance:
             return  # no other node could take over
         with trio.move_on_after(seconds):
             async with self._attempt:
-                self._kept_until, nodes = math.inf, [self._context.node_id]
+                self._kept_until, nodes = math.inf, self._nodes
                 intent = StopIntent.MAINTAIN if self.is_on else StopIntent.PREPARE
-                outlooks = await self._announce(nodes, intent)
+                outlooks = await self._announce(intent)
                 while any(one.uploads for one in outlooks.values()):
                     await trio.sleep(_POLL_SECONDS)
-                    outlooks = await self._announce(nodes, intent)
+                    outlooks = await self._announce(intent)
                 if self._gate.find_shortfall(nodes, outlooks) is None:
                     with trio.move_on_after(_LAST_REPAIR_SECONDS):
                         await self._gate.find_exposure(nodes, outlooks)
@@ -113,10 +111,10 @@ class Maintenance:
                     self._intent = StopIntent.WITHDRAW  # the operator has given up
                 await self._gate.announce(self._nodes, self._intent)
                 if self._intent is StopIntent.WITHDRAW:
-                    self._nodes, self._announced = (), trio.Event()
+                    self._announced = trio.Event()
 
-    async def _announce(self, nodes: Sequence[NodeId], intent: StopIntent) -> Outlooks:
+    async def _announce(self, intent: StopIntent) -> Outlooks:
         async with self._announcing:
-            self._nodes, self._intent = nodes, intent
+            self._intent = intent
             self._announced.set()
-            return await self._gate.announce(nodes, intent)
+            return await self._gate.announce(self._nodes, intent)

@@ -48,7 +48,7 @@ class RecentWrites:
     def _sample(self) -> int:
         core, before = self._core, self._out_at
         now_ms, self._out_at = core.clock.tick().hlc, {}
-        for partition in core.layout.partitions:
+        for partition in core.layout.representatives:
             for drive in core.layout_drives.drives_of(partition.id):
                 is_out = drive.state is not DriveState.ACTIVE
                 self._out_at[drive.drive_id] = (

@@ -16,9 +16,7 @@ from cluster.access.keyring import ClusterKeys
 from cluster.access.rewrap import rewrap_records
 from cluster.access.rotation import Rotation, RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, ExistsError, UnavailableError
-from cluster.base.ids import NodeId
 from cluster.base.meters import GaugeMeter
-from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.core import Core
 from cluster.node.join.authority import AuthorityKeeper
@@ -230,7 +228,7 @@ class SecretRotation:
     async def _advance(self, record: RotationRecord, rotation: Rotation) -> bool:
         """Ends the step if that is due and falls to this node, and returns whether it has tried to."""
         core = self._core
-        others = set(list_members(core.layout)) - {core.me}
+        others = set(core.layout.members) - {core.me}
         if not rotation.may_advance(others) or any(n < core.me and core.is_up(n) for n in others):
             return False
         if rotation.step in {"rewrap", "confirm"}:
@@ -239,7 +237,7 @@ class SecretRotation:
             await rewrap_records(core.directory)
             await self._master_key.remove_escrow()
         # A node that joins after this read of the layout reads this step or a later one before it serves.
-        others = set(list_members(await core.agreement.refresh(core.table))) - {core.me}
+        others = set((await core.agreement.refresh(core.table)).members) - {core.me}
 
         def advance(now: RotationRecord) -> RotationRecord:
             is_due = now.rotation is not None and now.rotation.may_advance(others)
@@ -252,11 +250,6 @@ class SecretRotation:
     async def _share_secrets(self) -> rpc.Secrets:
         authorities = [(one.certificate, one.key) for one in await self.authority.list_held()]
         return rpc.Secrets(tuple(await self._master_key.list_for_peers()), tuple(authorities))
-
-
-def list_members(layout: Layout) -> list[NodeId]:
-    """Returns the nodes that have to do each step."""
-    return [entry.node for entry in layout.nodes if entry.node not in layout.excluded]
 
 
 async def fetch_master_keys(core: Core) -> Sequence[bytes]:

@@ -9,7 +9,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.base.ids import DataId, NodeId, RowKey
+from cluster.base.ids import DataId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair, rank_bodies
@@ -74,9 +74,7 @@ async def world(root: Path) -> AsyncIterator[World]:
     async with open_store(root, settings=PATIENT, wrap=wrap) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
         switch = BackgroundSwitch(BackgroundSettings())
-        repair = ShardRepair(
-            NodeId(1), local.store, local.store.context.layout, local.runtime, HealingSettings(), switch=switch
-        )  # fmt: skip
+        repair = ShardRepair(local.store.context, HealingSettings(), switch)
         yield World(local, drives, bucket, repair, switch)
 
 

@@ -8,7 +8,6 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
 from cluster.layout.names import name_of
 from cluster.node.core import Core
-from cluster.node.rotation import list_members
 from cluster.state.secrets import identify_key
 from cluster.transport.tls.identity import fingerprint
 
@@ -42,7 +41,7 @@ def _describe(core: Core, rotation: Rotation) -> api.RotationStatus:
     problems = dict(rotation.problems)
     awaited = [
         api.AwaitedNode(name_of(core.layout, node), core.is_up(node), problems.get(node, ""))
-        for node in rotation.waits_for(list_members(core.layout))
+        for node in rotation.waits_for(core.layout.members)
     ]
     step = rotation.step
     if step == "prepare":

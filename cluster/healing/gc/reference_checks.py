@@ -34,7 +34,6 @@ from cluster.healing.gc.homeless_bodies import find_garbage
 from cluster.healing.references import decide_bodies
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import Layout
 from cluster.metadata.table import Table
 from cluster.objects.sharing.referrers import delete_if_unused, remove_referrer
 from cluster.register.partitions import partition_of
@@ -73,12 +72,11 @@ class ReferenceCheckWorker:
         table: Table,
         drives_of: Callable[[PartitionId], Sequence[Drive]],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
-        layout: Callable[[], Layout],
         runtime: Runtime,
         settings: HealingSettings,
         throttle: Throttle,
     ) -> None:
-        self._table, self._drives_of, self._own, self._layout = table, drives_of, own, layout
+        self._table, self._drives_of, self._own, self._layout = table, drives_of, own, table.layout
         self._runtime, self._settings, self._throttle = runtime, settings, throttle
 
     async def run(self) -> None:

@@ -17,19 +17,18 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError, StaleBucketError
-from cluster.base.ids import NO_DATA_ID, DataId, DriveId, NodeId, PartitionId, RowKey
-from cluster.base.runtime import Runtime
+from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
 from cluster.drives.succeeding_drive import SucceedingDrive
-from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
+from cluster.drives.throttle import BackgroundSwitch
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
 from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Code, Layout
 from cluster.metadata.members import DrivesOf
+from cluster.objects.context import StoreContext
 from cluster.objects.settings import SMALL_WORK
-from cluster.objects.store import ObjectStore
 from cluster.register.anti_entropy import (
     DropMissingShards,
     FindLacking,
@@ -225,39 +224,33 @@ class ShardRepair:
     """Processes the repair queues of one node's drives while `run` is running."""
 
     def __init__(
-        self,
-        me: NodeId,
-        store: ObjectStore,
-        layout: Callable[[], Layout],
-        runtime: Runtime,
-        settings: HealingSettings,
-        after_round: AfterRound | None = None,
-        switch: BackgroundSwitch | None = None,
+        self, context: StoreContext, settings: HealingSettings, switch: BackgroundSwitch
     ) -> None:
-        """Creates the worker. `after_round` is called with the queued bodies to which no record refers yet."""
-        self._me, self._context = me, store.context
-        self._layout, self._runtime, self._settings = layout, runtime, settings
-        self._after_round = after_round
-        self._switch = switch or BackgroundSwitch(BackgroundSettings())
+        self._context, self._settings, self._switch = context, settings, switch
+        self._me, self._layout, self._runtime = context.node_id, context.layout, context.runtime
         # Bodies that were queued because of an accepted state that may never be chosen.
         self._unnamed: set[DataId] = set()
         self._left: set[DataId] = set()  # a sample of the bodies seen in the previous round
         self._lacking: set[DataId] = set()  # the same for the current round
         # The unrepairable bodies that this round has not found queued.
         self._unseen: set[DataId] = set()
-        self._rebuilder = Rebuilder(store.context, self._switch)
+        self._rebuilder = Rebuilder(context, switch)
         self.count = RepairCount()
 
-    async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
-        """Runs until cancelled. A layout change starts a round early, because a drive may have got a position."""
+    async def run(
+        self, wait_for_layout: Callable[[], Awaitable[None]], after_round: AfterRound
+    ) -> None:
+        """Runs until cancelled. A layout change starts a round early, because a drive may have got a position.
+
+        `after_round` is called with the queued bodies to which no record refers yet.
+        """
         pacing = RoundPacing(self._settings.repair_seconds)
         while True:
             begun, before = trio.current_time(), (self.count.shards, self.count.dropped)
             self._unnamed.clear()
             self._left, self._lacking = self._lacking, set()
             await self.repair_all()
-            if self._after_round is not None:
-                await self._after_round(self._unnamed)
+            await after_round(self._unnamed)
             is_idle = before == (self.count.shards, self.count.dropped)
             delay = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
             delay *= 1 + self._runtime.rng.random() / 2
