@@ -138,12 +138,11 @@ def _show_plan(plan: api.RecoveryPlan, undecodable: Iterator[api.UndecodableVers
     )
     risks = {one.may_undo for one in plan.sets}
     paragraph(next(_VERDICTS[risk] for risk in reversed(_VERDICTS) if risk in risks))
-    for one in plan.sets:
-        if not one.surviving:
-            paragraph(
-                f"No drive of set {one.set} is left: all its keys are lost, and cannot be listed. Requests for "
-                "them, and listings of their buckets, fail until the set has a new drive."
-            )
+    if not all(one.surviving for one in plan.sets):
+        paragraph(
+            "Some keys have lost all their drives, and cannot be listed. Requests for them, and listings of their "
+            "buckets, fail until those drives are replaced."
+        )
 
 
 def _name_drive(row: api.AffectedDrive) -> str:

@@ -59,12 +59,12 @@ def warn_of_two_machines(layout: Layout) -> str:
 def list_remaining_steps(layout: Layout) -> list[str]:
     """Returns the steps that the operator still has to take after a forced recovery, in order."""
     names, excluded = node_names(layout.nodes), layout.excluded
-    lost = [p for one in layout.partitions for p in one.positions if p.recovery == "lost"]
+    lost = {p.ref for one in layout.partitions for p in one.positions if p.recovery == "lost"}
     used = {ref.node for ref in layout.all_drives()}
     steps = []
-    if count := sum(position.node not in excluded for position in lost):
+    if count := sum(ref.node not in excluded for ref in lost):
         steps.append(
-            f"{count} {'position has' if count == 1 else 'positions have'} no drive since a forced recovery: put in "
+            f"{count} {'drive was' if count == 1 else 'drives were'} given up in a forced recovery: put in "
             "empty disks, and run `storectl drive replace` on their nodes"
         )
     for node in (entry.node for entry in layout.nodes if entry.node in excluded):

@@ -6,18 +6,21 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
+from cluster.admin.handlers.recovery import describe_risks
 from cluster.base.ids import NodeId
+from cluster.erasure.profile import Profile
 from cluster.layout.document import SYSTEM, NodeEntry, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
-from cluster.node.recovery_advice import list_stall_warnings
+from cluster.node.recovery_advice import list_remaining_steps, list_stall_warnings
 from cluster.topology.changes.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
 from cluster.topology.changes.members import add_node
 from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
 from cluster.topology.changes.refilling import refill_sources
 from cluster.topology.changes.refusals import LayoutRefusedError, NotSyncedError
 from cluster.topology.changes.system_set import begin_system_change, switch_system_set
+from cluster.topology.formation import first_layout
 from cluster.topology.growth import find_system_size
-from tests.topology.layouts import activate, complete_data, drive_ref, make_layout
+from tests.topology.layouts import CLUSTER, activate, complete_data, drive_ref, make_layout
 from tests.version_1 import begin_move
 
 NOW_MS = 1_800_000_000_000
@@ -214,3 +217,22 @@ def test_every_read_finds_every_value_that_has_survived(data, code):
         voters = voters_of(layout, 0)
         values += quorums(voters, voters.electorate.accept[0])
         assert all(v & read for read in quorums(voters, voters.electorate.read) for v in values)
+
+
+def lose_three_of_seven_drives():
+    """Returns a store with many partitions, and its recovery from the loss of half the drives of the first one."""
+    drives = [drive_ref(1, number).drive for number in range(7)]
+    node = NodeEntry(NodeId(1), "", supported_level=2)
+    layout = first_layout(CLUSTER, {node: drives}, Profile(4, 2))
+    assert len(layout.partitions) > 1
+    return layout, force(layout, drives=half(0))
+
+
+def test_a_plan_has_one_row_for_each_set_so_that_lost_objects_are_listed_once():
+    rows = describe_risks(*lose_three_of_seven_drives())
+    assert [(row.set, row.surviving) for row in rows] == [("system", 3), (0, 3)]
+
+
+def test_the_advice_counts_each_lost_drive_once():
+    _, planned = lose_three_of_seven_drives()
+    assert list_remaining_steps(planned.layout)[0].startswith("3 drives were ")

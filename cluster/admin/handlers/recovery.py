@@ -1,6 +1,7 @@
 """Handles the operations of a forced recovery."""
 
 from collections.abc import Mapping
+from functools import partial
 from hashlib import blake2b
 
 import trio
@@ -20,7 +21,12 @@ from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
 from cluster.node.running import Node
 from cluster.register.keys import bucket_of, object_key
-from cluster.topology.changes.forced_recovery import ForcedRecovery, QuorumExistsError, resume_gc
+from cluster.topology.changes.forced_recovery import (
+    ForcedRecovery,
+    QuorumExistsError,
+    Risk,
+    resume_gc,
+)
 
 # A page of undecodable objects ends at whichever of these limits it reaches first.
 _PAGE_SECONDS = 5.0
@@ -59,21 +65,33 @@ def _describe_plan(
         ],
         lost_drives=[row for drive, row in drives.items() if drive not in survivors.drives],
         rolled_back_drives=[row for drive, row in drives.items() if drive in survivors.rolled_back],
-        sets=[_describe_set(layout, planned, set_id) for set_id in planned.risks],
+        sets=describe_risks(layout, planned),
         survivors=_fingerprint(planned),
     )
 
 
-def _describe_set(layout: Layout, planned: ForcedRecovery, set_id: PartitionId) -> api.AffectedSet:
-    voters, survivors = voters_of(layout, set_id), planned.survivors
+def describe_risks(layout: Layout, planned: ForcedRecovery) -> list[api.AffectedSet]:
+    """Describes the system set, and each other set by the partition that loses the most. Pure."""
+
+    def rate(row: api.AffectedSet) -> tuple[int, int]:
+        return list(Risk).index(Risk(row.may_undo)), -row.surviving
+
+    sets = [[SYSTEM], *([one.id for one in some] for some in layout.by_set.values())]
+    return [max(map(partial(_describe_partition, layout, planned), ids), key=rate) for ids in sets]
+
+
+def _describe_partition(
+    layout: Layout, planned: ForcedRecovery, partition: PartitionId
+) -> api.AffectedSet:
+    voters, survivors = voters_of(layout, partition), planned.survivors
     read = voters.electorate.read
     return api.AffectedSet(
-        set="system" if set_id == SYSTEM else set_of(set_id),
+        set="system" if partition == SYSTEM else set_of(partition),
         drives=len(voters.refs),
         surviving=voters.bitmap(survivors.drives).bit_count(),
         intact_voters=(voters.bitmap(survivors.intact) & read.members).bit_count(),
         read_quorum=read.needed,
-        may_undo=planned.risks[set_id].value,
+        may_undo=planned.risks[partition].value,
     )
 
 

@@ -56,7 +56,7 @@ class Survivors(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Risk(enum.Enum):
-    """What a forced recovery may undo in one set."""
+    """What a forced recovery may undo in one partition, from the least to the most."""
 
     NONE = "none"
     DELETIONS = "deletions"  # a rolled-back drive may bring back keys whose tombstones were purged
