@@ -50,13 +50,8 @@ def describe_shortfall(
     system = voters_of(layout, SYSTEM)
     if system.bitmap(stopping) and system.electorate.cannot_accept(system.bitmap(gone)):
         return "the system set would lose its quorum"
-    if full and _takes_shards(layout, down | full) and not _takes_shards(layout, gone | full):
-        return "too few of the other drives have free space for writes"
+    for partition in partitions_with(layout, stopping) if full else ():
+        now, then = (partition_tolerates(layout, partition, some | full) for some in (down, gone))
+        if then.write_drives < 0 <= now.write_drives:
+            return "too few of the other drives have free space for writes"
     return ""
-
-
-def _takes_shards(layout: Layout, unusable: Collection[DriveId]) -> bool:
-    return any(
-        partition_tolerates(layout, one.id, unusable).write_drives >= 0
-        for one in layout.representatives
-    )

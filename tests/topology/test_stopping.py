@@ -23,3 +23,10 @@ def test_what_a_stop_would_cost(shape, stopping, down, full, says):
     layout = make_layout(*shape)
     drives = (drives_on(layout, nodes) for nodes in (stopping, down, full))
     assert describe_shortfall(layout, *drives) == says
+
+
+def test_free_space_elsewhere_does_not_help_the_keys_of_a_full_partition():
+    layout = make_layout(6, 1, 2, 1, sets=2)
+    says = describe_shortfall(layout, drives_on(layout, [1]), full=drives_on(layout, [2]))
+    assert says == "too few of the other drives have free space for writes"
+    assert not describe_shortfall(layout, drives_on(layout, [4]), full=drives_on(layout, [2]))
