@@ -11,9 +11,10 @@ from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.moves import list_move_warnings
 from cluster.admin.redundancy import has_parity, warn_of_redundancy
 from cluster.admin.space_warnings import list_space_warnings
+from cluster.base.ids import PartitionId
 from cluster.drives.drive import FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
-from cluster.layout.document import EXCLUDED, REMOVED
+from cluster.layout.document import EXCLUDED, REMOVED, describe_partition
 from cluster.layout.names import node_names
 from cluster.node.core import Core
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
@@ -41,7 +42,7 @@ def list_warnings(
     warnings = [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
     warnings += [
-        f"set {one.set} is out of space, so a PUT gets 507: {one.refusal}"
+        f"{describe_partition(layout, PartitionId(one.set))} is out of space, so a PUT gets 507: {one.refusal}"
         for one in sets
         if one.is_full
     ]

@@ -555,11 +555,12 @@ def set_of(partition: PartitionId) -> int:
 
 
 def describe_partition(layout: Layout, partition: PartitionId) -> str:
-    """Returns the name of a partition in messages. A set that has only one stands for it."""
+    """Returns the name of a partition for operators, who see sets only at feature level 1."""
+    if layout.feature_level < SECOND_LEVEL:
+        return "the system set" if partition == SYSTEM else f"set {partition}"
     if partition == SYSTEM:
-        return "the system set"
-    set_id = set_of(partition)
-    return f"set {set_id}.{partition >> SET_BITS}" if set_id in layout.masks else f"set {set_id}"
+        return "the cluster's configuration"
+    return "a part of the store" if len(layout.partitions) > 1 else "the store"
 
 
 def machines_of(nodes: Sequence[NodeEntry]) -> Machines:
@@ -691,9 +692,7 @@ def _check_positions(layout: Layout) -> None:
         scope = partition.id if layout.feature_level >= SECOND_LEVEL else 0
         for number, position in enumerate(partition.positions):
             if fault := _find_fault(position, layout.epoch):
-                _check(
-                    False, f"{describe_partition(layout, partition.id)} position {number}: {fault}"
-                )
+                _check(False, f"partition {partition.id} position {number}: {fault}")
             # A drive may be designated to take a position back while it is still a source of shards.
             is_waiting = position.handover != "copying" and layout.feature_level >= SECOND_LEVEL
             refs = (position, None if is_waiting else position.learner, position.previous)

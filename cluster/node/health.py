@@ -31,12 +31,12 @@ class NodeHealth:
     async def can_write(self) -> tuple[bool, str]:
         """See Health."""
         why = self._node.describe_absence() or self._node.core.describe_lost_quorum()
-        return not why, why or "all sets can be read and written"
+        return not why, why or "all data can be read and written"
 
     async def can_read(self) -> tuple[bool, str]:
         """See Health."""
         why = self._node.describe_absence() or self._describe_unreadable_set()
-        return not why, why or "all sets can be read"
+        return not why, why or "all data can be read"
 
     async def can_stop(self) -> tuple[bool, str]:
         """See Health. Concurrent callers share the result of one check."""

@@ -5,7 +5,7 @@ from collections.abc import Collection
 import msgspec
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import SYSTEM, Layout, set_of
+from cluster.layout.document import SYSTEM, Layout, describe_partition
 from cluster.layout.names import node_names
 from cluster.topology.changes.refusals import STALL_REMEDY
 from cluster.topology.changes.stalls import find_stalled_partitions
@@ -34,9 +34,9 @@ def list_stall_warnings(
 ) -> list[str]:
     """Returns a warning for each set whose change cannot end while the drives in `down` do not respond."""
     answering = {ref.drive for ref in layout.all_drives()}.difference(down)
-    changes = (
-        "the change of the system set" if set_id == SYSTEM else f"the rebuild in set {set_id}"
-        for set_id in dict.fromkeys(map(set_of, find_stalled_partitions(layout, answering, gone)))
+    changes = dict.fromkeys(
+        f"the {'change of' if one == SYSTEM else 'rebuild in'} {describe_partition(layout, one)}"
+        for one in find_stalled_partitions(layout, answering, gone)
     )
     return [
         f"{change} cannot end, because too few of the drives that it began with respond: {STALL_REMEDY}"

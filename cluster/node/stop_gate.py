@@ -172,8 +172,7 @@ class StopGate:
         for copier in copiers:
             if await has_exposed_body(copier, context.drives_of, gone, stopping, ignored):
                 return (
-                    f"objects in set {copier.set_id} would be unreadable, because shards on other nodes are not "
-                    "rebuilt yet"
+                    "objects would be unreadable, because shards on other nodes are not rebuilt yet"
                 )
         return ""
 

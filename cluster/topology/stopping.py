@@ -49,7 +49,7 @@ def describe_shortfall(
             return f"{describe_partition(layout, partition)} would have too few drives for {what}"
     system = voters_of(layout, SYSTEM)
     if system.bitmap(stopping) and system.electorate.cannot_accept(system.bitmap(gone)):
-        return "the system set would lose its quorum"
+        return f"{describe_partition(layout, SYSTEM)} would lose its quorum"
     for partition in partitions_with(layout, stopping) if full else ():
         now, then = (partition_tolerates(layout, partition, some | full) for some in (down, gone))
         if then.write_drives < 0 <= now.write_drives:

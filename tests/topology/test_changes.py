@@ -150,7 +150,7 @@ def test_replacing_stops_where_the_layout_could_not_be_changed_any_more():
 def test_replacing_stops_where_fewer_than_a_read_quorum_would_vote():
     layout = with_system_apart(LAYOUT)
     two = begin_replacement(begin_replacement(layout, FIRST, NEW), SECOND, OTHER)
-    with pytest.raises(DataLossError, match=r"3 complete positions.*needs 4"):
+    with pytest.raises(DataLossError, match=r"3 complete drives.*needs 4"):
         begin_replacement(two, THIRD, MORE)
     three = begin_replacement(two, THIRD, MORE, accept_data_loss=True)
     with pytest.raises(TooFewRemainError, match=r"2 voting drives.*3 must"):

@@ -52,10 +52,14 @@ ONE, TWO_SETS = make_layout(3, 2, 4, 2), make_layout(6, 2, 4, 2, sets=2, system=
 @pytest.mark.parametrize(
     ("layout", "losses", "why"),
     [
-        (ONE, {}, "every set has its write quorum"),
-        (ONE, {"nodes": [3]}, "every set has its write quorum"),
+        (ONE, {}, "no write quorum is lost"),
+        (ONE, {"nodes": [3]}, "no write quorum is lost"),
         (TWO_SETS, {"drives": half(1)}, "without force"),
-        (TWO_SETS, {"drives": half(0)}, "no drive of the system set is left.*salvage"),
+        (
+            TWO_SETS,
+            {"drives": half(0)},
+            "none of the drives that knew the buckets, users and keys is left.*salvage",
+        ),
     ],
 )
 def test_a_recovery_that_is_needless_or_impossible_is_refused(layout, losses, why):
@@ -165,7 +169,7 @@ def test_a_rebuild_that_can_end_is_no_reason_for_a_recovery():
     survivors, old = without(layout), frozenset({drive_ref(1, 0).drive})
     for left in (survivors, replace(survivors, drives=survivors.drives - old, dropped=old)):
         assert not warnings_of(layout, left)
-        with pytest.raises(LayoutRefusedError, match="every set has its write quorum"):
+        with pytest.raises(LayoutRefusedError, match="no write quorum is lost"):
             plan_recovery(layout, left, NOW_MS, NOW_MS)
 
 
@@ -175,7 +179,7 @@ def test_a_recovery_ends_a_change_of_the_system_set_that_has_lost_a_new_drive_wi
     (warning,) = warnings_of(layout, without(layout, nodes=[5]))
     assert "the change of the system set cannot end" in warning
     assert not force(layout, nodes=[5]).layout.system_previous
-    with pytest.raises(LayoutRefusedError, match="every set has its write quorum"):
+    with pytest.raises(LayoutRefusedError, match="no write quorum is lost"):
         force(layout, drives=[(0, 4)])  # its node can replace it
 
 

@@ -90,7 +90,7 @@ async def _collect_fences(
         drives = [cover.drives[index] for index in cover.voted]
         for fences in await read_fences(Copier(table, set_id, HealingSettings()), drives):
             if fences is None:
-                raise UnavailableError(f"a drive of set {set_id} does not answer")
+                raise UnavailableError("a drive does not answer")
             for fence in fences:
                 epochs[fence.bucket] = max(epochs.get(fence.bucket, 0), fence.bucket_epoch)
             dead.update(fence.bucket for fence in fences if fence.dead)

@@ -71,7 +71,7 @@ async def has_exposed_body(
         counted = [body for body in few if data_id_hlc(body.repair.data_id) not in ignored]
         failures = await for_each(counted, copier.settings.at_once, check)
         if not exposed and (failures or not is_complete):
-            raise UnavailableError(f"the repair queues of set {copier.set_id} cannot be checked")
+            raise UnavailableError("the repair queues cannot be checked")
     return bool(exposed)
 
 

@@ -20,7 +20,6 @@ from cluster.layout.document import (
     Position,
     Recovery,
     check_layout,
-    set_of,
 )
 from cluster.layout.votes import voters_of
 from cluster.topology.changes import resize
@@ -161,13 +160,13 @@ def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
     ]
     if not stuck:
         raise QuorumExistsError(
-            "every set has its write quorum, so nothing needs to be forced. `storectl drive replace` replaces a dead "
+            "no write quorum is lost, so nothing needs to be forced. `storectl drive replace` replaces a dead "
             "drive, and `storectl node retire` a dead node"
         )
     if SYSTEM not in stuck and all(_is_replaceable(layout, one, survivors) for one in stuck):
         raise LayoutRefusedError(
-            f"set {', '.join(dict.fromkeys(str(set_of(one)) for one in stuck))} can be made writable without force: replace all its dead drives with "
-            "`storectl drive replace` on their nodes"
+            "the store can be made writable without force: replace all its dead drives with `storectl drive replace` "
+            "on their nodes"
         )
 
 
@@ -242,7 +241,7 @@ def _force_system_set(layout: Layout, survivors: Survivors) -> Layout:
     everyone = voters_of(layout, SYSTEM).refs
     if not any(map(survivors.keep, everyone)):
         raise TooFewRemainError(
-            "no drive of the system set is left, and only these knew the buckets, users and keys. Bring one of them "
+            "none of the drives that knew the buckets, users and keys is left. Bring one of them "
             "back, or copy the objects out of the remaining drives with `storectl salvage`"
         )
     if layout.system_set != SYSTEM and (

@@ -8,12 +8,15 @@ from msgspec.structs import replace
 
 from cluster.layout.document import (
     MAX_HISTORY,
+    SYSTEM,
     Layout,
     LayoutChange,
     NodeEntry,
     Partition,
     Position,
+    describe_partition,
 )
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import node_names
 from cluster.topology.changes.positions import PositionRef
 
@@ -157,11 +160,13 @@ def _count_shares(count: int) -> str:
 def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
     if fresh := [str(set_id) for set_id in new.by_set if set_id not in old.by_set]:
         yield f"set {', '.join(fresh)} was formed"
+    if new.masks != old.masks:
+        yield f"the data was split into {len(new.partitions)} parts"
     changes: list[tuple[PositionRef, Position, Position]] = []
     for set_id, former in old.by_set.items():
         partitions = new.by_set.get(set_id, ())
-        if len(partitions) != len(former):
-            yield f"set {set_id} was {f'split into {len(partitions)} parts' if partitions else 'removed'}"
+        if not partitions:
+            yield f"set {set_id} was removed"
         for one in partitions:
             pairs = enumerate(
                 zip(former[one.index % len(former)].positions, one.positions, strict=False)
@@ -176,7 +181,7 @@ def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
         (at, _describe_position(before, now, names.get(now.node, str(now.node))))
         for at, before, now in changes
     ]
-    if len(texts) <= _NAMED:
+    if len(texts) <= _NAMED and new.feature_level < SECOND_LEVEL:
         yield from (f"{at} {text}" for at, text in texts)
     else:
         yield from (
@@ -203,11 +208,12 @@ def _describe_position(old: Position, new: Position, node: str) -> str:
 
 
 def _describe_system_set(old: Layout, new: Layout) -> Iterator[str]:
+    name = describe_partition(new, SYSTEM)
     if new.system_next and not old.system_next:
-        yield f"the system set begins to move to {len(new.system_next)} drives"
+        yield f"{name} begins to move to {len(new.system_next)} drives"
     elif (new.system_set, new.system) != (old.system_set, old.system):
-        yield f"the system set is on {len(new.system_drives)} drives now"
+        yield f"{name} is on {len(new.system_drives)} drives now"
     elif old.system_next and not new.system_next:
-        yield "the system set stays where it is"
+        yield f"{name} stays where it is"
     elif old.system_previous and not new.system_previous:
         yield "the former system drives have left"

@@ -164,18 +164,18 @@ def _check_replacement(
         return  # the loss of this position was accepted with the forced recovery
     if layout.partition(target.partition).is_recovering:
         raise ChangeInFlightError(
-            f"set {target.set_id} still has reduced quorums after a forced recovery: first replace the drives that "
-            "were lost then, and wait until the new ones vote. If the set has lost its quorum again, the last "
+            "the store still has reduced quorums after a forced recovery: first replace the drives that "
+            "were lost then, and wait until the new ones vote. If it has lost its quorum again, the last "
             "resort is `storectl cluster recover`"
         )
     # The layout is stored in the system set, so activating the new drive needs that set's accept quorum.
     quorum, is_system = _quorum_of(layout, target), target.partition == layout.system_set
     needed = quorum.accept if is_system else quorum.read
     instead = (
-        "wait until a rebuilding drive votes, or put a drive of this set back first. If they are lost for good, the "
+        "wait until a rebuilding drive votes, or put another drive back first. If they are lost for good, the "
         "last resort is `storectl cluster recover`"
     )
-    _require_voters(target, sum(p.voting for p in others), needed, instead)
+    _require_voters(sum(p.voting for p in others), needed, instead)
     if not accept_data_loss:
         _require_shards(layout, target)
 
@@ -188,7 +188,7 @@ def _require_shards(layout: Layout, target: PositionRef) -> None:
         complete = sum(p.data_complete or p.was_handed_over for p in others)
         if complete < code.k:
             raise DataLossError(
-                f"set {target.set_id} would have {complete} complete positions, and its code needs {code.k}: data "
+                f"some objects would have {complete} complete drives, and their code needs {code.k}: data "
                 "would be lost. Put drives back, wait for rebuilding ones, or accept the loss explicitly"
             )
 
@@ -363,13 +363,13 @@ def _require_whole_set(layout: Layout, target: PositionRef) -> None:
                 "the set is complete"
             )
     needed = _quorum_of(layout, target).accept
-    _require_voters(target, len(others), needed, "copy the objects to another store instead")
+    _require_voters(len(others), needed, "copy the objects to another store instead")
 
 
-def _require_voters(target: PositionRef, remain: int, needed: int, instead: str) -> None:
+def _require_voters(remain: int, needed: int, instead: str) -> None:
     if remain < needed:
         raise TooFewRemainError(
-            f"{remain} voting drives of set {target.set_id} would remain, and {needed} must: {instead}"
+            f"{remain} voting drives would remain for some objects, and {needed} must: {instead}"
         )
 
 
@@ -387,7 +387,9 @@ def refuse_member(layout: Layout, target: PositionRef, new: DriveRef) -> None:
         raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
     positions = layout.partition(target.partition).positions
     if any(new in {one.ref, one.previous, one.partner} for one in positions):
-        raise DriveInUseError(f"drive {new.drive.hex()} has data beside {target}: use another one")
+        raise DriveInUseError(
+            f"drive {new.drive.hex()} has shards of the same objects: use another one"
+        )
 
 
 def exceeds_machine_limit(layout: Layout, target: PositionRef, node: NodeId) -> bool:
@@ -415,8 +417,8 @@ def _require_spread(layout: Layout, target: PositionRef, new: DriveRef, *, force
         ]
         choices = f"use a drive of node {' or '.join(suitable[:3])}" if suitable else "add a node"
         raise TooManyPositionsError(
-            f"set {target.set_id} would have {_count_on_machine(layout, target, new.node)} drives on the machine of "
-            f"node {name_of(layout, new.node)}, and survives the loss of {layout.code_of(target.set_id).m}: "
+            f"some objects would have {_count_on_machine(layout, target, new.node)} drives on the machine of "
+            f"node {name_of(layout, new.node)}, and survive the loss of {layout.code_of(target.set_id).m}: "
             f"{choices}, or force it"
         )
 
