@@ -90,16 +90,18 @@ def _print_replacement_plan(plan: api.ReplacementPlan) -> None:
         new = f"The empty directory {plan.directory}{where}"
     risk = "Its data has been rebuilt on the other drives already."
     if old.set is not None:
-        risk = _describe_risk(old.set, plan.tolerates_drives, plan.tolerates_drives_then)
+        risk = _describe_risk(plan.tolerates_drives, plan.tolerates_drives_then)
     paragraph(f"{new} takes its place. {risk}")
 
 
-def _describe_risk(set_id: int | None, now: int, then: int) -> str:
+def _describe_risk(now: int, then: int) -> str:
     if then < 0:  # after a forced recovery
-        return f"Set {set_id} regains its redundancy when all its lost drives have been replaced."
+        return (
+            "The affected data regains its redundancy when all its lost drives have been replaced."
+        )
     if now < 0:
-        return f"Set {set_id} serves no writes until the new drive votes, and can then lose {_losses(then)}."
-    return f"Until the rebuild has ended, set {set_id} can lose {_losses(now)}; afterwards {then}."
+        return f"The affected data cannot be written until the new drive votes, and can then lose {_losses(then)}."
+    return f"Until the rebuild has ended, the affected data can lose {_losses(now)}; afterwards {then}."
 
 
 def _losses(count: int) -> str:
@@ -140,8 +142,8 @@ def print_node_retirement(name: str, plans: list[NodeRetirement]) -> None:
         if count
         else f"Node {name} holds no objects."
     )
-    degraded = {one.set_id: one for plan in plans for one in plan.degraded_sets}
-    for one in degraded.values():
-        paragraph(_describe_risk(one.set_id, one.tolerates, one.tolerates_then))
-    if count and not degraded:
+    risks = [(one.tolerates, one.tolerates_then) for plan in plans for one in plan.degraded_sets]
+    if risks:
+        paragraph(_describe_risk(*min(risks)))
+    elif count:
         paragraph("Its drives serve their data until the others have all of it.")

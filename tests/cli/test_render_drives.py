@@ -46,9 +46,9 @@ def test_a_rebuild_says_how_far_it_is(changes, says, units):
 @pytest.mark.parametrize(
     ("now", "then", "says"),
     [
-        (1, 2, "set 12 can lose 1 more drive; afterwards 2"),
+        (1, 2, "the affected data can lose 1 more drive; afterwards 2"),
         (0, 1, "can lose no other drive; afterwards 1"),
-        (-1, 1, "serves no writes until the new drive votes"),
+        (-1, 1, "cannot be written until the new drive votes"),
     ],
 )
 def test_what_may_be_lost_meanwhile_is_told(capsys, now, then, says):
@@ -67,7 +67,7 @@ def test_what_may_be_lost_while_a_node_is_retired_is_told(capsys):
         node=7, name="7", positions=2, is_draining=False, is_empty=False, degraded_sets=[DegradedSet(3, 0, 2)]
     )  # fmt: skip
     output.print_node_retirement("7", [plan])
-    assert "set 3 can lose no other drive; afterwards 2." in capsys.readouterr().out
+    assert "the affected data can lose no other drive; afterwards 2." in capsys.readouterr().out
     output.print_node_retirement("7", [replace(plan, degraded_sets=[])])
     assert "serve their data until the others have all of it" in capsys.readouterr().out
 

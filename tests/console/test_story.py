@@ -95,7 +95,9 @@ def replace_a_failed_drive(console, cluster):
 
     directory.mkdir()
     console.press("Check again")
-    expect(dialog).to_contain_text("Until the rebuild has ended, set 0 can lose 1 more drive")
+    expect(dialog).to_contain_text(
+        "Until the rebuild has ended, the affected data can lose 1 more drive"
+    )
     console.check("replace")
     console.press("Replace the drive")
     expect(page.get_by_role("dialog")).to_have_count(0)

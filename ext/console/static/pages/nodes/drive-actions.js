@@ -138,7 +138,7 @@ function describeReplacement(plan, mayLoseData) {
       successor,
       ` of node ${plan.node_name} takes its place in set ${old.set}, and is rebuilt from the other drives.`,
     ),
-    riskNote(old.set, plan.tolerates_drives, plan.tolerates_drives_then),
+    riskNote(plan.tolerates_drives, plan.tolerates_drives_then),
     ["missing", "hung"].includes(old.state) &&
       h(
         "p.hint",

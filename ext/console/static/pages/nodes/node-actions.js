@@ -108,15 +108,15 @@ async function retireNode(node) {
     async plan() {
       const plan = await api.get("/node/retire", target);
       if (plan.is_empty) throw new ApiError(409, "This node holds no data, so it can be removed.");
-      const { positions, degraded_sets: degraded } = plan;
+      const [weakest] = plan.degraded_sets.sort((a, b) => a.tolerates - b.tolerates);
       return [
         h(
           "p",
           `The data of this node moves to the other nodes. Afterwards the node can be removed.`,
         ),
-        degraded.map((set) => riskNote(set.set_id, set.tolerates, set.tolerates_then)),
-        !degraded.length &&
-          h("p", "Its drives serve their data until the new ones have all of it."),
+        weakest
+          ? riskNote(weakest.tolerates, weakest.tolerates_then)
+          : h("p", "Its drives serve their data until the new ones have all of it."),
       ];
     },
     submit: "Retire the node",

@@ -58,22 +58,22 @@ export async function change(path, request, done) {
 }
 
 /** Returns how many losses a set tolerates while it is rebuilt, and afterwards. */
-export function riskNote(set, during, afterwards) {
+export function riskNote(during, afterwards) {
   const losses = (count) => (count ? plural(count, "more drive") : "no other drive");
   if (afterwards < 0) {
     return banner(
       "warning",
-      `Set ${set} regains its redundancy when all its lost drives have been replaced.`,
+      "The affected data regains its redundancy when all its lost drives have been replaced.",
     );
   }
   if (during < 0) {
     return banner(
       "warning",
-      `Set ${set} serves no writes until the new drive votes, and can then lose ${losses(afterwards)}.`,
+      `The affected data cannot be written until the new drive votes, and can then lose ${losses(afterwards)}.`,
     );
   }
   return banner(
     during ? "info" : "warning",
-    `Until the rebuild has ended, set ${set} can lose ${losses(during)}; afterwards ${afterwards}.`,
+    `Until the rebuild has ended, the affected data can lose ${losses(during)}; afterwards ${afterwards}.`,
   );
 }
