@@ -57,7 +57,7 @@ async def keep_all_running(
             nursery.start_soon(partial(keep_running, service, task=name, emit=emit))
 
 
-async def run_together(*jobs: Callable[[], Awaitable[None]]) -> None:
+async def run_together(*jobs: Callable[[], Awaitable[object]]) -> None:
     """Runs the jobs concurrently. The first failure cancels the others, and is raised without an exception group."""
     if len(jobs) == 1:
         await jobs[0]()

@@ -94,7 +94,6 @@ class ShortageError(ConfigError):
     """The disks are not enough for the store."""
 
 
-
 def _format_size(size: int) -> str:
     units = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
     power = min((size.bit_length() - 1) // 10, len(units) - 1)
