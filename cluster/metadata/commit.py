@@ -7,7 +7,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.base.clock import HybridClock
+from cluster.base.clock import Ballot, HybridClock
 from cluster.base.errors import (
     ClusterError,
     MovedError,
@@ -66,6 +66,7 @@ class TableSettings:
     reread_seconds: float = 0.02  # delay before rereading a state not known to be chosen
     backoff_seconds: float = 0.005  # delay before a retry; it grows with each attempt
     adoption_seconds: float = 0.05  # the same, while drives have yet to adopt this node's layout
+    max_preempted_seconds: float = 0.2  # the most that slow attempts raise that delay to
     straggler_seconds: float = 1.0  # how long to wait for late accepts before storing hints
     op_ttl_ms: int = OP_TTL_MS
     ring_kept: int = RING_KEPT
@@ -111,6 +112,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
             )
             ballot = self.clock.tick() if early is None else early.message.ballot
             early = None  # its promises are valid for one ballot only
+            begun = trio.current_time()
             step = await attempt.run(
                 ballot,
                 round_seconds=settings.round_seconds,
@@ -121,18 +123,26 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
                 return _committed_or_error(step)
             if proposer.tries >= MAX_TRIES:
                 raise _out_of_tries(proposer, members)
-            await self._wait_before_retry(proposer, step)
+            with trio.CancelScope(shield=proposer.first_accept is not None):
+                if isinstance(step, LayoutChanged):
+                    await self.fetch_layout(step.epoch)
+                else:
+                    self.clock.advance_past(step.low)
+                    pause = self._backoff(step, ballot, trio.current_time() - begun)
+                    await trio.sleep(pause * proposer.tries * (1 + self.runtime.rng.random()))
             members = members_now()
 
-    async def _wait_before_retry(self, proposer: Proposer, step: Retry | LayoutChanged) -> None:
-        with trio.CancelScope(shield=proposer.first_accept is not None):
-            if isinstance(step, LayoutChanged):
-                await self.fetch_layout(step.epoch)
-                return
-            self.clock.advance_past(step.low)
-            settings, slack = self.settings, 1 + self.runtime.rng.random()
-            pause = settings.adoption_seconds if step.is_too_early else settings.backoff_seconds
-            await trio.sleep(pause * proposer.tries * slack)
+    def _backoff(self, retry: Retry, ballot: Ballot, attempt_seconds: float) -> float:
+        """Returns the delay after a failed attempt in seconds, before it is scaled by the number of attempts.
+
+        The proposer of a higher ballot still needs one of its two phases, or about half as long as this attempt took.
+        On slow drives or networks, a fixed delay would let the two preempt each other until both give up.
+        """
+        settings = self.settings
+        pause = settings.adoption_seconds if retry.is_too_early else settings.backoff_seconds
+        if retry.low <= ballot:
+            return pause
+        return max(pause, min(attempt_seconds / 2, settings.max_preempted_seconds))
 
 
 def _require_quorum(members: Members) -> None:

@@ -3,12 +3,13 @@
 Virtual time: 0.5 ms from node to node, 3 ms for a commit, as in a rack with flash drives.
 """
 
+from contextlib import suppress
 from itertools import count
 
 import attrs
 import trio
 
-from cluster.base.errors import ClusterError
+from cluster.base.errors import ClusterError, NotFoundError
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import quiet_world
@@ -29,13 +30,17 @@ class Contention:
         return sorted(self.took)[int(len(self.took) * share)]
 
 
-def contend(writers, nodes, *, seconds=SECONDS, seed=1):
-    """PUT after PUT of one key by each writer, through these nodes in turn."""
+def contend(writers, nodes, *, readers=0, slowness=1, seconds=SECONDS, seed=1):
+    """Lets clients write and read one key without a pause, through these nodes in turn.
+
+    `slowness` multiplies the latency of the network and of the drives.
+    """
     result = Contention()
 
     async def main(rng, trace):
         numbers = count(1)
-        async with quiet_world(rng, trace, delay=0.0005, commit=0.003, read=0.0001) as found:
+        delay, commit = 0.0005 * slowness, 0.003 * slowness
+        async with quiet_world(rng, trace, delay=delay, commit=commit, read=0.0001) as found:
             world, bucket = found
             end = trio.current_time() + seconds
 
@@ -48,9 +53,18 @@ def contend(writers, nodes, *, seconds=SECONDS, seed=1):
                         result.errors.append(type(error).__name__)
                         await trio.sleep(0.01)
 
+            async def read(store):
+                while trio.current_time() < end:
+                    try:
+                        with suppress(NotFoundError):
+                            await store.get(bucket, b"hot")
+                    except ClusterError as error:
+                        result.errors.append(type(error).__name__)
+                        await trio.sleep(0.01)
+
             async with trio.open_nursery() as clients:
-                for number in range(writers):
-                    clients.start_soon(write, world.processes[nodes[number % len(nodes)]].store)
+                for number, work in enumerate([write] * writers + [read] * readers):
+                    clients.start_soon(work, world.processes[nodes[number % len(nodes)]].store)
 
     simulate(main, seed=seed)
     return result

@@ -26,6 +26,13 @@ def test_writers_of_several_nodes_come_through():
     assert len(seen.took) > 200
 
 
+@pytest.mark.sim
+def test_clients_of_one_key_come_through_on_slow_drives_and_networks():
+    seen = contend(3, NODES, readers=3, slowness=50, seconds=20)
+    assert not seen.errors
+    assert len(seen.took) > 50
+
+
 async def test_turns_come_in_order(autojump_clock):
     turns, order = WriteLocks(), []
 
