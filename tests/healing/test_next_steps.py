@@ -61,6 +61,18 @@ def test_the_other_files_of_a_drive_that_has_not_reported_do_not_count_as_object
     assert Inventory(found.layout, found.refs, found.statuses, reports).user_bytes == 1000
 
 
+@pytest.mark.parametrize(
+    ("file_system", "absent", "resized"), [(7, NEW, 0), (7, None, 4), (0, NEW, 3)]
+)
+def test_drives_do_not_grow_by_the_part_of_a_file_system_that_an_absent_one_has(
+    file_system, absent, resized
+):
+    found = inventory(listed(4), without=absent)
+    larger = DriveUsage(total=4 * TB // 3, free=TB, available=TB, file_system=file_system)
+    statuses = {drive: replace(one, usage=larger) for drive, one in found.statuses.items()}
+    assert len(attrs.evolve(found, statuses=statuses).entries()) == resized
+
+
 def next_wave(found):
     states = {ref.drive: found.state_of(ref.drive) for ref in found.refs}
     return plan_wave(found, find_movable(found.layout, states))

@@ -17,7 +17,7 @@ from cluster.drives.shared_space import divide_shared_space
 from cluster.layout.document import DriveEntry, DriveRef, Layout, Partition
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import HoldingsReport, ReadHoldings
-from cluster.topology.changes.drive_list import list_drives
+from cluster.topology.changes.drive_list import list_drives, usable_drives
 from cluster.topology.changes.positions import find_positions
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
@@ -117,7 +117,7 @@ class Inventory:
             listed, size = layout.entries.get(ref.drive), sizes.get(ref.drive)
             places = [one.positions[at] for one, at in layout.positions_of(ref.drive)]
             if listed is not None:
-                if size and abs(size - listed.capacity) > _RESIZED * listed.capacity:
+                if size and self._is_resized(listed, size):
                     found.append(replace(listed, capacity=size))
             elif places or ref.drive in self.reports:
                 is_leaving = any(
@@ -129,6 +129,19 @@ class Inventory:
                     )
                 )
         return found
+
+    def _is_resized(self, listed: DriveEntry, size: int) -> bool:
+        if size > listed.capacity and self.usage[listed.drive].file_system in self._unsure_shares:
+            return False
+        return abs(size - listed.capacity) > _RESIZED * listed.capacity
+
+    @cached_property
+    def _unsure_shares(self) -> Collection[int]:
+        """The shared file systems, if a drive is absent. Its part may have been divided among the others."""
+        if all(one.drive in self.usage for one in usable_drives(self.layout)):
+            return ()
+        sharers = Counter(one.file_system for one in self.usage.values() if one.file_system)
+        return {file_system for file_system, count in sharers.items() if count > 1}
 
     def with_new_drives(self) -> Layout:
         """Returns the layout with the result of `entries`, which the rebalancer lists only after a while."""
