@@ -18,7 +18,8 @@ _ROTATION_SECONDS = 300
 def change_code_and_back(cluster, drive):
     """Has all objects rewritten with a narrower code, and then with the original one."""
     for code in _OTHER_CODE, CODE:
-        send_request(drive.node.state, ChangeCode(code))
+        # After moves, two of the first three positions may be on one machine, which the operator has to accept.
+        send_request(drive.node.state, ChangeCode(code, force=code == _OTHER_CODE))
         _await_code(cluster, code)
 
 
