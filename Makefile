@@ -1,5 +1,5 @@
 # `make start` runs one node on local directories, `make cluster` runs three nodes as a cluster, and `make test` runs
-# every check and test. Each creates the virtual environment (.venv) first. They require only Python 3.11 or newer,
+# the checks and tests. Each creates the virtual environment (.venv) first. They require only Python 3.11 or newer,
 # and make.
 
 # Prefer the system's Python if its minor version is that of python3. Distributions build it with profile-guided

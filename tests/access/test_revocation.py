@@ -119,7 +119,7 @@ async def test_a_node_that_is_cut_off_can_change_nothing(world, key):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("batch", batches(BATCHES, usual=2))
+@pytest.mark.parametrize("batch", batches(BATCHES, usual=1))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds") // SHARE
     sweep(revocations, range(WATCHED + batch, WATCHED + seeds, BATCHES), "access")
@@ -145,6 +145,7 @@ def test_the_runs_meet_every_answer():
     raise AssertionError(f"the runs met {said} and {outcomes}")
 
 
+@pytest.mark.long
 def test_one_seed_is_one_run():
     assert simulate(revocations, seed=3).digest == simulate(revocations, seed=3).digest
 

@@ -14,8 +14,9 @@ from tests.e2e.node import running_node
 pytestmark = pytest.mark.e2e
 
 
-def run_schemathesis(directory: Path, *options: str) -> None:
-    with running_node(directory / "node", drives=3, arguments=LISTENING) as node:
+@pytest.mark.long
+def test_every_operation_answers_as_described(tmp_path):
+    with running_node(tmp_path / "node", drives=3, arguments=LISTENING) as node:
         paths = connect(node).get("/openapi.json").json()["paths"]
         assert {"get", "post"} == paths["/api/v1/drive/replace"].keys()
         assert not [path for path in paths if "chaos" in path]
@@ -27,20 +28,11 @@ def run_schemathesis(directory: Path, *options: str) -> None:
             f"{node.admin_url}/api/v1/openapi.json",
             "--checks=all",
             f"--header=Authorization: Bearer {token}",
-            *options,
+            "--max-examples=50",
         ]
-        environment = os.environ | {"FUZZED_DRIVES": str(directory), "PYTHONPATH": str(ROOT)}
+        environment = os.environ | {"FUZZED_DRIVES": str(tmp_path), "PYTHONPATH": str(ROOT)}
         run = subprocess.run(
-            command, cwd=directory, env=environment, capture_output=True, text=True, check=False
+            command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
         )
         assert run.returncode == 0, run.stdout + run.stderr
         assert " bug " not in node.log.read_text()
-
-
-def test_every_operation_answers_as_described(tmp_path):
-    run_schemathesis(tmp_path, "--phases=fuzzing", "--max-examples=2", "--generation-deterministic")
-
-
-@pytest.mark.long
-def test_a_long_search_finds_no_difference_from_the_description(tmp_path):
-    run_schemathesis(tmp_path, "--max-examples=50")

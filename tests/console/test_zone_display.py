@@ -25,6 +25,7 @@ def wait_for_output(node, command, pattern):
     eventually(check)
 
 
+@pytest.mark.long
 def test_zones_are_shown(console, tmp_path):
     with running_cluster(tmp_path, drives=1, erasure="2+1", place_of=in_own_zone) as cluster:
         node, page = cluster.nodes[0], console.page

@@ -15,9 +15,9 @@ from tests.contracts.remote_bench import RealRemoteBench, RemoteBench
         "memory",
         "memory without cache",
         "remote",
-        "remote over QUIC",
         "gateway",
         "succeeding",
+        pytest.param("remote over QUIC", marks=pytest.mark.long),
         pytest.param("postgres", marks=pytest.mark.long),
         pytest.param("postgres without cache", marks=pytest.mark.long),
     ]

@@ -87,6 +87,7 @@ def test_a_cluster_that_was_formed_in_the_future_survives_the_correction(tmp_pat
         assert not any(" bug " in node.log.read_text() for node in cluster.nodes)
 
 
+@pytest.mark.long
 def test_a_jump_outlasts_a_restart_until_the_operator_accepts_it(tmp_path):
     clock = Clock(tmp_path / "clock", 0)
     with running_node(tmp_path, arguments=("--workers=3",), wrapper=clock.wrapper) as node:

@@ -113,6 +113,7 @@ def use_all(turn, root):
             one.result()
 
 
+@pytest.mark.long
 def test_clients_read_through_one_node_what_they_wrote_through_another_while_a_third_dies(
     tmp_path, monkeypatch
 ):

@@ -18,6 +18,7 @@ def restart(cluster: ClusterOfProcesses, *numbers: int) -> None:
     cluster.wait_ready(*numbers)
 
 
+@pytest.mark.long
 def test_clients_see_no_error_and_no_old_data_whatever_happens_to_the_nodes(tmp_path):
     with running_cluster(tmp_path) as cluster:
         with RecordedLoad(cluster) as load:

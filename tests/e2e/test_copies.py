@@ -85,6 +85,7 @@ def list_states(node: NodeProcess) -> list[str]:
     return [row.state for row in send_request(node.state, GetClusterStatus()).drives]
 
 
+@pytest.mark.long
 def test_an_old_copy_is_refused_while_the_original_is_down(tmp_path):
     with running_cluster(tmp_path) as cluster, outdated_copy(cluster, tmp_path / "copy") as copy:
         first, original, third = cluster.nodes

@@ -97,7 +97,7 @@ def shard_bytes(node):
     return total
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_commands_of_the_guide(tmp_path, node):
     guide = (ROOT / "docs/how-to/deduplication.md").read_text()
     (tmp_path / "image.tar").write_bytes(data_of(0, 9 * MIB))

@@ -169,6 +169,7 @@ def test_every_gateway_tells_of_maintenance(node):
             assert statuses(clients, "GET", "/-/ready") == {status}
 
 
+@pytest.mark.long
 def test_a_gateway_takes_new_drives_into_use(node):
     for number in (4, 5, 6):
         node.drive(number).mkdir()

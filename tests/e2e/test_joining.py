@@ -159,6 +159,7 @@ def test_a_node_of_another_version_does_not_join(tmp_path, first, token_file):
     assert "Traceback" not in log
 
 
+@pytest.mark.long
 def test_members_of_two_versions_say_what_to_do(tmp_path):
     other = make_version(tmp_path / "other", "cluster/transport/greeting.py", "_VERSION")
     with running_cluster(tmp_path, nodes=2, erasure="2+2") as cluster:
@@ -226,6 +227,7 @@ def test_drives_too_few_for_the_code_end_the_first_node_with_the_number(tmp_path
                 node.kill()
 
 
+@pytest.mark.long
 def test_a_lost_state_directory_is_made_anew_from_that_of_another_node(tmp_path):
     with running_cluster(tmp_path, nodes=2, drives=1, erasure="1+1") as cluster:
         first, second = cluster.nodes
@@ -246,6 +248,7 @@ def test_a_lost_state_directory_is_made_anew_from_that_of_another_node(tmp_path)
             assert client.ask("PUT", "/back")[0] == 200
 
 
+@pytest.mark.long
 def test_drives_of_a_cluster_stay_in_it(tmp_path):
     with running_cluster(tmp_path, nodes=2, drives=1, erasure="1+1") as cluster:
         second = cluster.nodes[1]

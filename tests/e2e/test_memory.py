@@ -30,6 +30,7 @@ def count_further_heaps(node):
     return sum(end % _HEAP_BYTES == 0 and end - start > 1 << 20 for start, end in spans)
 
 
+@pytest.mark.long
 def test_an_idle_node_gives_its_buffers_back_and_serves_on(tmp_path):
     body = os.urandom(9 << 20)
 

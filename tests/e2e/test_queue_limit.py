@@ -92,6 +92,7 @@ def test_a_dead_target_loses_its_oldest_events_and_says_how_many(node):
     assert metrics.checked == QUEUE_LIMIT_FAMILIES
 
 
+@pytest.mark.long
 def test_replication_catches_up_on_all_that_overflowed_although_its_rules_have_changed(node):
     """The node is its own remote. Replicas arrive in "source" from "origin", and their changes are sent on."""
 

@@ -168,6 +168,7 @@ def test_a_full_store_heals(tmp_path):
         wait_for(lambda: said(node, "heal", "status")["missing_shards"] == 0, 60)
 
 
+@pytest.mark.long
 def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         with client_of(node) as client:
@@ -255,6 +256,7 @@ def state_of(node, drive):
     return send_request(node.state, GetDrive(drive)).state
 
 
+@pytest.mark.long
 def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
     with running_cluster(tmp_path) as cluster:
         first, second, third = cluster.nodes

@@ -112,6 +112,7 @@ def test_the_backup_and_the_drives_restore_a_cluster_on_new_machines(tmp_path):
             assert client.ask("PUT", "/data/new", bytes(100_000))[0] == 200
 
 
+@pytest.mark.long
 @entry(NO_BACKUP)
 def test_without_any_secret_the_cluster_returns_with_all_plain_objects(tmp_path):
     with running_cluster(tmp_path) as cluster:
@@ -151,6 +152,7 @@ def test_a_stopped_node_readmits_all_its_drives(tmp_path):
         verify(cluster.client(0))
 
 
+@pytest.mark.long
 @entry(NEW_DISKS)
 def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
     with running_cluster(tmp_path) as cluster:

@@ -154,6 +154,7 @@ def test_the_story_of_a_cluster_is_true(clone):
         assert shell(again, clone, environment) == "node 2 has not seen this\n"
 
 
+@pytest.mark.long
 def test_a_port_that_is_taken_ends_the_whole_cluster_and_is_named(clone):
     s3 = free_port(6)
     environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(s3 + 3))

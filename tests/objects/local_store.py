@@ -6,6 +6,7 @@ import os
 import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import TypeVar
 
@@ -195,5 +196,6 @@ async def read_all(store: ObjectStore, bucket: Bucket, key: bytes) -> bytes:
     return await read_range(found, 0, found.version.size)
 
 
+@lru_cache(maxsize=4)
 def noise(size: int, seed: int = 1) -> bytes:
     return random.Random(seed).randbytes(size)

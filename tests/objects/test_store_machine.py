@@ -220,4 +220,4 @@ StoreMachine.TestCase.settings = settings(
     stateful_step_count=30,
     suppress_health_check=list(HealthCheck),
 )
-TestStoreMachine = pytest.mark.slow(StoreMachine.TestCase)
+TestStoreMachine = pytest.mark.long(StoreMachine.TestCase)

@@ -142,6 +142,7 @@ def test_a_wrong_password_ends_the_start(server, make_node):
     assert "hunter2" not in node.log.read_text()
 
 
+@pytest.mark.long
 def test_the_guide(server, make_node, tmp_path, monkeypatch):
     node, entries = make_node("node"), read_entries("postgresql.md")
     node.gives_keys = False

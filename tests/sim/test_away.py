@@ -14,6 +14,7 @@ SHARE = 16  # a run takes so many times as long as one of a single node
 TRIES = 40
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds") // SHARE

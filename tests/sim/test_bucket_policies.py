@@ -39,7 +39,7 @@ def with_cached_bucket(work):
     simulate(main, seed=1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_seeds(request):
     sweep(scenario, range(max(1, request.config.getoption("--seeds") // 100)), "policies")
 

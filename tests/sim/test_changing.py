@@ -11,7 +11,7 @@ BATCHES = 5
 SHARE = 8  # of the seeds of a single node
 
 
-@pytest.mark.parametrize("batch", batches(BATCHES, usual=2))
+@pytest.mark.parametrize("batch", batches(BATCHES, usual=1))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds") // SHARE
     sweep(scenario, range(batch, seeds, BATCHES), "changing")

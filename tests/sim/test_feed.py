@@ -39,12 +39,12 @@ pytestmark = pytest.mark.sim
 LEADER, SECOND, THIRD = NODES
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("world", "scenario", "share"),
     [
         ("feed", feed.scenario, 10),
-        pytest.param("feed-changing", feed.changing_scenario, 20, marks=pytest.mark.long),
+        ("feed-changing", feed.changing_scenario, 20),
     ],
     ids=["cluster", "changing"],
 )

@@ -36,7 +36,7 @@ def in_quiet_world(work):
     simulate(main, seed=1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_seeds(request):
     sweep(gateway_scenario, range(max(2, request.config.getoption("--seeds") // 50)), "gateways")
 

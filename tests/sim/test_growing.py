@@ -17,12 +17,14 @@ SHARE = 25  # a run takes so many times as long as one of a single node
 TRIES = 60
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds") // SHARE
     sweep(scenario, range(batch, seeds, BATCHES), "growing")
 
 
+@pytest.mark.long
 def test_the_system_set_spreads_by_itself_under_load_and_faults(request):
     seeds = range(request.config.getoption("--seeds") // SHARE)
     sweep(self_growing_scenario, seeds, "self-growing")

@@ -62,6 +62,7 @@ def test_moved_bodies_are_read_from_their_new_set_and_collected_in_the_old_one()
     run(work)
 
 
+@pytest.mark.long
 def test_an_object_with_a_long_part_list_moves_under_its_readers_and_leaves_nothing_behind():
     size = 40 * 9000
 

@@ -25,9 +25,7 @@ LONG_MUTANTS = {
     **{name: mutant for name, (_, mutant, _) in test_recoding.MUTANTS.items()},
     **{name: partial(edited, *edit) for name, (*edit, _) in test_replicas.MUTANTS.items()},
     **{name: partial(edited, *edit) for name, (_, _, edit) in test_sharing.MUTANTS.items()},
-    **{
-        name: partial(edited, *edit) for name, (*edit, _) in test_version_requests.RARE_BUGS.items()
-    },
+    **{name: partial(edited, *edit) for name, (*edit, _) in test_version_requests.BUGS.items()},
     **{name: mutant for name, (_, mutant, _) in test_tiers.SAFEGUARDS.items()},
     "all drives are current": test_clones.taking_all_drives_for_current,
 }

@@ -21,6 +21,7 @@ from tests.sim.test_takeovers import FIRST, SECOND, THIRD, quiet_changes
 pytestmark = pytest.mark.sim
 
 
+@pytest.mark.long
 def test_histories_stay_linearizable_while_any_number_of_drives_fail_and_return(request):
     seeds = max(3, request.config.getoption("--seeds") // 20)
     see_all(

@@ -404,7 +404,7 @@ def test_a_missing_safeguard_is_noticed(name):
         find_violation(run, [1], said)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_seeds(request, batch):
     seeds = max(1, request.config.getoption("--seeds") // SHARE)

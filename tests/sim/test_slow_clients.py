@@ -105,6 +105,7 @@ def test_nobody_waits_for_slow_clients(burst):
     run(work)
 
 
+@pytest.mark.long
 def test_slow_clients_get_on_side_by_side():
     size, clients = 600 * KI, 40
 

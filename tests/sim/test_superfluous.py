@@ -98,6 +98,7 @@ def test_a_note_that_names_a_set_which_is_not_there_waits():
     run(work)
 
 
+@pytest.mark.long
 @bodies_leave_weak_sets()
 def test_a_hint_about_what_some_drives_lacked_does_not_hide_that_it_is_superfluous():
     async def work(world):
@@ -115,6 +116,7 @@ def test_a_hint_about_what_some_drives_lacked_does_not_hide_that_it_is_superfluo
     run(work, Plan(sets=2, limits=QUICK, healing=QUICKLY, grace_ms=3_000))
 
 
+@pytest.mark.long
 @bodies_leave_weak_sets()
 def test_a_hint_that_was_lost_is_made_up_for(monkeypatch):
     """All nodes lose power between the ACCEPT and the LEARN of a deletion: of a long list nothing else tells."""

@@ -60,6 +60,7 @@ async def deleted_while_a_node_is_away(rng, trace):
         world.oracle.look()
 
 
+@pytest.mark.long
 def test_a_tombstone_that_goes_before_all_hold_it(monkeypatch):
     ask_each = Copier.ask_each
 
@@ -88,6 +89,7 @@ def test_a_drive_that_answers_though_it_has_failed(monkeypatch):
     find_violation(single_node.scenario, range(60), "I12")
 
 
+@pytest.mark.long
 def test_a_shard_that_nobody_owes(monkeypatch):
     monkeypatch.setattr(acceptor, "_own_parts", lambda holding, parts: ())
     find_violation(cluster.scenario, range(20), "I17")
@@ -113,6 +115,7 @@ async def find_nothing(*_):
     """The walk over all bodies adds no reference checks."""
 
 
+@pytest.mark.long
 def test_data_that_nobody_discards(monkeypatch):
     simulate(garbage, seed=1)
     monkeypatch.setattr(SupersededData, "discard", lambda *_, **__: None)

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.sim
 SHARE = 40  # a run takes so many times as long as one of a single node
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_seeds(request):
     sweep(scenario, range(max(1, request.config.getoption("--seeds") // SHARE)), "tiers")
 

@@ -19,7 +19,7 @@ SHARE, CLUSTER_SHARE = 10, 40  # of the seeds of the other worlds
 UNEXPLAINED = "no order explains"
 
 # For each bug: the function, the right text, the wrong text, and what the checker says.
-COMMON_BUGS = {
+BUGS = {
     "a batch reports locked versions as deleted": (delete_objects._delete_one, "return error", "return None", UNEXPLAINED),
     "tags go to the current version": (updates.write_attributes, "need.version_id", "None", UNEXPLAINED),
     "an ACL is dropped": (acl.put_object_acl, "acl=acl", "acl=()", UNEXPLAINED),
@@ -28,8 +28,6 @@ COMMON_BUGS = {
     "a copy takes the current version": (
         copying.parse_source, "version_id=version_id", "version_id=None", UNEXPLAINED,
     ),
-}  # fmt: skip
-RARE_BUGS = {
     "a deletion misses a version that has moved back": (
         spilled.change_version, "continue  # it has just moved back", "return _no_such_version(state)  #", UNEXPLAINED,
     ),
@@ -49,6 +47,7 @@ RARE_BUGS = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds")
@@ -76,10 +75,9 @@ def test_every_kind_of_operation_succeeds():
     see_all(scenario, range(50), wanted, seen, "requests")
 
 
-@pytest.mark.parametrize(
-    "name", [*COMMON_BUGS, *(pytest.param(name, marks=pytest.mark.long) for name in RARE_BUGS)]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("name", BUGS)
 def test_a_planted_bug_is_found(name):
-    function, right, wrong, said = (COMMON_BUGS | RARE_BUGS)[name]
+    function, right, wrong, said = BUGS[name]
     with edited(function, right, wrong):
         find_violation(scenario, range(2000), said)

@@ -48,7 +48,9 @@ def test_seeds_on_three_nodes(request, batch):
 
 @pytest.mark.sim
 @pytest.mark.slow
-@pytest.mark.parametrize("world", [scenario, cluster_scenario])
+@pytest.mark.parametrize(
+    "world", [scenario, pytest.param(cluster_scenario, marks=pytest.mark.long)]
+)
 def test_one_seed_is_one_run(world):
     assert simulate(world, seed=3).digest == simulate(world, seed=3).digest
 

@@ -30,16 +30,11 @@ def run(story):
     simulate(main, seed=1)
 
 
-@pytest.mark.slow
-def test_seeds():
-    sweep(scenario, range(3), "wrong-clocks")
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("batch", range(BATCHES))
-def test_many_seeds(request, batch):
+def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds")
-    sweep(scenario, range(3 + batch, 3 + seeds, BATCHES), "wrong-clocks")
+    sweep(scenario, range(batch, seeds, BATCHES), "wrong-clocks")
 
 
 async def overwrite(world, bucket):

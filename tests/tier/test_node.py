@@ -165,6 +165,7 @@ def test_a_tier_is_tested_before_it_is_added(node, remote):
     assert list_keys(remote, "tested") == []
 
 
+@pytest.mark.long
 def test_the_commands_of_the_guide(node, remote, tmp_path):
     guide = (ROOT / "docs/how-to/cold-tier.md").read_text().replace("COLD", "GUIDE")
     (tmp_path / "rules.json").write_text(re.search("```json\n(.*?)```", guide, re.DOTALL)[1])

@@ -254,7 +254,7 @@ def test_the_rule_holds_after_any_subset_of_the_moves(change, seed):
     assert all(obeys_the_rule(disks, space) for space in half)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_hundred_machines_are_planned_in_seconds():
     disks, more = machines(*[[8] * 12] * 100), machines(*[[8] * 12] * 101)
     spaces = [erasure_set(disks[:72:12])]
