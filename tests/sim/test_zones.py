@@ -10,6 +10,7 @@ from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.document import NodeEntry
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.metadata.commit import TableSettings
 from cluster.topology.changes.members import add_node, change_node
 from cluster.topology.planner import assignment
 from tests.objects.local_store import read_all
@@ -77,6 +78,8 @@ async def lose(world, zone):
     new = await core.store.create_bucket(f"without-{zone}", "root", b"")
     await core.store.put(new, b"1", put_request(STILL[b"1"], world.rng))
     assert await read_all(core.store, new, b"1") == content(STILL[b"1"])
+    # No real node starts before the writes that it has missed are recorded in hints, on which the status relies.
+    await trio.sleep(2 * TableSettings().straggler_seconds)
     for node in ZONES[zone]:
         world.start(node)
     with trio.fail_after(120):
