@@ -337,6 +337,7 @@ def test_uploads_go_where_the_page_says_and_are_not_dropped_in_silence(console, 
     page.reload()
 
 
+@pytest.mark.long
 def test_tiers_are_shown_and_their_rules_survive_an_edit(console, page, node):
     add_tier(node, "COLD", node, "cold")
     fill_bucket(node, "warm", {"old": bytes(200_000)})
@@ -578,6 +579,7 @@ def test_a_new_user_sees_what_it_may_use_and_manages_its_own_credentials(console
     ] == [(key, "ann")]
 
 
+@pytest.mark.long
 def test_the_replication_of_a_bucket_is_shown(console, page, node):
     for bucket in "near", "far":
         assert node.storectl("bucket", "create", bucket, "--versioning").returncode == 0

@@ -137,6 +137,7 @@ def status_of(node, access_key, secret, method, path):
         return client.ask(method, path)[0]
 
 
+@pytest.mark.long
 def test_the_commands_of_the_guide_work(node):
     (node.root / "store.yaml").write_text(EXAMPLE)
     commands = re.findall(r"^    \$ (.*)$", GUIDE, re.MULTILINE)

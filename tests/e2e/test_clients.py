@@ -78,7 +78,11 @@ def session(name: str, node: NodeProcess, *more: str) -> None:
 
 @pytest.mark.parametrize(
     ("checksums", "signature"),
-    [("when_supported", "s3v4"), ("when_required", "s3v4"), ("when_supported", "s3")],
+    [
+        ("when_supported", "s3v4"),
+        pytest.param("when_required", "s3v4", marks=pytest.mark.long),
+        ("when_supported", "s3"),
+    ],
 )
 def test_boto3(node, checksums, signature):
     session("boto3", node, checksums, signature)

@@ -313,6 +313,7 @@ def count_io(pid: int) -> int:
     return int(fields[1]) + int(fields[3])
 
 
+@pytest.mark.long
 def test_the_bytes_of_large_objects_bypass_all_storage_processes(tmp_path):
     body = os.urandom(16 << 20)
     with running_cluster(tmp_path, drives=1, erasure="2+1", workers=3) as cluster:

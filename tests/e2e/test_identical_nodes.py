@@ -60,6 +60,7 @@ def erase(node: NodeProcess) -> None:
         shutil.rmtree(directory)
 
 
+@pytest.mark.long
 def test_a_first_seed_that_has_lost_its_volumes_never_forms_a_second_cluster(nodes):
     first, second, third, _ = nodes
     for node in first, second, third:

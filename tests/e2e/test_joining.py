@@ -148,6 +148,7 @@ def make_version(directory, file, constant):
     return directory
 
 
+@pytest.mark.long
 def test_a_node_of_another_version_does_not_join(tmp_path, first, token_file):
     node = make_node(
         tmp_path, first.seed, f"--token-file={token_file}", f"--peer-listen=127.0.0.1:{free_port()}"

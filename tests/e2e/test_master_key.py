@@ -192,6 +192,7 @@ def test_a_replacement_that_was_cut_off_is_finished_and_a_given_root_key_pair_st
         assert "secret lost" not in done(node, "key", "list")
 
 
+@pytest.mark.long
 def test_members_recover_their_own_keys_and_certificates_if_they_have_the_authority(tmp_path):
     with running_cluster(tmp_path) as cluster:
         cluster.wait_ready()

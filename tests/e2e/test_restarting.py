@@ -83,6 +83,7 @@ def test_a_rolling_restart_fails_no_request(tmp_path):
         assert ask(cluster, 0, "GET", "/-/cluster")[0] == 503
 
 
+@pytest.mark.long
 def test_the_gateways_of_a_stopping_node_finish_the_uploads_of_other_nodes(tmp_path):
     with running_cluster(tmp_path, workers=2) as cluster:
         assert ask(cluster, 0, "PUT", "/data")[0] == 200

@@ -236,6 +236,7 @@ def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
         verify(cluster.client(2))
 
 
+@pytest.mark.long
 @entry(LOST_DRIVES)
 def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
     with running_node(tmp_path, arguments=("--workers=2",)) as node:

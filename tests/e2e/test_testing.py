@@ -60,11 +60,13 @@ def test_the_example_for_pytest_works(tmp_path):
     assert "1 passed" in run([sys.executable, "-m", "pytest", "-p", "no:cacheprovider"], tmp_path)
 
 
+@pytest.mark.long
 def test_the_example_for_unittest_works(tmp_path):
     (tmp_path / "test_reports.py").write_text(*example("unittest"))
     assert "Ran 1 test" in run([sys.executable, "-m", "unittest"], tmp_path)
 
 
+@pytest.mark.long
 def test_the_example_for_a_shell_works(tmp_path):
     (script,) = example("Shell")
     assert "fine\n" in run(["bash", "-euc", script], tmp_path)

@@ -209,6 +209,7 @@ def test_corruption_in_transit_and_lost_responses_leave_exact_copies(stores):
     assert "Uploads" not in stores.new.list_multipart_uploads(Bucket="lossy")
 
 
+@pytest.mark.long
 def test_a_wrong_key_or_address_ends_the_command_at_once(stores):
     source, target = stores.nodes
     stranger = SimpleNamespace(endpoint=source.endpoint, access_key="who", secret_key="knows")

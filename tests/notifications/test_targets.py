@@ -116,6 +116,7 @@ def test_each_kind_of_write_sends_its_signed_message(scene, tmp_path):
     assert not re.search(rb"t0ken|hush=|whsec_", visible)
 
 
+@pytest.mark.long
 def test_forms_replication_and_tiers_send_their_events(scene):
     """The node is its own remote."""
     node, name, copies = scene.node, scene.name, f"{scene.name}-copies"

@@ -19,6 +19,7 @@ def test_writers_of_one_node_take_turns():
     assert many.percentile(0.99) < 1.5 * 24 * alone.percentile(0.5)
 
 
+@pytest.mark.long
 @pytest.mark.sim
 def test_writers_of_several_nodes_come_through():
     seen = contend(6, NODES, seconds=2)

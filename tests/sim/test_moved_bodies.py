@@ -92,6 +92,7 @@ def test_an_object_with_a_long_part_list_moves_under_its_readers_and_leaves_noth
     run(work)
 
 
+@pytest.mark.long
 def test_a_drive_that_missed_copies_of_listed_parts_gets_them():
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)

@@ -166,6 +166,7 @@ def test_a_slow_node_is_fed_after_the_acknowledgement(size):
     run(work)
 
 
+@pytest.mark.long
 def test_a_node_that_is_too_slow_is_not_fed_for_ever():
     async def work(world):
         await timed_put(world, SMALL)

@@ -40,6 +40,7 @@ MUTANTS = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 def test_seeds(request):
     sweep(scenario, range(max(2, request.config.getoption("--seeds") // SHARE)), "replicas")
 

@@ -128,6 +128,7 @@ def test_slow_clients_get_on_side_by_side():
     run(work, attrs.evolve(SETTINGS, buffer_budget=8 * MI))
 
 
+@pytest.mark.long
 def test_copies_share_a_small_budget():
     size, copies = 9 * MI, 8
 

@@ -205,6 +205,7 @@ def test_a_body_that_no_record_names_goes_when_its_bucket_is_gone():
     )
 
 
+@pytest.mark.long
 def test_a_bucket_whose_end_was_told_to_nobody_leaves_nothing(monkeypatch):
     """Whoever deleted it died when its record was gone; an upload was open in it."""
     fence_set = bucket_deletion.fence_set
@@ -246,6 +247,7 @@ def test_a_bucket_whose_end_was_told_to_nobody_leaves_nothing(monkeypatch):
     run(work, Plan(sets=2, limits=QUICK, healing=healing, grace_ms=3_000))
 
 
+@pytest.mark.long
 def test_fences_of_deleted_buckets_are_forgotten_and_keep_out_who_knew_them():
     """One node knows a deleted bucket from before, and all know one that stands."""
     healing = HealingSettings(

@@ -11,7 +11,7 @@ from tests.topology.histories import History, stale
 HISTORIES = 3000
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_no_read_is_stale_while_drives_are_replaced_and_moved():
     assert stale(range(HISTORIES)) is None
 
