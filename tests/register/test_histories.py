@@ -7,7 +7,13 @@ from tests.register.mutants import MUTANTS
 from tests.register.test_schedules import SCHEDULED
 
 # Histories within which each safeguard's absence is found; the seeds are fixed, so these are facts and not chances.
-CAUGHT_WITHIN = 20_000
+CAUGHT_WITHIN = 2000
+# It takes more to find these: 1,300 to 14,300 histories, at some 600 a second.
+RARE_WITHIN = 20_000
+RARE = {
+    "activate-before-adoption", "collect-at-accept", "collect-what-was-accepted", "no-ceiling", "orphans-of-open-uploads",
+    "refuse-before-unknown", "shared-proposer", "witness-must-be-live",
+}  # fmt: skip
 
 
 @pytest.mark.slow
@@ -19,9 +25,16 @@ def test_thousands_of_faulty_histories_are_linearizable_and_lose_nothing(seeds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("mutant", sorted(MUTANTS.keys() - SCHEDULED))
+@pytest.mark.parametrize("mutant", sorted(MUTANTS.keys() - RARE - SCHEDULED))
 def test_a_protocol_without_its_safeguard_is_caught(mutant):
     _, found = run(range(CAUGHT_WITHIN), mutant)
+    assert found is not None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mutant", sorted(RARE))
+def test_a_protocol_without_a_safeguard_that_is_seldom_needed_is_caught(mutant):
+    _, found = run(range(RARE_WITHIN), mutant)
     assert found is not None
 
 

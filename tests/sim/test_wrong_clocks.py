@@ -34,7 +34,7 @@ def run(story):
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds")
-    sweep(scenario, range(batch, seeds, BATCHES), "wrong-clocks")
+    sweep(scenario, range(batch, 3 + seeds, BATCHES), "wrong-clocks")
 
 
 async def overwrite(world, bucket):
