@@ -14,6 +14,7 @@ from cluster.state.directory import SOCKET
 
 _SEEN_SECONDS = 5.0  # for the peers to see commits that the copy lacks
 _REFUSAL_SECONDS = 60.0
+_QUOTED_CHARACTERS = 500
 
 
 def start_copy(cluster: ChaosCluster, drive: ChaosDrive) -> None:
@@ -51,8 +52,12 @@ def _expect_refusal(cluster: ChaosCluster, copy: LocalNode, original_state: str)
         is_refused = False
     finally:
         _kill(copy)
-    if not is_refused or "cluster fork" not in " ".join(copy.log.read_text().split()):
-        problem = f"its copy was not refused while the original {original_state}"
+    log = " ".join(copy.log.read_text().split())
+    if not is_refused or "cluster fork" not in log:
+        problem = (
+            f"its copy was not refused while the original {original_state}. It ended with status "
+            f"{copy.process.returncode}, and its log ends with: {log[-_QUOTED_CHARACTERS:]}"
+        )
         cluster.wrong.append(Wrong(f"node {copy.number}", problem))
 
 
