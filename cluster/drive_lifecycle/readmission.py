@@ -17,6 +17,7 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
 from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drive_lifecycle.keeper import OPENING_ERRORS, explain_opening_error
+from cluster.drive_lifecycle.recorded_paths import is_beside_original
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import (
     NO_ANSWER,
@@ -82,6 +83,11 @@ async def readmit_stopped(
     record = state.read_record()
     if record is None:
         return []
+    if is_beside_original(record, state):
+        raise ConfigError(
+            f"{state.path} is a copy of another state directory, and knows only the drives of that one: name the "
+            "original, or start the node first"
+        )
     founds = inspect_directories(only_directories(dict.fromkeys(record.drives.values())))
     chosen = {drive: path for drive, path in record.drives.items() if drive.hex() in drives}
     if not any(found.format for found in founds):

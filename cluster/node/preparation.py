@@ -15,6 +15,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.drive_list import store_list
+from cluster.drive_lifecycle.recorded_paths import list_locations, read_own_record
 from cluster.drive_lifecycle.start_plan import (
     AssignedNames,
     Plan,
@@ -90,9 +91,7 @@ def find_clusters(config: Config, state: StateDirectory, bootstrap: int) -> froz
     An empty result means that all drives are new and a cluster may be created on them. Raises ConfigError if they are
     new but it may not.
     """
-    record = state.read_record()
-    added = record.added if record is not None else ()
-    inspected = inspect_directories([*expand_drives(config.drives), *added])
+    inspected = inspect_directories(list_locations(state, expand_drives(config.drives)))
     clusters = frozenset(found.format.cluster for found in inspected if found.format is not None)
     if not clusters:
         _check_may_form(config, inspected, state, bootstrap)
@@ -115,8 +114,7 @@ def prepare_drives(
     that the node is joining.
     """
     record = state.read_record()
-    added = record.added if record is not None else ()
-    inspected = inspect_directories(list(dict.fromkeys((*paths, *added))))
+    inspected = inspect_directories(list_locations(state, paths))
     if not any(found.format for found in inspected):
         _check_may_form(config, inspected, state, bootstrap)
     plan = plan_drives(
@@ -154,8 +152,8 @@ def write_node_record(
 
     `adding` is a directory that is about to become a drive. Later starts find it even if it is not on the command line.
     """
-    before = state.read_record()
-    paths = {slot.member.drive: slot.path for slot in plan.slots}
+    before = read_own_record(state, plan.directories)
+    paths = {slot.member.drive: slot.path for slot in plan.slots if slot.path in plan.directories}
     added = [*(before.added if before is not None else ()), *([adding] if adding else [])]
     if before is not None:  # a drive that is out of service keeps its old path
         out = {slot.member.drive for slot in plan.slots if slot.state is not DriveState.ACTIVE}

@@ -1,12 +1,17 @@
-"""When a start forms a new store: a table of state directories, drives and --bootstrap."""
+"""Which drives a start opens, and when it forms a new store: a table of state directories, drives and --bootstrap."""
 
 import random
 import shutil
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.drive_lifecycle.drive_list import format_added_drive
+from cluster.drive_lifecycle.readmission import readmit_stopped
 from cluster.drive_lifecycle.start_plan import mark_formed
+from cluster.drives.drive import DriveState
 from cluster.engine.local.file_ops import FileOps
 from cluster.node.preparation import prepare_drives, write_node_record
 from cluster.state.config import Config, expand_drives
@@ -138,3 +143,73 @@ def test_a_drive_that_is_away_keeps_its_place_in_memory(machine):
     places = set(machine.state.read_record().drives.values())
     machine.start()
     assert set(machine.state.read_record().drives.values()) == places
+
+
+@pytest.fixture
+def original(tmp_path):
+    """A node to which a command has added the drive `added`, which is outside its directory."""
+    added = tmp_path / "added"
+    for path in added, tmp_path / "original":
+        path.mkdir()
+    machine = Machine(tmp_path / "original")
+    plan = machine.start()
+    write_node_record(plan, machine.state, adding=added)
+    drive = DriveId(random.randbytes(16))
+    plan = format_added_drive(plan, added, drive, plan.directories, machine.files)
+    write_node_record(plan, machine.state)
+    return machine
+
+
+def copy_of(machine):
+    return Machine(shutil.copytree(machine.root, machine.root.with_name("copy")))
+
+
+def opened_by(machine):
+    slots, top = machine.start().slots, machine.root.parent
+    return [str(slot.path.relative_to(top)) for slot in slots if slot.state is DriveState.ACTIVE]
+
+
+@pytest.mark.parametrize("is_from_first_release", [False, True])
+def test_a_copy_never_opens_a_drive_that_was_added_to_the_original(original, is_from_first_release):
+    if is_from_first_release:
+        original.state.write_record(replace(original.state.read_record(), directory=None))
+    copy = copy_of(original)
+    for _ in range(2):
+        assert opened_by(copy) == ["copy/d1", "copy/d2"]
+    assert opened_by(original) == ["original/d1", "original/d2", "added"]
+
+
+def test_a_copy_opens_its_own_copy_of_an_added_drive(original, tmp_path):
+    copy = copy_of(original)
+    shutil.copytree(tmp_path / "added", copy.root / "d3")
+    copy.config = Config(drives=(f"{copy.root}/d{{1...3}}",))
+    assert opened_by(copy) == ["copy/d1", "copy/d2", "copy/d3"]
+
+
+def test_a_copy_whose_drives_are_not_mounted_does_not_start(original):
+    copy = copy_of(original)
+    copy.unmount()
+    assert "no drives found" in copy.refused()
+
+
+async def test_the_state_directory_of_a_copy_readmits_no_drive_of_the_original(original):
+    copy, drives = copy_of(original), [one.hex() for one in original.state.read_record().drives]
+    with pytest.raises(ConfigError, match="is a copy"):
+        await readmit_stopped(copy.state, drives, print)
+    copy.start()
+    verified = [one.path for one in await readmit_stopped(copy.state, drives, print)]
+    assert verified == [f"{copy.root}/d1", f"{copy.root}/d2"]
+
+
+def test_a_node_that_was_moved_keeps_its_added_drive(original):
+    moved = copy_of(original)
+    shutil.rmtree(original.root)
+    for _ in range(2):
+        assert opened_by(moved) == ["copy/d1", "copy/d2", "added"]
+
+
+@pytest.mark.parametrize("part", ["state", "config"])
+def test_a_node_keeps_its_added_drive_if_only_its_state_or_its_other_drives_move(original, part):
+    setattr(original, part, getattr(copy_of(original), part))
+    for _ in range(2):
+        assert "added" in opened_by(original)

@@ -12,6 +12,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
+from cluster.drive_lifecycle.recorded_paths import list_locations
 from cluster.node.join.tokens import TokenError, decode_token
 from cluster.node.preparation import are_drives_unused
 from cluster.state.config import Config, expand_drives
@@ -39,8 +40,7 @@ def prepare_rejoin(
         return None
     record, rejoins = state.read_record(), None
     was_member = record is not None or (state.has_key and not state.is_joining)
-    paths = [*expand_drives(config.drives), *(record.added if record is not None else ())]
-    if was_member and are_drives_unused(paths):
+    if was_member and are_drives_unused(list_locations(state, expand_drives(config.drives))):
         if not config.peer_listen:
             return None  # startup will fail, and the token stays unseen
         _check_token(token, record, state, now_ms)
