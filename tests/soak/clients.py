@@ -2,14 +2,14 @@
 
 import time
 
-from cli.chaos.clients import ChaosClient
+from cli.chaos.clients import SIZES, ChaosClient
 from cli.chaos.messages import HttpReply
 from cli.chaos.sharing import SharingClient
 from tests.soak.stores import ENCRYPTED, REPLICATED, TIERED
 
-_SETTLED_SECONDS = (
-    120  # after that, a write without a response is not expected to take effect any more
-)
+# After this time, a write without a response is not expected to take effect any more.
+_SETTLED_SECONDS = 120
+_SHARE_OF_LARGEST = 0.75 / len(SIZES)  # three of four keys exist at any time
 
 
 class SoakClient(ChaosClient):
@@ -71,11 +71,25 @@ class EncryptingClient(SoakClient):
     bucket = ENCRYPTED
 
 
-class TieringClient(SoakClient):
+class SteadyClient(SoakClient):
+    """A client that keeps the number of its largest objects at the average of the other clients.
+
+    About a dozen such objects make up nearly all of the second store. If their number were left to chance, that store's
+    size would wander by a third, which could hide a leak or look like one.
+    """
+
+    def _draw_content(self):
+        *smaller, largest = SIZES
+        contents = filter(None, map(self.records.certain_content, self.records.keys))
+        is_lacking = sum(size == largest for _, size in contents) < self.slots * _SHARE_OF_LARGEST
+        return self._writes, largest if is_lacking else self._rng.choice(smaller)
+
+
+class TieringClient(SteadyClient):
     bucket, longest_pause = TIERED, 3.0  # most objects live long enough to move
 
 
-class ReplicatingClient(SoakClient):
+class ReplicatingClient(SteadyClient):
     bucket, slots, longest_pause = REPLICATED, 30, 3.0
 
 
