@@ -16,6 +16,7 @@ from botocore.config import Config
 from cli.client import call_node
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.admin.api.remotes import AddRemote, RemoteSettings
+from cluster.state.durable_files import write_private
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.e2e.test_growing import said
@@ -33,10 +34,11 @@ _HEADERS = ("content-", "cache-control", "etag", "x-amz-meta-", "x-amz-checksum-
             "x-amz-server-side-", "x-amz-storage-class", "x-amz-version-id")  # fmt: skip
 
 
-def sample_node(root: Path) -> NodeProcess:
-    """Returns the node of a sample store, which is not started."""
+def sample_node(root: Path, *arguments: str) -> NodeProcess:
+    """Returns the node of the drives in `root`, which is not started."""
     settings = NO_RESERVE | {"STORECTL_NODE_NAME": "sample", "STORECTL_S3_UPLOAD_DAYS": "0"}
-    return NodeProcess(root, 3, *ROOT_KEYS, ("--erasure=2+1",), settings, locations=())
+    drives = len(list(root.glob("drive?")))
+    return NodeProcess(root, drives, *ROOT_KEYS, arguments, settings, locations=())
 
 
 def connect_s3(node: NodeProcess, keys: tuple[str, str] = ROOT_KEYS):
@@ -64,16 +66,17 @@ def pattern(size: int) -> bytes:
 
 def make_sample_store(root: Path) -> list[Path]:
     """Makes the store in an empty directory, stops it, and returns its directories and CONTENTS."""
-    node = sample_node(root)
-    drives = [node.drive(number) for number in (1, 2, 3)]
+    drives = [root / f"drive{number}" for number in (1, 2, 3, 4)]
     for drive in drives:
         drive.mkdir()
+    node = sample_node(root, "--erasure=3+1")
     node.start()
     try:
         _add_identities(node)
         with connect_s3(node) as s3:
             _add_objects(node, s3)
             _add_versions(s3)
+            _change_store(node)
             _add_services(node, s3)
         (root / CONTENTS).write_text(json.dumps(describe_store(node), indent=1))
     finally:
@@ -169,6 +172,24 @@ def _add_versions(s3) -> None:
     s3.put_object(Bucket="locked", Key="held", Body=pattern(201), ObjectLockLegalHoldStatus="ON")
 
 
+def _change_store(node: NodeProcess) -> None:
+    """Recodes the objects, which then spread over several partitions, and replaces the master key."""
+    run(node, "layout", "code", "2+1", "--yes")
+    run(node, "layout", "apply", "--yes")
+
+    def is_spread() -> bool:
+        layout = said(node, "layout", "show")
+        (only,) = layout["sets"]
+        is_moving = layout["is_system_changing"] or only["moves"]
+        return not is_moving and len({one["drive"] for one in only["positions"]}) == node.drives
+
+    block_until(is_spread, 300)
+    passphrase = node.root / "passphrase"
+    write_private(passphrase, b"a passphrase for the sample")
+    backup = f"--backup={node.root / 'backup'}", f"--passphrase-file={passphrase}"
+    run(node, "cluster", "rotate", "master-key", "--yes", *backup)
+
+
 def _add_services(node: NodeProcess, s3) -> None:
     """Adds a tiered object, a replicated one, and an event that waits for its target."""
     for bucket in "tiered", "tier", "events", "source", "replicas":
@@ -208,6 +229,8 @@ def describe_store(node: NodeProcess) -> dict[str, Any]:
         f"{noun} list": said(node, noun, "list")
         for noun in ("account", "user", "group", "role", "policy", "encryption-key", "tier")
     }
+    for tier in found["tier list"]:
+        tier["scrub"] = {"lost": tier["scrub"]["lost"]}  # the rest changes with every scrub
     with connect_s3(node) as s3:
         for bucket in (one["Name"] for one in s3.list_buckets()["Buckets"]):
             found[bucket] = _describe_bucket(s3, bucket)
