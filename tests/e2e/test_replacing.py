@@ -277,7 +277,9 @@ def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
         cluster.wait_ready(3)
         wait_for(lambda: len(said(first, "drive", "list")) == 8)
         told = first.storectl("node", "retire", str(dead), "--yes", "--no-wait").stdout
-        assert re.search(r"[Ss]et 0\s+(can\s+lose|serves\s+no)", told), told
+        assert re.search(r"affected data (can lose|cannot be written)", " ".join(told.split())), (
+            told
+        )
         retired = first.storectl("node", "retire", str(dead), "--yes", "--json", timeout=600)
         assert [one["is_empty"] for one in json.loads(retired.stdout)] == [True], retired.stderr
         said(first, "node", "remove", str(dead), "--yes")
