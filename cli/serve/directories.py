@@ -19,7 +19,7 @@ from cluster.base.errors import ConfigError
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.format import COPIES
 from cluster.state.config import Config, expand_range
-from cluster.state.directory import DEFAULT_STATE, NODE_FILE
+from cluster.state.directory import DEFAULT_STATE, NODE_FILE, StateDirectory
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import is_url
 from ext.minio.launch.volumes import refuse_minio_data
@@ -52,10 +52,14 @@ def launch_in(patterns: Sequence[str]) -> Launch:
 
 
 def link_state(state: Path, environment: Mapping[str, str]) -> None:
-    """Lets the commands that use STORECTL_STATE find this state directory, if that path can be written."""
+    """Lets the commands that use STORECTL_STATE find this state directory, if that path can be written.
+
+    Nothing changes if the path is the state directory of another node, or leads to a node that is running.
+    """
     named = Path(environment.get("STORECTL_STATE") or state).absolute()
     link = named / DEFAULT_STATE
-    if state not in {named, link}:
+    is_taken = os.access(named / NODE_FILE, os.F_OK) or StateDirectory(link).is_locked
+    if state not in {named, link} and not is_taken:
         with suppress(OSError):
             if link.is_symlink():
                 link.unlink()
@@ -89,8 +93,8 @@ def check_directories(directories: Sequence[Path], state: Path) -> None:
 
 def _find_state(directories: Sequence[Path], environment: Mapping[str, str]) -> Path:
     """Prefers a state directory that exists, so that no new store takes the place of an old one."""
-    for directory in _holding(DEFAULT_STATE, directories):
-        return directory / DEFAULT_STATE
+    if found := [directory / DEFAULT_STATE for directory in _holding(DEFAULT_STATE, directories)]:
+        return min(found, key=Path.is_symlink)  # in a copy, a link leads to the original
     named = environment.get("STORECTL_STATE")
     if named and os.access(Path(named, NODE_FILE), os.F_OK):
         return Path(named)

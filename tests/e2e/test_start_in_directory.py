@@ -1,10 +1,13 @@
 """`storectl node start DIR` needs no other argument."""
 
 import os
+import shutil
 
 import httpx2
 import pytest
 
+from cli.serve.directories import launch_in, link_state
+from cluster.state.config import Config
 from tests.e2e.forking import run_forked
 from tests.e2e.short_start import running_in
 from tests.waiting import block_until
@@ -25,6 +28,10 @@ def test_a_directory_is_enough_and_the_node_prints_its_addresses(tmp_path):
         assert "MinioSettingUnused name=MINIO_REGION" in node.output()
         assert "<title>" in httpx2.get(node.admin_url).text
         node.storectl("bucket", "create", "photos").check_returncode()
+        # The start of another node neither redirects commands, nor writes to this state directory.
+        for environment in named, {"STORECTL_STATE": str(store / "storectl-state")}:
+            link_state(tmp_path / "copy/storectl-state", environment)
+        assert not (store / "storectl-state/storectl-state").is_symlink()
         assert "photos" in run_forked(("bucket", "list"), os.environ | named).stdout
     assert sorted(path.name for path in store.iterdir()) == ["storectl-drive", "storectl-state"]
 
@@ -41,3 +48,13 @@ def test_a_directory_is_enough_and_the_node_prints_its_addresses(tmp_path):
     assert "its drives were at" in refusal(
         tmp_path / "new", STORECTL_STATE=str(store / "storectl-state")
     )
+
+
+def test_a_copy_uses_its_own_state_directory_rather_than_a_link_to_that_of_the_original(tmp_path):
+    original, copy = tmp_path / "original", tmp_path / "copy"
+    for name in "a/storectl-state", "b":
+        (original / name).mkdir(parents=True)
+    link_state(original / "a/storectl-state", {"STORECTL_STATE": str(original / "b")})
+    shutil.copytree(original, copy, symlinks=True)
+    config = launch_in([f"{copy}/b", f"{copy}/a"]).adjust(Config())
+    assert config.state == f"{copy}/a/storectl-state"
