@@ -156,8 +156,8 @@ async def _choose_new(
     why = f"its node {failed.node_name} " + (
         "has no path for it" if failed.ref.node == me else "is down"
     )
-    if new or (failed.ref.node == me and failed.status.path.startswith("/")):
-        directory = Path(new or failed.status.path)
+    directory = Path(new or failed.status.path)
+    if new or (failed.ref.node == me and directory in node.slots.plan.directories):
         for one in candidates:
             if one.ref.node == me and one.status.path == str(directory):
                 await _check_unused(node, one)

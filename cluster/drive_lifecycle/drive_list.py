@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
-from cluster.drive_lifecycle.start_plan import Plan, Slot, inspect_directories
+from cluster.drive_lifecycle.start_plan import NOT_NAMED, Plan, Slot, inspect_directories
 from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_calls import call_for_directories
@@ -51,6 +51,8 @@ def check_new_directory(
         and form.drive in damaged
         and (form.cluster, form.node) == (plan.cluster, plan.node)
     ):
+        if path in plan.unnamed:
+            raise ConfigError(f"{path} {NOT_NAMED}")
         return form.drive
     if found.content is not DirectoryContent.EMPTY:
         raise ConfigError(f"{path} {_describe_use(plan, found)}")

@@ -6,12 +6,14 @@ of that directory, these paths lead to the original's drives, which only a lock 
 
 import os
 from collections.abc import Sequence
+from pathlib import Path
 
 from msgspec.structs import replace
 
+from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.start_plan import inspect_directories
-from cluster.state.directory import NODE_FILE, NodeRecord, StateDirectory
+from cluster.state.directory import NodeRecord, StateDirectory
 from cluster.state.locations import DriveLocation
 
 
@@ -43,10 +45,18 @@ def is_beside_original(
     if record.directory is not None:
         if (former := os.path.realpath(record.directory.path)) == state.locate().path:
             return False
-        if os.access(f"{former}/{NODE_FILE}", os.F_OK):
+        if _may_hold_node(StateDirectory(Path(former)), record):
             return True
     drives = _find_drives(named)
     return bool(drives and drives & _find_drives(recorded))
+
+
+def _may_hold_node(state: StateDirectory, record: NodeRecord) -> bool:
+    try:
+        found = state.read_record()
+    except ConfigError:
+        return True
+    return found is not None and (found.cluster, found.node) == (record.cluster, record.node)
 
 
 def _find_drives(paths: Sequence[DriveLocation]) -> set[DriveId]:

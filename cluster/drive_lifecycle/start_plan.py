@@ -35,6 +35,7 @@ from cluster.state.locations import DriveLocation, parse_location
 
 Owner: TypeAlias = tuple[ClusterId, NodeId]
 NO_ANSWER = "does not answer (its disk may hang)"
+NOT_NAMED = "was not named: add it to --drives or, if this node is a copy, add a copy of it"
 
 
 class Slot(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,6 +73,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     def is_new(self) -> bool:
         """Whether all drives are formatted at this start."""
         return all(slot.format_it for slot in self.slots)
+
+    @property
+    def unnamed(self) -> set[DriveLocation]:
+        """The last known paths of the drives that were not named. On a copy of a node, these are the original's."""
+        return {slot.path for slot in self.slots}.difference(self.directories)
 
 
 class AssignedNames(msgspec.Struct, frozen=True, kw_only=True):
@@ -299,7 +305,7 @@ def _assign_directories(
             nowhere = FoundDirectory(
                 path=known_paths[member.drive],
                 content=DirectoryContent.UNNAMED,
-                detail="was not named",
+                detail=NOT_NAMED,
             )
             assigned[member.drive] = spare.pop(0) if spare else nowhere
     return [assigned[member.drive] for member in members]
@@ -393,7 +399,7 @@ def _explain_absence(found: FoundDirectory) -> tuple[DriveState, str]:
         reason = f"{found.path} holds another drive of this node, and this drive was not found: put it back"
         return DriveState.MISSING, reason
     if found.content is DirectoryContent.UNNAMED:
-        return DriveState.MISSING, f"{found.path} {found.detail}: add it to --drives"
+        return DriveState.MISSING, f"{found.path} {found.detail}"
     what = "is empty" if found.content is DirectoryContent.EMPTY else found.detail
     remedy = "mount the drive" if isinstance(found.path, Path) else "restore it from a backup"
     return DriveState.MISSING, f"{found.path} {what}: {remedy}"

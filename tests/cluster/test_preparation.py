@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
-from cluster.drive_lifecycle.drive_list import format_added_drive
+from cluster.drive_lifecycle.drive_list import check_new_directory, format_added_drive
 from cluster.drive_lifecycle.readmission import readmit_stopped
 from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.drives.drive import DriveState
@@ -186,6 +186,14 @@ def test_a_copy_opens_its_own_copy_of_an_added_drive(original, tmp_path):
     assert opened_by(copy) == ["copy/d1", "copy/d2", "copy/d3"]
 
 
+def test_a_copy_does_not_reformat_a_damaged_drive_of_the_original(original, tmp_path):
+    plan = copy_of(original).start()
+    added, drive = tmp_path / "added", plan.slots[-1].member.drive
+    with pytest.raises(ConfigError, match="was not named"):
+        check_new_directory(plan, added, damaged={drive})
+    assert check_new_directory(original.start(), added, damaged={drive}) == drive
+
+
 def test_a_copy_whose_drives_are_not_mounted_does_not_start(original):
     copy = copy_of(original)
     copy.unmount()
@@ -201,9 +209,13 @@ async def test_the_state_directory_of_a_copy_readmits_no_drive_of_the_original(o
     assert verified == [f"{copy.root}/d1", f"{copy.root}/d2"]
 
 
-def test_a_node_that_was_moved_keeps_its_added_drive(original):
+@pytest.mark.parametrize("has_successor", [False, True])
+def test_a_node_that_was_moved_keeps_its_added_drive(original, has_successor):
     moved = copy_of(original)
     shutil.rmtree(original.root)
+    if has_successor:
+        original.root.mkdir()
+        Machine(original.root).start()
     for _ in range(2):
         assert opened_by(moved) == ["copy/d1", "copy/d2", "added"]
 

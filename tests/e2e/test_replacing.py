@@ -93,6 +93,18 @@ def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path
         check(node)
 
 
+def test_the_path_of_an_unnamed_drive_is_formatted_only_on_request(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        assert node.stop() == 0
+        pull(node, 3, put_in=True)
+        node.drives = 2
+        node.start()
+        status, why = refused(node, "drive", "replace", str(node.drive(3)), "--yes")
+        assert (status, "has no path for it" in " ".join(why.split())) == (exits.CONFIG, True)
+        assert not any(node.drive(3).iterdir())
+        replace(node, str(node.drive(3)), str(node.drive(3)))
+
+
 def kill_until_whole(node):
     """The process dies again and again while drives are filled. Each life gets longer, so that it comes to an end."""
     for life in (0.1, 0.3, 0.9):
