@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Any, NoReturn
 
 from cli.output.text import escaped
-from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.errors import ClusterError, ConfigError, UnavailableError
 
 OK = 0
 FAILED = 1  # the command was understood, but has failed
@@ -35,6 +35,8 @@ def exit_on_error() -> Iterator[None]:
         found = _first(group), CONFIG
     except* UnavailableError as group:
         found = f"the store cannot be opened: {_first(group)}", UNAVAILABLE
+    except* ClusterError as group:
+        found = f"{_first(group)}. See the troubleshooting guide", FAILED
     except* OSError as group:
         found = _first(group), FAILED
     # Debian 12's Python wraps an exit from within `except*` in a group, and the process ends with a traceback.

@@ -4,7 +4,8 @@ import pytest
 
 from cli import exits
 from cli.exits import exit_on_error
-from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.errors import ConfigError, CorruptError, StorageFullError, UnavailableError
+from cluster.topology.agreement import LayoutConflictError
 
 
 @pytest.mark.parametrize(
@@ -12,6 +13,9 @@ from cluster.base.errors import ConfigError, UnavailableError
     [
         (ConfigError("no such directory"), exits.CONFIG),
         (UnavailableError("too few drives"), exits.UNAVAILABLE),
+        (LayoutConflictError("there are two layouts of epoch 7"), exits.FAILED),
+        (CorruptError("a document is damaged"), exits.FAILED),
+        (StorageFullError("the drives are full"), exits.FAILED),
         (PermissionError("no such right"), exits.FAILED),
     ],
 )
@@ -20,3 +24,8 @@ def test_an_error_in_a_group_ends_the_process_as_itself(error, status, capsys):
         raise ExceptionGroup("of a nursery", [error])
     assert caught.value.code == status
     assert str(error) in capsys.readouterr().err
+
+
+def test_a_bug_keeps_its_traceback():
+    with pytest.raises(KeyError), exit_on_error():
+        raise KeyError("a bug")
