@@ -73,6 +73,15 @@ def test_drives_do_not_grow_by_the_part_of_a_file_system_that_an_absent_one_has(
     assert len(attrs.evolve(found, statuses=statuses).entries()) == resized
 
 
+@pytest.mark.parametrize(("absent", "resized"), [(drive_ref(1, 1), 0), (NEW, 1), (None, 1)])
+def test_the_last_drive_of_a_shared_file_system_does_not_grow_either(absent, resized):
+    layout, sibling = listed(4), DriveEntry(drive_ref(1, 1).drive, FIRST.node, TB)
+    found = inventory(replace(layout, drives=(*layout.drives, sibling)), without=absent)
+    whole = DriveUsage(total=2 * TB, free=TB, available=TB, file_system=7)
+    statuses = {**found.statuses, FIRST.drive: replace(found.statuses[FIRST.drive], usage=whole)}
+    assert len(attrs.evolve(found, statuses=statuses).entries()) == resized
+
+
 def next_wave(found):
     states = {ref.drive: found.state_of(ref.drive) for ref in found.refs}
     return plan_wave(found, find_movable(found.layout, states))

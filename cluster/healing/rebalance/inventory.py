@@ -131,17 +131,26 @@ class Inventory:
         return found
 
     def _is_resized(self, listed: DriveEntry, size: int) -> bool:
-        if size > listed.capacity and self.usage[listed.drive].file_system in self._unsure_shares:
+        if size > listed.capacity and listed.drive in self._unsure_shares:
             return False
         return abs(size - listed.capacity) > _RESIZED * listed.capacity
 
     @cached_property
-    def _unsure_shares(self) -> Collection[int]:
-        """The shared file systems, if a drive is absent. Its part may have been divided among the others."""
-        if all(one.drive in self.usage for one in usable_drives(self.layout)):
+    def _unsure_shares(self) -> Collection[DriveId]:
+        """The drives that may have been given an absent drive's part of a shared file system.
+
+        The file system of an absent drive is unknown. It may be any that is shared, or any other of its node.
+        """
+        nodes = {one.node for one in usable_drives(self.layout) if one.drive not in self.usage}
+        if not nodes:
             return ()
-        sharers = Counter(one.file_system for one in self.usage.values() if one.file_system)
-        return {file_system for file_system, count in sharers.items() if count > 1}
+        known = {drive: one.file_system for drive, one in self.usage.items() if one.file_system}
+        sharers = Counter(known.values())
+        return {
+            ref.drive
+            for ref in self.refs
+            if ref.drive in known and (sharers[known[ref.drive]] > 1 or ref.node in nodes)
+        }
 
     def with_new_drives(self) -> Layout:
         """Returns the layout with the result of `entries`, which the rebalancer lists only after a while."""
