@@ -30,6 +30,7 @@ _PATIENCE_SECONDS = 240  # for background work
 # The copy of an interrupted transition is kept until that can no longer take effect: for the time limit of a transfer
 # of 3 MB (60 + 46 s) and the lifetime of its commit, and then for the grace period (30 s). Workers poll every 5 s.
 _ABANDONED_COPY_SECONDS = 60 + 46 + OP_TTL_MS / 1000 + 30 + 15
+_MAX_SKEW_SECONDS = 15 * 60  # a node whose clock is further off refuses requests
 _SMALLEST_TIERED = 128 << 10
 _STORED_PER_BYTE = 1.6  # 4+2, with checksums
 
@@ -59,6 +60,9 @@ class FinalChecks:
         def large():
             return [one for one in self._objects(TIERED) if one["Size"] >= _SMALLEST_TIERED]
 
+        # An object from a clock that was ahead is not due before its date.
+        latest = max((one["LastModified"].timestamp() for one in large()), default=0)
+        time.sleep(min(max(0, latest - time.time()), _MAX_SKEW_SECONDS))
         self._await_none(
             "was not moved to the tier",
             lambda: [one["Key"] for one in large() if one["StorageClass"] != TIER],
