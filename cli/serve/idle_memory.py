@@ -1,4 +1,4 @@
-"""Returns memory to the operating system: garbage every few minutes, and caches when the process is idle."""
+"""Returns memory to the operating system: free pages and garbage regularly, and caches when the process is idle."""
 
 import ctypes
 import gc
@@ -18,6 +18,7 @@ _GROWTH_BYTES = 1 << 20  # since the last release; less is not worth cold caches
 # A closed connection or drive consists of reference cycles in the oldest generation. Python collects that generation
 # only after the number of objects has grown by a million, which a process under steady load takes hours to reach.
 _POLLS_PER_COLLECTION = 20
+_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 
 async def free_memory_when_idle(drop_caches: Callable[[], None], peers: Callable[[], int]) -> None:
@@ -35,14 +36,23 @@ async def free_memory_when_idle(drop_caches: Callable[[], None], peers: Callable
             baseline = _resident_bytes()
         elif poll % _POLLS_PER_COLLECTION == 0:
             _free_unused()
+        else:
+            _trim_heaps()
 
 
 def _free_unused() -> None:
-    """Returns the free pages of the heaps to the system, if the C library is glibc."""
     gc.collect()  # also clears the interpreter's free lists
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if trim is not None:
-        trim(0)
+    _trim_heaps()
+
+
+def _trim_heaps() -> None:
+    """Returns the free pages of the heaps to the system, if the C library is glibc.
+
+    By itself, malloc returns only the end of a heap. Under load the gaps between lasting objects grow as large as all
+    the memory in use, and short-lived buffers touch each of their pages within a few minutes.
+    """
+    if _malloc_trim is not None:
+        _malloc_trim(0)
 
 
 def _resident_bytes() -> int:
