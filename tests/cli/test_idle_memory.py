@@ -5,7 +5,6 @@ import mmap
 import platform
 import time
 import weakref
-from pathlib import Path
 
 import pytest
 import trio
@@ -84,16 +83,12 @@ async def test_old_reference_cycles_are_freed_in_a_process_that_keeps_its_caches
     assert cache
 
 
-def resident_bytes():
-    return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
-
-
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has malloc_trim")
 async def test_a_busy_process_returns_the_gaps_in_its_heap(cache, autojump_clock):
     cache.extend(bytearray(64 << 10) for _ in range(1024))
     del cache[::2]  # frees 32 MiB between blocks that stay
-    before = resident_bytes()
+    before = idle_memory._resident_bytes()
     work(0.025)
     await trio.sleep(IDLE_POLL_SECONDS)
-    assert resident_bytes() < before - (16 << 20)
+    assert idle_memory._resident_bytes() < before - (16 << 20)
     assert cache

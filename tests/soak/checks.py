@@ -12,6 +12,7 @@ from cli.chaos.versions.model import Outcome, Put
 from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.register.age_rule import OP_TTL_MS
+from s3.signatures.sigv4 import MAX_SKEW_SECONDS
 from tests.replication.sites import catch_up
 from tests.soak.resources import MIB, disk_use
 from tests.soak.stores import (
@@ -30,7 +31,6 @@ _PATIENCE_SECONDS = 240  # for background work
 # The copy of an interrupted transition is kept until that can no longer take effect: for the time limit of a transfer
 # of 3 MB (60 + 46 s) and the lifetime of its commit, and then for the grace period (30 s). Workers poll every 5 s.
 _ABANDONED_COPY_SECONDS = 60 + 46 + OP_TTL_MS / 1000 + 30 + 15
-_MAX_SKEW_SECONDS = 15 * 60  # a node whose clock is further off refuses requests
 _SMALLEST_TIERED = 128 << 10
 _STORED_PER_BYTE = 1.6  # 4+2, with checksums
 
@@ -62,7 +62,7 @@ class FinalChecks:
 
         # An object from a clock that was ahead is not due before its date.
         latest = max((one["LastModified"].timestamp() for one in large()), default=0)
-        time.sleep(min(max(0, latest - time.time()), _MAX_SKEW_SECONDS))
+        time.sleep(min(max(0, latest - time.time()), MAX_SKEW_SECONDS))
         self._await_none(
             "was not moved to the tier",
             lambda: [one["Key"] for one in large() if one["StorageClass"] != TIER],
