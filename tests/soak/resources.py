@@ -5,6 +5,7 @@ import itertools
 import json
 import os
 import statistics
+import struct
 import threading
 import time
 from collections import defaultdict
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cli.serve.supervisor import find_children
+from cluster.engine.index.sqlite import INDEX_FILE
 
 MIB = 1 << 20
 _INTERVAL_SECONDS = 10
@@ -24,7 +26,10 @@ _TOLERANCES = {
     "threads": (0, 3),
     "shards (MiB)": (0.15, 0),  # the clients choose the sizes of their objects at random
     "other files (MiB)": (0.05, 1),
+    "their contents (MiB)": (0.05, 1),
 }
+# The page size, the number of pages and that of free pages. See "Database File Format" of SQLite, section 1.3.
+_INDEX_HEADER = struct.Struct(">16xH10xI4xI")
 
 
 class Trend(NamedTuple):
@@ -133,12 +138,29 @@ def _measure(pid):
 
 
 def disk_use(*directories: Path) -> dict[str, float]:
-    """Adds up the sizes of the shard files, and of the other files: indexes, state directories and audit logs."""
-    sizes = {"shards (MiB)": 0.0, "other files (MiB)": 0.0}
+    """Adds up the sizes of the shard files, and of the other files: indexes, state directories and audit logs.
+
+    The contents of the other files exclude the space that is kept for reuse: write-ahead logs and free pages.
+    """
+    sizes = {"shards (MiB)": 0.0, "other files (MiB)": 0.0, "their contents (MiB)": 0.0}
     for parent, _, names in itertools.chain(*map(os.walk, directories)):
-        kind = "shards (MiB)" if "/shards/" in parent else "other files (MiB)"
-        for name in names:
+        for path in (Path(parent, name) for name in names if not name.startswith(_NOT_COUNTED)):
             with contextlib.suppress(OSError):  # it was deleted meanwhile
-                if not name.startswith(_NOT_COUNTED):
-                    sizes[kind] += Path(parent, name).stat().st_size / MIB
+                if "/shards/" in parent:
+                    sizes["shards (MiB)"] += path.stat().st_size / MIB
+                else:
+                    sizes["other files (MiB)"] += path.stat().st_size / MIB
+                    sizes["their contents (MiB)"] += _content_bytes(path) / MIB
     return sizes
+
+
+def _content_bytes(path):
+    if path.name == f"{INDEX_FILE}-wal":
+        return 0
+    if path.name != INDEX_FILE:
+        return path.stat().st_size
+    # The header is as old as the last checkpoint. A connection would see more, but would take the node's locks.
+    with path.open("rb") as file:
+        header = file.read(_INDEX_HEADER.size).ljust(_INDEX_HEADER.size, b"\0")
+    page_bytes, pages, free_pages = _INDEX_HEADER.unpack(header)
+    return (pages - free_pages) * page_bytes

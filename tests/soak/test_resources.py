@@ -1,8 +1,11 @@
 """The verdict of the soak tells growth from noise and from caches that fill."""
 
+import contextlib
+
+import apsw
 import pytest
 
-from tests.soak.resources import find_trend
+from tests.soak.resources import disk_use, find_trend
 
 
 @pytest.mark.parametrize(
@@ -17,3 +20,15 @@ from tests.soak.resources import find_trend
 )
 def test_only_lasting_growth_fails(quantity, values, is_flat):
     assert find_trend("node", quantity, values).is_flat == is_flat
+
+
+def test_the_contents_of_an_index_are_its_rows_and_not_the_peak_of_its_size(tmp_path):
+    with contextlib.closing(apsw.Connection(str(tmp_path / "meta.db"))) as index:
+        index.pragma("journal_mode", "WAL")
+        index.execute("CREATE TABLE rows (data)")
+        index.executemany("INSERT INTO rows VALUES (zeroblob(1 << 20))", [()] * 3)
+        index.execute("DELETE FROM rows WHERE rowid > 1")
+        index.wal_checkpoint()
+        sizes = disk_use(tmp_path)
+    assert sizes["other files (MiB)"] > 6
+    assert sizes["their contents (MiB)"] == pytest.approx(1, abs=0.1)
