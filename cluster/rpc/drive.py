@@ -216,7 +216,7 @@ class _RemoteStage:
             return
         self._is_over = True
         call = self._call
-        # A method that is still running is being cancelled, and resets the stream itself.
+        # A method that is still running resets the stream when it ends.
         if call is not None and not self._is_busy:
             self._node.spawn(call.abandon)
 
@@ -243,6 +243,8 @@ class _RemoteStage:
                     yield self._call
             except StreamBrokenError:
                 await self._raise_failure(self._call)
+            if self._is_over:  # aborted after the block's last checkpoint
+                await self._abandon()  # type: ignore[unreachable]
         except CALL_ERRORS as error:
             await self._abandon()
             raise DriveError(str(error)) from error

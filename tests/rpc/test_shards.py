@@ -2,6 +2,7 @@
 
 import pytest
 import trio
+import trio.testing
 
 from cluster.drives.drive import DriveError, DriveState, ShardMissingError
 from cluster.register.messages import (
@@ -180,6 +181,19 @@ async def test_an_aborted_stage_leaves_nothing_on_either_side(pair):
     assert pair.server._active_calls == 0
     with pytest.raises(ShardMissingError):
         await pair.drives[0].read_blocks(header(), 0, [10])
+
+
+@between_two_nodes()
+async def test_an_abort_reaches_the_peer_although_the_running_write_succeeds(pair):
+    """A write that has passed its last checkpoint does not notice that its task is cancelled."""
+    writing = pair.drives[0].open_stage(header(), 1 << 20)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(writing.write, [bytes(65536)])
+        await trio.testing.wait_all_tasks_blocked()
+        assert nursery.child_tasks
+        writing.abort()
+    await trio.sleep(3)
+    assert pair.server._active_calls == 0
 
 
 @between_two_nodes()
