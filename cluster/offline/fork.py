@@ -21,7 +21,7 @@ from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import DriveLock
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
-from cluster.engine.local.whereabouts import WHEREABOUTS_FILE
+from cluster.engine.local.whereabouts import WHEREABOUTS_FILE, read_whereabouts
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.state.backup import Backup
@@ -80,15 +80,16 @@ class CopiedNode:
 
     def find_unmoved(self, identity: ForkIdentity) -> list[Path]:
         """Returns the drives that have yet to be forked, and are at a path at which the original node has had them."""
-        record = self.record
-        recorded = record.drives if record and record.cluster != identity.cluster else {}
-        return [
-            path
-            for path, form in self.formats.items()
-            if form.cluster != identity.cluster
-            for known in {form.me.path, str(recorded.get(form.drive, form.me.path))}
-            if os.path.realpath(known) == os.path.realpath(path)
-        ]
+        forms = {
+            path: form for path, form in self.formats.items() if form.cluster != identity.cluster
+        }
+        # All paths count for every drive, because drives may swap their mount points.
+        known = {member.path for form in forms.values() for member in form.members}
+        known |= {last.path for path in forms if (last := read_whereabouts(path))}
+        if self.record and self.record.cluster != identity.cluster:
+            known |= set(map(str, self.record.drives.values()))
+        resolved = {os.path.realpath(path) for path in known if path}
+        return [path for path in forms if os.path.realpath(path) in resolved]
 
     def may_have_original_state(self, identity: ForkIdentity) -> bool:
         """Returns whether the state directory may be the very one with which a node of the parent has last run."""

@@ -101,6 +101,18 @@ def test_a_fork_from_a_backup_leaves_the_state_directory_of_the_original_alone(o
         assert ask(copy, "GET", "/data/key")[1] == DATA
 
 
+def test_the_drives_of_a_store_that_once_moved_are_not_taken_for_copies(original, tmp_path):
+    node, parent = original
+    moved, backup, passphrase = copy_of(node, tmp_path / "moved"), tmp_path / "b", tmp_path / "p"
+    passphrase.write_text("a passphrase that is long enough")
+    with running(moved):
+        run(moved, "cluster", "promote", "--all", "--yes")
+        run(moved, "cluster", "backup", str(backup), f"--passphrase-file={passphrase}")
+    shutil.rmtree(moved.state)
+    given = (f"--backup={backup}", f"--passphrase-file={passphrase}")
+    assert "add --same-paths" in fork(moved, parent, *given, status=exits.CONFIG)
+
+
 @pytest.mark.parametrize("is_of_first_release", [False, True])
 def test_a_fork_leaves_the_state_directory_of_a_stopped_original_alone(
     original, tmp_path, is_of_first_release
