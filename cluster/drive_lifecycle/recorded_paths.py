@@ -18,9 +18,20 @@ from cluster.state.locations import DriveLocation
 
 
 def list_locations(state: StateDirectory, named: Sequence[DriveLocation]) -> list[DriveLocation]:
-    """Returns where a start looks for drives: at the `named` locations, and where commands have added one."""
+    """Returns where a start looks for drives: at the `named` locations, and where commands have added one.
+
+    Raises ConfigError if that would combine copies of the node's other drives with the added drives themselves.
+    """
     record = read_own_record(state, named)
-    return list(dict.fromkeys((*named, *(record.added if record is not None else ()))))
+    if record is None or not record.added:
+        return list(named)
+    if not _names_recorded_path(record, named) and (originals := _find_originals(record, named)):
+        raise ConfigError(
+            f"these drives are copies of {', '.join(map(str, originals))}, but {state.path} is the state directory "
+            f"of the original, which also uses {', '.join(map(str, record.added))}. To start a copy, copy the state "
+            "directory too, and name it with --state. To move the node, unmount or rename the drives that were copied"
+        )
+    return list(dict.fromkeys((*named, *record.added)))
 
 
 def read_own_record(state: StateDirectory, named: Sequence[DriveLocation]) -> NodeRecord | None:
@@ -37,18 +48,42 @@ def is_beside_original(
     """Returns whether the state directory and the `named` drives are copies of a node that is still on this machine.
 
     A node that has kept its state directory or one of its drives is the original, and so is one that has left nothing
-    behind. Inode numbers are not compared, because a snapshot has those of the original.
+    behind. Recorded inode numbers are not compared, because a snapshot has those of the original.
     """
-    recorded = list(record.drives.values())
-    if set(named) & set(recorded):
+    if _names_recorded_path(record, named):
         return False
     if record.directory is not None:
         if (former := os.path.realpath(record.directory.path)) == state.locate().path:
             return False
         if _may_hold_node(StateDirectory(Path(former)), record):
             return True
-    drives = _find_drives(named)
-    return bool(drives and drives & _find_drives(recorded))
+    if named and not _find_drives(named):  # they may be copies that are not mounted
+        usual = [path for path in record.drives.values() if path not in record.added]
+        return not record.drives.keys().isdisjoint(_find_drives(usual))
+    return bool(_find_originals(record, named))
+
+
+def _names_recorded_path(record: NodeRecord, named: Sequence[DriveLocation]) -> bool:
+    return not set(named).isdisjoint(record.drives.values())
+
+
+def _find_originals(record: NodeRecord, named: Sequence[DriveLocation]) -> list[DriveLocation]:
+    """Returns the recorded locations that still hold a drive of which a `named` location holds a copy."""
+    copies = _find_drives(named)
+    recorded = _find_drives(list(record.drives.values())) if copies else {}
+    return [
+        path
+        for drive, path in recorded.items()
+        if drive in copies and not _is_same_directory(path, copies[drive])
+    ]
+
+
+def _is_same_directory(one: DriveLocation, other: DriveLocation) -> bool:
+    """Sees through symbolic links and bind mounts. A snapshot differs from its original by its device number."""
+    try:
+        return isinstance(one, Path) and isinstance(other, Path) and one.samefile(other)
+    except OSError:
+        return False
 
 
 def _may_hold_node(state: StateDirectory, record: NodeRecord) -> bool:
@@ -59,5 +94,5 @@ def _may_hold_node(state: StateDirectory, record: NodeRecord) -> bool:
     return found is not None and (found.cluster, found.node) == (record.cluster, record.node)
 
 
-def _find_drives(paths: Sequence[DriveLocation]) -> set[DriveId]:
-    return {found.format.drive for found in inspect_directories(paths) if found.format is not None}
+def _find_drives(paths: Sequence[DriveLocation]) -> dict[DriveId, DriveLocation]:
+    return {found.format.drive: found.path for found in inspect_directories(paths) if found.format}

@@ -169,10 +169,14 @@ def opened_by(machine):
     return [str(slot.path.relative_to(top)) for slot in slots if slot.state is DriveState.ACTIVE]
 
 
-@pytest.mark.parametrize("is_from_first_release", [False, True])
-def test_a_copy_never_opens_a_drive_that_was_added_to_the_original(original, is_from_first_release):
-    if is_from_first_release:
+@pytest.fixture(params=["1.0", "1.1"])
+def _either_release(request, original):
+    if request.param == "1.0":
         original.state.write_record(replace(original.state.read_record(), directory=None))
+
+
+@pytest.mark.usefixtures("_either_release")
+def test_a_copy_never_opens_a_drive_that_was_added_to_the_original(original):
     copy = copy_of(original)
     for _ in range(2):
         assert opened_by(copy) == ["copy/d1", "copy/d2"]
@@ -194,6 +198,7 @@ def test_a_copy_does_not_reformat_a_damaged_drive_of_the_original(original, tmp_
     assert check_new_directory(original.start(), added, damaged={drive}) == drive
 
 
+@pytest.mark.usefixtures("_either_release")
 def test_a_copy_whose_drives_are_not_mounted_does_not_start(original):
     copy = copy_of(original)
     copy.unmount()
@@ -220,8 +225,28 @@ def test_a_node_that_was_moved_keeps_its_added_drive(original, has_successor):
         assert opened_by(moved) == ["copy/d1", "copy/d2", "added"]
 
 
-@pytest.mark.parametrize("part", ["state", "config"])
-def test_a_node_keeps_its_added_drive_if_only_its_state_or_its_other_drives_move(original, part):
-    setattr(original, part, getattr(copy_of(original), part))
+@pytest.mark.usefixtures("_either_release")
+def test_a_node_keeps_its_added_drive_if_a_link_has_taken_its_place(original, tmp_path):
+    moved = Machine(original.root.rename(tmp_path / "moved"))
+    original.root.symlink_to(moved.root)
+    for _ in range(2):
+        assert opened_by(moved) == ["moved/d1", "moved/d2", "added"]
+
+
+def test_a_node_keeps_its_added_drive_if_only_its_state_moves(original):
+    original.state = copy_of(original).state
     for _ in range(2):
         assert "added" in opened_by(original)
+
+
+@pytest.mark.parametrize("remedy", ["unmount the old drives", "name the added drive"])
+def test_copied_drives_join_an_added_drive_only_if_they_replace_their_originals(original, remedy):
+    copy = copy_of(original)
+    copy.state = original.state
+    assert "--state" in copy.refused()
+    if remedy == "unmount the old drives":
+        original.unmount()
+    else:
+        copy.config = Config(drives=(*copy.config.drives, str(copy.root.with_name("added"))))
+    for _ in range(2):
+        assert opened_by(copy) == ["copy/d1", "copy/d2", "added"]
