@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import attrs
+import msgspec
 
 from cli.serve.launch import ADMIN_PORT, Launch, free_address
 from cluster.base.errors import ConfigError
@@ -25,6 +26,12 @@ from cluster.state.locations import is_url
 from ext.minio.launch.volumes import refuse_minio_data
 
 _DRIVE = "storectl-drive"
+
+
+class StateVariableTaken(msgspec.Struct, frozen=True):
+    """Event: STORECTL_STATE leads to another node than the one that is starting."""
+
+    advice: str
 
 
 def launch_in(patterns: Sequence[str]) -> Launch:
@@ -51,19 +58,24 @@ def launch_in(patterns: Sequence[str]) -> Launch:
     return Launch(directories=directories, adjust=adjust, greets=True)
 
 
-def link_state(state: Path, environment: Mapping[str, str]) -> None:
+def link_state(state: Path, environment: Mapping[str, str]) -> list[StateVariableTaken]:
     """Lets the commands that use STORECTL_STATE find this state directory, if that path can be written.
 
-    Nothing changes if the path is the state directory of another node, or leads to a node that is running.
+    Nothing changes if the path is the state directory of another node, or leads to a node that is running. The
+    result then holds a warning for the log.
     """
     named = Path(environment.get("STORECTL_STATE") or state).absolute()
     link = named / DEFAULT_STATE
-    is_taken = os.access(named / NODE_FILE, os.F_OK) or StateDirectory(link).is_locked
-    if state not in {named, link} and not is_taken:
-        with suppress(OSError):
-            if link.is_symlink():
-                link.unlink()
-            link.symlink_to(state)
+    if os.path.realpath(state) in map(os.path.realpath, (named, link)):
+        return []
+    if os.access(named / NODE_FILE, os.F_OK) or StateDirectory(link).is_locked:
+        advice = f"STORECTL_STATE leads commands to another node: give them --state {state}"
+        return [StateVariableTaken(advice)]
+    with suppress(OSError):
+        if link.is_symlink():
+            link.unlink()
+        link.symlink_to(state)
+    return []
 
 
 def check_directories(directories: Sequence[Path], state: Path) -> None:

@@ -44,7 +44,7 @@ _WARNINGS = frozenset({
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",
     "ShardDamaged", "TwoNodeCluster", "AdminListenerUnencrypted", "NodeAdmitted",
-    "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored",
+    "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored", "StateVariableTaken",
     "MinioSettingUnused", "MinioRootMissing", "MinioFilesNotServed", "RootKeyPairReplaced", "RootSecretWellKnown",
     "NodeStaysRoot", "LdapGroupMissing", "LdapSignInFailed", "LdapSyncFailed", "LowRedundancy",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",

@@ -83,7 +83,7 @@ def start_node(
             raise ConfigError("to join with --token-file, name a node of the cluster with --seed")
         _wait_for_disks(config, drives)
         if launch.directories:
-            link_state(state, os.environ)
+            _log_events(config, *link_state(state, os.environ))
         _choose_user(config, state, only_directories(drives))
         check_directories(launch.directories, state)
         open_state_directory(state).lock()

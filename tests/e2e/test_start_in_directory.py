@@ -30,7 +30,9 @@ def test_a_directory_is_enough_and_the_node_prints_its_addresses(tmp_path):
         node.storectl("bucket", "create", "photos").check_returncode()
         # The start of another node neither redirects commands, nor writes to this state directory.
         for environment in named, {"STORECTL_STATE": str(store / "storectl-state")}:
-            link_state(tmp_path / "copy/storectl-state", environment)
+            (warning,) = link_state(tmp_path / "copy/storectl-state", environment)
+            assert f"--state {tmp_path}/copy/storectl-state" in warning.advice
+            assert not link_state(store / "storectl-state", environment)
         assert not (store / "storectl-state/storectl-state").is_symlink()
         assert "photos" in run_forked(("bucket", "list"), os.environ | named).stdout
     assert sorted(path.name for path in store.iterdir()) == ["storectl-drive", "storectl-state"]
