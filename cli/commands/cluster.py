@@ -46,7 +46,7 @@ def cluster_group() -> None:
 @STATE
 @JSON
 def cluster_status(*, watch: bool, state: Path | None, as_json: bool) -> None:
-    """Show nodes, drives and sets, how many losses they tolerate, the repair queue and warnings.
+    """Show nodes and drives, how many losses they tolerate, the repair queue and warnings.
 
     The exit status is 6 if a quorum is lost, and 1 if the node is not ready for another reason, objects are
     unreadable, or a tier has lost copies.

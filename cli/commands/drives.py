@@ -62,12 +62,12 @@ def drive_info(*, name: str, state: Path | None, as_json: bool) -> None:
     "--force",
     is_flag=True,
     help="Accept a drive that still works, a directory that is not a mount point, or a machine that has too many "
-    "drives of the set.",
+    "shards of one object.",
 )
 @click.option(
     "--accept-data-loss",
     is_flag=True,
-    help="Proceed even if the set has lost more drives than its erasure code tolerates.",
+    help="Proceed even if more drives have been lost than the erasure code tolerates.",
 )
 @STATE
 @JSON
