@@ -19,6 +19,7 @@ from tests.cluster.test_admin_operations import OPERATIONS, call_admin
 from tests.e2e.node import lose_directory
 from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all
 from tests.version_1 import add_pool
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -47,6 +48,8 @@ class Machine:
             min_free_mib=0, min_free_ratio=0.0,
         )  # fmt: skip
         async with open_node(config, ThreadRuntime(), {}) as self.node:
+            # A new node lists its drives in the background, which changes the layout.
+            await until(lambda: self.node.layout.drives)
             yield self
 
     async def call(self, method, path, **arguments):
