@@ -1,7 +1,8 @@
 """Computes how many more failures the cluster tolerates, based on the status that its drives report.
 
 A drive with missing shards may lack the shard of any object, so it does not count as complete. The result may therefore
-be too low. It is too high only if shards are corrupt or missing and no read has detected that yet.
+be too low. It is too high only if shards are corrupt or missing and no read has detected that yet, or if one drive has
+yet to learn what it missed while another is down.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -88,12 +89,15 @@ def _as_proven(
     }
     lacking = {one.drive for one in drives if one.missing_shards != 0} - receiving
     with_hints = {drive.drive for drive in drives if drive.holds_hints}
+    # A hint means that some drive missed rows, and may lack shards without knowing it. A status does not say which. If
+    # the holder shares any partition with a drive that is down, its hints are attributed to that drive.
+    for partition in sets:
+        members = {position.drive for position in partition.positions}
+        if not members.isdisjoint(down):
+            with_hints -= members
 
     def known(partition: Partition) -> Partition:
-        members = {position.drive for position in partition.positions}
-        # A hint means that some drive of the set missed rows, and may lack shards without knowing it. If a drive of the
-        # set is down, the hint is attributed to that drive.
-        is_behind = members.isdisjoint(down) and not members.isdisjoint(with_hints)
+        is_behind = any(position.drive in with_hints for position in partition.positions)
         return replace(
             partition,
             positions=tuple(

@@ -4,6 +4,7 @@ from itertools import combinations
 
 import pytest
 from hypothesis import given, strategies as st
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveState, DriveStatus
 from cluster.topology.remaining import remaining_tolerance
@@ -49,6 +50,29 @@ def test_what_the_drives_can_prove(some, reads, writes):
         remaining_tolerance(LAYOUT, drives(**some), can_read=True, can_write=writes >= 0, set_id=0)
         == counts
     )
+
+
+@pytest.mark.parametrize(
+    ("down", "with_hints", "reads"),
+    [
+        ({0}, {3}, 1),
+        ({0, 1}, {2, 3, 4, 5}, 0),
+        ({0}, {8}, None),  # they share no partition, so the hint is for another drive
+        (set(), {3}, None),
+    ],
+)
+def test_hints_for_an_absent_drive_do_not_count_against_other_partitions(down, with_hints, reads):
+    nine = make_layout(1, 9, 7, 2).partitions[0].positions
+    halves = tuple(
+        replace(LAYOUT.partitions[0], index=index, bits=1, positions=positions)
+        for index, positions in enumerate((nine[:6], nine[3:]))
+    )
+    statuses = [
+        replace(status(0, MISSING if n in down else ACTIVE, hints=n in with_hints), drive=one.drive)
+        for n, one in enumerate(nine)
+    ]
+    layout = replace(LAYOUT, partitions=halves)
+    assert remaining_tolerance(layout, statuses, can_read=True, can_write=True).read_drives == reads
 
 
 def test_a_full_set_counts_for_reads_and_its_writes_fail():
