@@ -105,10 +105,13 @@ def check_promise(terminal, load, promised):
         return is_resting and status["tolerates"]["drives"] == promised
 
     wait_for(is_whole, SECONDS)
-    with load.running, drives_taken_out(terminal, promised):
-        wait_for(lambda: terminal.status()["tolerates"]["read_drives"] == 0)
-        for path in load.written:
-            load.read(path)
+    with load.running:
+        # The promise does not cover the latest writes while a drive is still catching up with them.
+        wait_for(lambda: terminal.status()["catching_up"] == 0)
+        with drives_taken_out(terminal, promised):
+            wait_for(lambda: terminal.status()["tolerates"]["read_drives"] == 0)
+            for path in load.written:
+                load.read(path)
     wait_for(is_whole, SECONDS)
 
 
