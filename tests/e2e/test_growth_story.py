@@ -104,10 +104,14 @@ def check_promise(terminal, load, promised):
         is_resting = status["moves"] is None and status["missing_shards"] == 0
         return is_resting and status["tolerates"]["drives"] == promised
 
+    def has_caught_up():
+        status = terminal.status()
+        return status["catching_up"] == status["missing_shards"] == 0
+
     wait_for(is_whole, SECONDS)
     with load.running:
-        # The promise does not cover the latest writes while a drive is still catching up with them.
-        wait_for(lambda: terminal.status()["catching_up"] == 0)
+        if promised > 1:  # a write that is catching up may survive the loss of only one drive
+            wait_for(has_caught_up)
         with drives_taken_out(terminal, promised):
             wait_for(lambda: terminal.status()["tolerates"]["read_drives"] == 0)
             for path in load.written:
