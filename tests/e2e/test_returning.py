@@ -1,13 +1,16 @@
 """A store whose disks all stall or fail for a while returns to service, and `drive readmit` needs no running node."""
 
 import shutil
+from contextlib import closing
 
+import apsw
 import pytest
 
 from cli import exits
 from cli.chaos.faults import pretend
 from cli.client import send_request
 from cluster.admin.api.drives import ListDrives
+from cluster.engine.index.sqlite import INDEX_FILE
 from tests.e2e.cluster import is_ready
 from tests.e2e.node import NO_RESERVE, running_node
 from tests.e2e.test_growing import refused, said, wait_for
@@ -31,6 +34,14 @@ def check(node, key):
 
 def states(node):
     return [row.state for row in send_request(node.state, ListDrives())]
+
+
+def read_rows(node, number):
+    """Returns the keys in a drive's index. The status does not tell whether a drive lacks a system register."""
+    path = str(node.drive(number) / INDEX_FILE)
+    with closing(apsw.Connection(path, flags=apsw.SQLITE_OPEN_READONLY)) as index:
+        index.set_busy_timeout(60_000)
+        return set(index.execute("SELECT row FROM head"))
 
 
 def break_disks(node, fault, *numbers):
@@ -118,6 +129,8 @@ def test_objects_are_readable_again_after_more_indexes_were_damaged_than_the_cod
     with running_node(tmp_path, drives=3) as node:
         assert write(node, "before") == 200
         node.wait_for_shards("/kept/before")
+        # A forced recovery keeps only what the survivor has, which may have missed the root key pair a moment ago.
+        wait_for(lambda: read_rows(node, 1) | read_rows(node, 2) <= read_rows(node, 3))
         fail_disks(node, 1, 2)
         for number in (1, 2):
             for file in node.drive(number).glob("meta.db*"):
