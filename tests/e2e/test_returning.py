@@ -1,7 +1,7 @@
 """A store whose disks all stall or fail for a while returns to service, and `drive readmit` needs no running node."""
 
 import shutil
-from contextlib import closing
+from contextlib import closing, suppress
 
 import apsw
 import pytest
@@ -9,7 +9,9 @@ import pytest
 from cli import exits
 from cli.chaos.faults import pretend
 from cli.client import send_request
+from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import ListDrives
+from cluster.admin.api.healing import StartScrub
 from cluster.engine.index.sqlite import INDEX_FILE
 from tests.e2e.cluster import is_ready
 from tests.e2e.node import NO_RESERVE, running_node
@@ -52,9 +54,17 @@ def break_disks(node, fault, *numbers):
 
 
 def fail_disks(node, *numbers):
-    """Let writes fail until a drive on each of these disks is out."""
+    """Makes writes to these disks fail, and waits until their drives are out of service.
+
+    A drive notices the fault at its next commit. A PUT does not always cause one, because it is refused outright if
+    background work has already taken out too many drives. A scrub commits its checkpoint even then.
+    """
     break_disks(node, "errors", *numbers)
-    wait_for(lambda: write(node, "meanwhile") and states(node).count("faulty") >= len(numbers))
+    write(node, "meanwhile")
+    for number in numbers:
+        with suppress(AdminError):  # the drive is out of service already
+            send_request(node.state, StartScrub(str(node.drive(number))))
+    wait_for(lambda: states(node).count("faulty") >= len(numbers))
 
 
 def outcomes(node, *named):
