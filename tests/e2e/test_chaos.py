@@ -262,7 +262,9 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
                 _flip(path, rng)
         node.start()
         load.verify()
-        status = json.loads(node.storectl("cluster", "status", "--json").stdout)
+        # The last writes before the stop may have left hints, and the counts are unknown until those are delivered.
+        wait_for(lambda: node.status()["missing_shards"] is not None)
+        status = node.status()
         assert status["missing_shards"] > 0
         assert status["tolerates"]["drives"] < 2
         assert node.storectl("heal", "resume").returncode == 0
