@@ -10,6 +10,7 @@ from cli import exits
 from tests.e2e.client import Client
 from tests.e2e.forking import run_forked
 from tests.e2e.short_start import running_in
+from tests.e2e.test_growing import wait_for
 
 pytestmark = pytest.mark.e2e
 ROOT = {
@@ -39,6 +40,11 @@ def succeed(node, *arguments):
     return done.stdout
 
 
+def read_peer_address(node):
+    (entry,) = json.loads(succeed(node, "node", "list", "--json"))
+    return entry["address"]
+
+
 @pytest.mark.parametrize("command", [("node", "start"), ("server",)])
 def test_one_directory_becomes_a_cluster_and_a_later_member_is_left_alone(tmp_path, command):
     with start(tmp_path, "first", ALONE, command=command) as first:
@@ -53,8 +59,8 @@ def test_one_directory_becomes_a_cluster_and_a_later_member_is_left_alone(tmp_pa
     with ExitStack() as stack:
         first = stack.enter_context(start(tmp_path, "first", WITH_PEERS, command=command))
         token.write_text(succeed(first, "node", "token"))
-        (entry,) = json.loads(succeed(first, "node", "list", "--json"))
-        join = "--seed", entry["address"], "--token-file", str(token)
+        wait_for(lambda: read_peer_address(first))  # the layout is updated just after the start
+        join = "--seed", read_peer_address(first), "--token-file", str(token)
         with start(tmp_path, "second", WITH_PEERS, *join) as second:
             assert ask(second, "GET", "/bucket/key")[-1] == CONTENT
         refused = run_forked(("node", "start", str(second.directory)), os.environ | ALONE)
