@@ -28,6 +28,7 @@ from tests.e2e.client import Client
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.e2e.test_expiry import RULES
 from tests.e2e.test_gateways import gateways_of
+from tests.e2e.test_growing import wait_for
 from tests.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
@@ -259,6 +260,11 @@ def damage_shards(node, metrics):
                 file.seek(offset * MIB)
                 file.write(b"\xff" * 100)
 
+    def finds_damage():
+        """A GET can miss the damage, because it avoids a drive that is slow to answer."""
+        assert len(ask(node, "GET", "/photos/large")) == 16 * MIB
+        return metrics.value("shard_read_failures_total") > 0
+
     with metrics.expecting(rises("scrub_verified_bytes_total")):
         assert node.storectl("scrub", "start").returncode == 0
     with metrics.expecting(becomes("background_work_paused", 1)):
@@ -267,7 +273,7 @@ def damage_shards(node, metrics):
         rises("shard_read_failures_total"), rises("erasure_reconstructed_bytes_total")
     ):
         damage(1, 3, 5)
-        assert len(ask(node, "GET", "/photos/large")) == 16 * MIB
+        wait_for(finds_damage)
     with metrics.expecting(
         rises("s3_broken_responses_total", 1), rises("s3_incomplete_responses_total", 1)
     ):

@@ -178,7 +178,7 @@ async def test_readers_never_see_each_others_bytes(
 async def test_a_corrupt_block_in_the_page_cache_is_not_served_and_is_queued_for_repair(
     tmp_path: Path,
 ) -> None:
-    async with open_cached(tmp_path) as cached:
+    async with open_cached(tmp_path, hedge_share=0, stall_seconds=60) as cached:
         data, drive = noise(MI), cached.drives[1].inner
         await cached.local.store.put(cached.bucket, b"key", put_request(data))
         (path,) = drive.root.glob("shards/*/*")

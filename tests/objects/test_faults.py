@@ -162,7 +162,8 @@ async def repairs(local: LocalStore) -> list[int]:
 async def test_damaged_files_give_the_right_bytes_and_missing_shards(
     tmp_path: Path, damage: str
 ) -> None:
-    async with open_faulty(tmp_path) as faulty:
+    # A hedged read could finish before the read that finds the damage, which is then cancelled.
+    async with open_faulty(tmp_path, attrs.evolve(PATIENT, hedge_share=0.0)) as faulty:
         local, data = faulty.local, noise(5 * MI + 3)
         await local.store.put(faulty.bucket, b"key", put_request(data))
         assert await repairs(local) == [0] * 6
