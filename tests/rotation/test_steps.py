@@ -130,7 +130,7 @@ async def test_a_rotation_goes_on_after_a_stop_at_each_step(tmp_path, left):
 
             store.on_step = stop_at_new_step
             async with store.running() as node:
-                with trio.CancelScope(shield=True):
+                async with node.rotation._working:  # the next step would stop the node
                     await store.check(node)
                 await trio.sleep_forever()
     assert steps == ["prepare", "activate", "rewrap", "confirm", "drop"]
