@@ -82,6 +82,7 @@ def test_a_change_of_the_code_is_planned_paused_resumed_after_a_crash_and_unseen
             for key, (headers, _) in OBJECTS.items():
                 assert client.ask("PUT", f"/kept/{key}", body(200_000), headers=headers)[0] == 200
         before = describe(node)
+        wait_for(lambda: node.status()["code_advice"])  # once the new node has listed its drives
         assert node.status()["code_advice"]["code"] == "2+1"
         assert "needs 3 more drives" in refusal(node, "4+2")
         assert "has the code 3+0 already" in refusal(node, "3+0")
