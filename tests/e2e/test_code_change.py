@@ -126,6 +126,7 @@ def test_the_advice_does_not_count_a_new_drive_that_has_failed(tmp_path):
         for number in 2, 3:
             node.drive(number).mkdir()
             said(node, "drive", "add", str(node.drive(number)), "--yes", "--force")
+        wait_for(lambda: node.status()["code_advice"])
         assert node.status()["code_advice"]["code"] == "2+1"
         node.drive(3).rename(tmp_path / "away")
         wait_for(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))
