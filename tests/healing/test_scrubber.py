@@ -307,8 +307,7 @@ async def test_a_bad_disk_is_no_reason_to_stop(bench):
 async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_one(bench):
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
-        await scrub(bench, drive)  # a scan that is still running would count as load
-        await drive._commits.drain()
+        await drive._commits.drain()  # the shard's deferred commit would count as load
 
         def rest():
             return bench.settings.background.throttle(drive.drive_id).delay(Priority.SCRUB, 1.0)
