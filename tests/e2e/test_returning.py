@@ -60,7 +60,8 @@ def fail_disks(node, *numbers):
     background work has already taken out too many drives. A scrub commits its checkpoint even then.
     """
     break_disks(node, "errors", *numbers)
-    write(node, "meanwhile")
+    assert write(node, "meanwhile") == 503
+    wait_for(lambda: "faulty" in states(node))
     for number in numbers:
         with suppress(AdminError):  # the drive is out of service already
             send_request(node.state, StartScrub(str(node.drive(number))))
