@@ -82,6 +82,15 @@ class Machine:
         change = partial(add_pool, name="second", drives_of=free, profile=profile)
         await core.agreement.propose(core.table, change)
 
+    async def wait_for_shards(self, bucket, key):
+        """Waits until an object has all its shards, because a PUT does not wait for a late drive."""
+        with trio.fail_after(60):
+            while True:
+                (part,) = (await self.ask("/object", bucket=bucket, key=key))["parts"]
+                if all(shard["state"] == "present" for shard in part["shards"]):
+                    return
+                await trio.sleep(0.05)
+
     async def row(self, drive):
         return next(row for row in await self.ask("/drives") if row["drive"] == drive)
 
@@ -127,6 +136,7 @@ async def test_a_drive_with_a_damaged_index_becomes_another_one_that_keeps_the_s
         bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")
         for key, size in ((b"small", 100), (b"large", 100_000)):
             await machine.node.store.put(bucket, key, put_request(noise(size)))
+        await machine.wait_for_shards("kept", "large")
         old = (await machine.ask("/drives"))[2]
     (shard,) = (machine.directory(3) / "shards").glob("*/*")
     written = shard.stat()

@@ -13,6 +13,8 @@ from typing import Self
 
 import pytest
 
+from cli.client import send_request
+from cluster.admin.api.status import InspectObject
 from cluster.engine.index.sqlite import INDEX_FILE
 from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess, lose_directory, running_node
@@ -78,6 +80,16 @@ class Load:
         for thread in self._threads:
             thread.join()
 
+    def wait_for_shards(self) -> None:
+        """Waits until every acknowledged object has all its shards. The status shows a late one only after a second."""
+
+        def is_complete(key: str) -> bool:
+            parts = send_request(self.node.state, InspectObject(self.bucket, key)).parts
+            return all(shard.state == "present" for part in parts for shard in part.shards)
+
+        wait_for(lambda: all(map(is_complete, self.acknowledged)))
+        self.node.wait_caught_up()
+
     def verify(self) -> None:
         """Every acknowledged object is there byte for byte, unless a later, unanswered write took its place."""
         client = self._client()
@@ -123,7 +135,7 @@ def test_a_restart_with_missing_drives_serves_and_says_what_to_do(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
             time.sleep(0.7)
-        node.wait_caught_up()
+        load.wait_for_shards()
         assert node.stop() == 0
         node.drive(3).rename(tmp_path / "away")
         lose_directory(node.drive(4))
@@ -218,7 +230,7 @@ def test_two_drives_that_are_mounted_read_only_do_not_show_and_come_back(tmp_pat
     with running_node(tmp_path) as node, contextlib.ExitStack() as stack:
         with Load(node) as load:
             time.sleep(0.5)
-        node.wait_caught_up()
+        load.wait_for_shards()
         assert node.stop() == 0
         for number in (2, 5):
             subprocess.run(["mount", "--bind", node.drive(number), node.drive(number)], check=True)
@@ -254,7 +266,7 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
     with running_node(tmp_path, arguments=("--config", str(_no_cache(tmp_path)))) as node:
         with Load(node) as load:
             time.sleep(1.0)
-        node.wait_caught_up()
+        load.wait_for_shards()
         assert node.storectl("heal", "pause").returncode == 0  # the debt is to be seen
         assert node.stop() == 0
         for number in (1, 6):
@@ -263,10 +275,8 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
         node.start()
         load.verify()
         # The last writes before the stop may have left hints, and the counts are unknown until those are delivered.
-        wait_for(lambda: node.status()["missing_shards"] is not None)
-        status = node.status()
-        assert status["missing_shards"] > 0
-        assert status["tolerates"]["drives"] < 2
+        wait_for(lambda: node.status()["missing_shards"])
+        assert node.status()["tolerates"]["drives"] < 2
         assert node.storectl("heal", "resume").returncode == 0
         assert node.stop() == 0
         for _ in range(50):

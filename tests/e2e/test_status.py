@@ -7,12 +7,14 @@ import pytest
 from cli import exits
 from tests.e2e.client import Client
 from tests.e2e.node import lose_directory, running_node
+from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 
 
 def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
     with running_node(tmp_path, drives=6) as node:
+        node.wait_logged("LayoutAdopted epoch=2")  # a drive can miss a write during that change
         client = Client(node.endpoint, node.access_key, node.secret_key)
         assert client.ask("PUT", "/bucket")[0] == 200
         assert client.ask("PUT", "/bucket/key", bytes(1 << 20))[0] == 200
@@ -34,8 +36,8 @@ def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
         )
         assert "repair queue: empty\n" in told
         assert client.ask("GET", "/bucket/key")[0] != 200
-        status = json.loads(node.storectl("cluster", "status", "--json").stdout)
-        assert status["tolerates"]["read_drives"] is None
+        # The drives commit their repair entries after the GET has returned.
+        block_until(lambda: node.status()["tolerates"]["read_drives"] is None)
         told = node.storectl("cluster", "status")
         assert "reads: NOT ALL; too few shards can be reached for 1 object " in told.stdout
         assert told.returncode == exits.FAILED
