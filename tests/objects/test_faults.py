@@ -263,7 +263,8 @@ async def test_a_hedged_read_does_not_wait_for_a_stalled_drive(
 
 
 async def test_a_slow_drive_is_left_out_and_owed_its_shard(tmp_path: Path) -> None:
-    async with open_faulty(tmp_path, QUICK) as faulty:
+    settings = attrs.evolve(QUICK, overflow_seconds=PATIENT.overflow_seconds)  # for healthy drives
+    async with open_faulty(tmp_path, settings) as faulty:
         faulty.set("hung-stages", 2)
         data = noise(40 * MI)
         version = await faulty.local.store.put(faulty.bucket, b"key", put_request(data))

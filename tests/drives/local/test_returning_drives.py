@@ -63,7 +63,11 @@ async def test_drives_that_all_hang_return_when_their_calls_do(machine):
 
 
 async def test_a_drive_is_not_opened_again_while_one_of_its_calls_hangs(machine):
-    gate, openings = threading.Event(), []
+    hanging, gate, openings = threading.Event(), threading.Event(), []
+
+    def hang():
+        hanging.set()
+        gate.wait()
 
     class Counting(FileOps):
         def sync_directory(self, path):
@@ -73,8 +77,10 @@ async def test_a_drive_is_not_opened_again_while_one_of_its_calls_hangs(machine)
     try:
         async with machine.open() as slots:
             drive = slots.drives[0]
-            with trio.move_on_after(0.05):
-                await drive._threads.run(gate.wait)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(drive._threads.run, hang)
+                await until_true(hanging.is_set)
+                nursery.cancel_scope.cancel()
             drive.health.take_out(DriveState.HUNG, "a read hung")
             with trio.move_on_after(0.5):
                 await slots.keepers[drive.drive_id].readmit()
@@ -109,12 +115,14 @@ async def test_a_drive_that_flaps_is_held_out_unless_it_is_needed_or_readmitted(
         await until(slots, *ALL_ACTIVE)
         assert machine.count(DriveHeldOut) == 0
         await flap()
+        await until_true(lambda: machine.count(DriveHeldOut) == 1)
         await trio.sleep(0.3)
         assert "held out for 30 seconds" in slots.drives[0].reason
         slots.is_needed = lambda _: True
         await until(slots, *ALL_ACTIVE)
         slots.is_needed = lambda _: False
         drive = await flap()
+        await until_true(lambda: machine.count(DriveHeldOut) == 2)
         await trio.sleep(0.3)
         assert "held out for 90 seconds" in slots.drives[0].reason
         assert await outcomes(slots, drive) == ["readmitted"]

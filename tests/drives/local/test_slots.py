@@ -45,7 +45,7 @@ class Machine:
     def directory(self, index: int) -> Path:
         return self.root / f"d{index}"
 
-    def open(self):
+    def open(self, open_seconds=60):
         rng = random.Random(1)
         plan = plan_drives(
             [inspect_directory(self.directory(index)) for index in range(3)],
@@ -61,7 +61,7 @@ class Machine:
             files=self.files,
             state=self.root,
             search_seconds=0.02,
-            open_seconds=2,
+            open_seconds=open_seconds,
         )
 
     def count(self, kind) -> int:
@@ -200,7 +200,7 @@ async def test_a_node_starts_without_a_drive_whose_opening_hangs_and_takes_it_in
     machine.files = Hanging()
     try:
         with trio.fail_after(60):
-            async with machine.open() as slots:
+            async with machine.open(open_seconds=2) as slots:
                 await until(slots, "active", "missing", "active")
                 assert "still being opened" in (await slots.drives[1].status()).reason
                 assert machine.count(DriveNotOpened) == 1
