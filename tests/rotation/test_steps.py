@@ -147,6 +147,21 @@ async def test_a_rotation_goes_on_after_a_stop_at_each_step(tmp_path, left):
     assert store.state.read_key() == backup.next_key
 
 
+async def test_secrets_can_be_read_throughout_a_rotation(tmp_path):
+    store, steps = Store(tmp_path), []
+    store.on_step = steps.append
+    async with store.running() as node:
+        await store.fill(node)
+        await node.rotation.start(master_key=True)
+        await node.rotation.confirm()
+        store.back_up()
+        with trio.fail_after(60):
+            while "drop" not in steps:
+                await store.check(node)
+                await trio.sleep(0.005)  # cached reads do not yield to the rotation
+        await store.check(node)
+
+
 async def test_sessions_last_until_the_old_key_is_dropped(tmp_path):
     store = Store(tmp_path)
     async with store.running() as node:
