@@ -116,12 +116,13 @@ class NodeProcess:
         """What `cluster status` says, whatever its exit status."""
         return json.loads(self.storectl("cluster", "status", "--json").stdout)
 
-    def wait_for_shards(self, path: str) -> None:
-        """Until /BUCKET/KEY has all its shards, and none is owed: a PUT does not wait for a late drive."""
-        deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
-        while '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout:
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+    def wait_for_shards(self, *paths: str) -> None:
+        """Until each /BUCKET/KEY has all its shards, and none is owed: a PUT does not wait for a late drive."""
+        for path in paths:
+            deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
+            while '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout:
+                assert time.monotonic() < deadline
+                time.sleep(0.1)
         self.wait_caught_up()
 
     def wait_caught_up(self) -> None:

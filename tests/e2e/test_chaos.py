@@ -13,8 +13,6 @@ from typing import Self
 
 import pytest
 
-from cli.client import send_request
-from cluster.admin.api.status import InspectObject
 from cluster.engine.index.sqlite import INDEX_FILE
 from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess, lose_directory, running_node
@@ -81,14 +79,7 @@ class Load:
             thread.join()
 
     def wait_for_shards(self) -> None:
-        """Waits until every acknowledged object has all its shards. The status shows a late one only after a second."""
-
-        def is_complete(key: str) -> bool:
-            parts = send_request(self.node.state, InspectObject(self.bucket, key)).parts
-            return all(shard.state == "present" for part in parts for shard in part.shards)
-
-        wait_for(lambda: all(map(is_complete, self.acknowledged)))
-        self.node.wait_caught_up()
+        self.node.wait_for_shards(*(f"/{self.bucket}/{key}" for key in self.acknowledged))
 
     def verify(self) -> None:
         """Every acknowledged object is there byte for byte, unless a later, unanswered write took its place."""

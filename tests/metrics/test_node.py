@@ -28,7 +28,6 @@ from tests.e2e.client import Client
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.e2e.test_expiry import RULES
 from tests.e2e.test_gateways import gateways_of
-from tests.e2e.test_growing import wait_for
 from tests.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
@@ -47,6 +46,7 @@ from tests.notifications.receivers import Receiver, rules_xml
 from tests.replication.sites import replicate_to_itself
 from tests.s3.http.test_tls import make_files
 from tests.tier.processes import move_to_a_tier
+from tests.waiting import block_until
 from tests.web.processes import serve_a_logged_website, web_configuration
 
 MIB = 1 << 20
@@ -273,7 +273,7 @@ def damage_shards(node, metrics):
         rises("shard_read_failures_total"), rises("erasure_reconstructed_bytes_total")
     ):
         damage(1, 3, 5)
-        wait_for(finds_damage)
+        block_until(finds_damage)
     with metrics.expecting(
         rises("s3_broken_responses_total", 1), rises("s3_incomplete_responses_total", 1)
     ):
