@@ -155,15 +155,14 @@ class MasterKeyKeeper:
             f"and all objects encrypted with SSE-S3 or SSE-KMS: storectl cluster replace-key --state {state}"
         )
 
-    async def renew_shares(self) -> None:
-        """Writes new shares of the master key if an open drive lacks one. Does nothing before the key is known."""
+    async def renew_shares(self) -> bool:
+        """Updates the shares of the master key once it is known. Returns False if a drive could not be written."""
         async with self._sharing:
             if self._shares is None or not self._vault.is_open:
-                return
+                return True
             if self.is_wrapped(self._vault.key):
-                await self._shares.remove()
-            else:
-                await self._shares.keep(self._vault.key)
+                return await self._shares.remove()
+            return await self._shares.keep(self._vault.key)
 
     async def announce_replacement(self, record: RotationRecord, key: bytes) -> None:
         """Prepares the cluster for a key that replaces a lost one. A rotation of the lost key ends.

@@ -114,6 +114,10 @@ class DriveSlots:
         """Returns the open drives that are directories. Only these hold key shares and copies of the node's key."""
         return only_directories(self.find_open_roots())
 
+    def count_directories(self) -> int:
+        """Returns the number of the drives that are directories, whether or not they are in service."""
+        return len(only_directories(slot.path for slot in self.plan.slots))
+
     def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
         """See SlotOwner."""
         return [

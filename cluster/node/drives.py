@@ -17,6 +17,7 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.preparation import write_node_record
 from cluster.state.directory import StateDirectory
+from cluster.state.key_shares import remove_shares
 from cluster.state.locations import only_directories
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import placed_drives
@@ -87,9 +88,30 @@ class NodeDrives:
         return drive_id
 
     async def remove(self, drive: DriveId) -> None:
-        """Closes a drive permanently, leaving its directory unchanged. Raises ConfigError."""
+        """Closes a drive permanently, and removes nothing from it but its share of the master key.
+
+        That share would keep its threshold when the code becomes wider. Raises ConfigError.
+        """
+        leaving = self._slots.by_id.get(drive)
+        roots = only_directories([leaving.root] if isinstance(leaving, LocalDrive) else [])
+        await remove_shares(roots)  # before the operator is told that the drive has left
         await self._slots.remove(drive)
+        await remove_shares(roots)  # a renewal may have run meanwhile
         await self._record()
+
+    async def wait_changed(self) -> None:
+        """Waits until the layout changes, or a drive of this node enters or leaves service."""
+        slots, agreement = self._slots, self._agreement
+        drives, layout = slots.by_id, agreement.current
+
+        async def watch(source: DriveSlots | LayoutAgreement) -> None:
+            if slots.by_id is drives and agreement.current is layout:
+                await source.wait_changed()
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch, slots)
+            nursery.start_soon(watch, agreement)
 
     async def _record(self, adding: Path | None = None) -> None:
         async with self._record_lock:  # an addition and a removal may overlap

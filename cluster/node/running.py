@@ -1,5 +1,6 @@
 """A running node: its components, and whether it serves clients. cluster.node.startup creates it."""
 
+import math
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -26,6 +27,7 @@ from cluster.node.rotation import SecretRotation
 from cluster.state.secrets import KeyPair
 
 RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
+_SHARES_RETRY_SECONDS = 60.0
 
 
 class NodeWaits(msgspec.Struct, frozen=True):
@@ -124,15 +126,19 @@ class Node:
             self.open_joining()
 
     async def keep_key_shares(self) -> None:
-        """Gives each new drive a share of the master key and a copy of the node's key. Runs until cancelled."""
+        """Keeps a share of the master key that fits the code, and a copy of the node's key, on each drive.
+
+        Runs until cancelled.
+        """
         while True:
-            drives = self.slots.by_id
-            await self.keyring.master_key.renew_shares()
+            drives, k = self.slots.by_id, self.layout.k
+            is_done = await self.keyring.master_key.renew_shares()
             if self.member is not None:
                 roots = self.slots.find_open_directories()
                 await copy_node_key(self.member.identity, roots, self.core.runtime)
-            if self.slots.by_id is drives:
-                await self.slots.wait_changed()
+            with trio.move_on_after(math.inf if is_done else _SHARES_RETRY_SECONDS):
+                while self.slots.by_id is drives and self.layout.k == k:
+                    await self.node_drives.wait_changed()
 
     def set_waiting(self, error: Exception) -> None:
         """Records why the start cannot finish. Clients get 503 until it does."""

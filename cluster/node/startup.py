@@ -19,7 +19,6 @@ from cluster.drive_lifecycle.slots import DriveSlots, open_slots
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.local.file_ops import FileOps
 from cluster.erasure.codec import codec_for
-from cluster.erasure.profile import parse_profile
 from cluster.membership.addresses import AddressBook
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.node.activation import Activation
@@ -88,8 +87,6 @@ async def open_node(
     )
     for found in plan.left_out:
         runtime.emit(DirectoryLeftOut(str(found.path), found.detail))
-    profile = parse_profile(plan.code)
-    codec_for(profile.k, profile.m)
     async with AsyncExitStack() as stack:
         background, counted = BackgroundSwitch(), WriteCounts(plan.node, write_counters)
         settings = await runtime.offload(partial(drive_settings, config, plan, background, counted))
@@ -98,6 +95,7 @@ async def open_node(
         )
         await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
         layout = await runtime.offload(partial(find_layout, plan, slots, admission, config))
+        codec_for(layout.k, layout.m)
         addresses = AddressBook(plan.node, lambda: layout, options.seeds)
         peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
         port = await stack.enter_async_context(
@@ -122,7 +120,9 @@ async def open_node(
         # No task has run since the port was opened, so no peer has connected without a challenge.
         await _guard_port(core, port, peer_watermarks, options.take_over_from)
         suspicion = await _start_core(core, config, state, slots, nursery)
-        shares = KeyShares(slots.find_open_directories, profile.k, runtime.rng)
+        shares = KeyShares(
+            slots.find_open_directories, slots.count_directories, lambda: core.layout.k, runtime.rng
+        )
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
             state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,

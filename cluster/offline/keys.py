@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from random import SystemRandom
 
 import trio
 
@@ -13,7 +12,7 @@ from cluster.base.errors import SealedError
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.store import OfflineStore
 from cluster.state.directory import derive_members_secret
-from cluster.state.key_shares import KeyShares
+from cluster.state.key_shares import combine_shares
 from cluster.state.secrets import unseal_key
 
 
@@ -29,8 +28,7 @@ def find_data_secrets(
     on the drives, and the escrowed key, which is decrypted with a secret derived from the CA's private key. During
     a rotation, the new key also yields the old one.
     """
-    shares = KeyShares(lambda: [drive.path for drive in found.drives], 0, SystemRandom())
-    keys = [*master_keys, *trio.run(shares.candidates)]
+    keys = [*master_keys, *trio.run(combine_shares, [drive.path for drive in found.drives])]
     if replaced := store.read_document(ESCROW_DOCUMENT):
         for key in authority_keys:
             with suppress(SealedError):

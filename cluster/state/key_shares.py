@@ -3,11 +3,15 @@
 Each drive has one share. Fewer shares than the threshold reveal nothing about the key (Shamir, "How to Share a Secret",
 1979), so a stolen or discarded drive does not expose it. PyCryptodome splits secrets of 16 bytes, so each half of the
 key is split separately.
+
+New shares are first written beside the old ones, and replace them only when enough are durable. The drives can
+therefore restore the key after a crash at any point.
 """
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import compress
 from pathlib import Path
 from random import Random
 from typing import TypeVar
@@ -21,6 +25,7 @@ from msgspec.structs import replace
 from cluster.state.durable_files import sync_directory, write_private
 
 KEY_SHARE_FILE = "key-share"
+_NEXT_SHARE_FILE = "key-share.next"
 _DRIVE_SECONDS = 5.0  # timeout per drive, so that a hung disk does not block the start
 _HALVES = (slice(0, 16), slice(16, 32))
 _T = TypeVar("_T")
@@ -39,6 +44,11 @@ class _Share(msgspec.Struct, frozen=True, kw_only=True):
         """Returns the share with its checksum computed from the other fields."""
         checksum = crc32c.crc32c(msgspec.json.encode(replace(self, checksum=0)))
         return replace(self, checksum=checksum)
+
+
+def choose_threshold(data_shards: int) -> int:
+    """Returns how many shares restore the key: as many as drives are needed to read an object, and at least two."""
+    return max(2, data_shards)
 
 
 def _split(key: bytes, threshold: int, count: int, family: str) -> list[_Share]:
@@ -64,61 +74,108 @@ def _combine(found: Sequence[_Share | None]) -> list[bytes]:
     return keys
 
 
-def _read(directory: Path) -> _Share | None:
+def _read(directory: Path, name: str = KEY_SHARE_FILE) -> _Share | None:
     """Returns the share of a drive, or None if it is corrupt. Raises OSError."""
     with suppress(msgspec.DecodeError, UnicodeDecodeError):
-        found = msgspec.json.decode((directory / KEY_SHARE_FILE).read_bytes(), type=_Share)
+        found = msgspec.json.decode((directory / name).read_bytes(), type=_Share)
         if found == found.with_checksum():
             return found
     return None
 
 
-def _write(directory: Path, share: _Share) -> None:
-    if (directory / "format.json").exists():  # never write into an empty mount point
-        write_private(directory / KEY_SHARE_FILE, msgspec.json.encode(share) + b"\n")
+def _stage(directory: Path, share: _Share) -> bool:
+    is_mounted = (directory / "format.json").exists()  # never write into an empty mount point
+    if is_mounted:
+        write_private(directory / _NEXT_SHARE_FILE, msgspec.json.encode(share) + b"\n")
+    return is_mounted
 
 
-def _remove(directory: Path) -> None:
-    (directory / KEY_SHARE_FILE).unlink()
+def _commit(directory: Path) -> bool:
+    (directory / _NEXT_SHARE_FILE).replace(directory / KEY_SHARE_FILE)
     sync_directory(directory)
+    return True
+
+
+def _remove(directory: Path) -> bool:
+    for path in list(directory.glob(f"{KEY_SHARE_FILE}*")):  # also those of interrupted writes
+        path.unlink()
+        sync_directory(directory)
+    return True
+
+
+async def _read_all(directories: Sequence[Path]) -> tuple[list[_Share | None], list[_Share | None]]:
+    """Returns the current share and the staged share of each drive."""
+    current = await on_all_drives(directories, _read)
+    return current, await on_all_drives(directories, partial(_read, name=_NEXT_SHARE_FILE))
+
+
+async def combine_shares(directories: Sequence[Path]) -> list[bytes]:
+    """Returns the keys that have enough intact shares. The caller must determine which one is current."""
+    current, staged = await _read_all(directories)
+    return await trio.to_thread.run_sync(_combine, current + staged)
+
+
+async def remove_shares(directories: Sequence[Path]) -> bool:
+    """Removes the shares from these drives. Returns False if a drive has failed to."""
+    return all(await on_all_drives(directories, _remove))
 
 
 class KeyShares(msgspec.Struct, frozen=True):
     """The shares of the master key on this node's drives.
 
-    `find_directories` must return only open drives, because others may belong to another cluster. `threshold` is the
-    number of drives that are needed to read the objects.
+    Attributes:
+        find_directories: Returns only open drives, because others may belong to another cluster.
+        count_drives: Returns the number of the node's directories, including the drives that are out of service.
+        count_data_shards: Returns the k of the store's present code.
     """
 
     find_directories: Callable[[], Sequence[Path]]
-    threshold: int
+    count_drives: Callable[[], int]
+    count_data_shards: Callable[[], int]
     rng: Random
 
     async def candidates(self) -> list[bytes]:
-        """Returns the keys that have enough intact shares. The caller must determine which one is current."""
-        found = await on_all_drives(self.find_directories(), _read)
-        return await trio.to_thread.run_sync(_combine, found)
+        """See `combine_shares`."""
+        return await combine_shares(self.find_directories())
 
-    async def keep(self, key: bytes) -> None:
-        """Writes new shares of a 32-byte key, unless every drive already has a valid one.
+    async def keep(self, key: bytes) -> bool:
+        """Writes new shares of a 32-byte key, unless every open drive has a valid one with the present threshold.
 
-        The threshold is at least two. Nothing is written if there are fewer drives than that threshold.
+        A node that has fewer drives than the threshold keeps no shares. If it has enough, but too few are open,
+        nothing changes. Returns False if a drive could not be written, so that the call should be repeated later.
         """
-        threshold, directories = max(2, self.threshold), self.find_directories()
+        threshold, directories = choose_threshold(self.count_data_shards()), self.find_directories()
+        if self.count_drives() < threshold:
+            return await remove_shares(directories)
         if len(directories) < threshold:
-            return
-        found = await on_all_drives(directories, _read)
-        is_one_family = None not in found and len({one.family for one in found if one}) == 1
-        if is_one_family and key in await trio.to_thread.run_sync(_combine, found):
-            return
+            return True
+        current, staged = await _read_all(directories)
+        splits = {(one.family, one.threshold) for one in current if one}
+        is_uniform = all(current) and [needed for _, needed in splits] == [threshold]
+        if any(staged):
+            # The staged shares of an interrupted commit may be needed, and are about to be overwritten.
+            pairs = zip(directories, staged, strict=True)
+            late = [path for path, one in pairs if one and (one.family, one.threshold) in splits]
+            await on_all_drives(late, _commit)
+        elif is_uniform and key in await trio.to_thread.run_sync(_combine, current):
+            return True
+        return await self._renew(key, threshold, directories)
+
+    async def _renew(self, key: bytes, threshold: int, directories: Sequence[Path]) -> bool:
         family = self.rng.randbytes(8).hex()
         shares = await trio.to_thread.run_sync(_split, key, threshold, len(directories), family)
         by_drive = dict(zip(directories, shares, strict=True))
-        await on_all_drives(directories, lambda directory: _write(directory, by_drive[directory]))
+        results = await on_all_drives(directories, lambda path: _stage(path, by_drive[path]))
+        staged = list(compress(directories, results))
+        if len(staged) < threshold:
+            return False
+        committed = await on_all_drives(staged, _commit)
+        await remove_shares([path for path in directories if path not in staged])
+        return all(results) and all(committed)
 
-    async def remove(self) -> None:
-        """Removes the shares from all open drives."""
-        await on_all_drives(self.find_directories(), _remove)
+    async def remove(self) -> bool:
+        """Removes the shares from all open drives. See `remove_shares`."""
+        return await remove_shares(self.find_directories())
 
 
 async def on_all_drives(directories: Sequence[Path], work: Callable[[Path], _T]) -> list[_T | None]:

@@ -13,6 +13,7 @@ from cluster.admin.api.iam import ReplaceMasterKey
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, running_node
+from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 BODY = b"x" * 100_000
@@ -82,6 +83,20 @@ def test_a_new_drive_gets_its_share_of_the_key_without_a_restart(node):
     while not (node.drive(7) / "key-share").exists():
         assert time.monotonic() < deadline
         time.sleep(0.1)
+
+
+def test_the_shares_follow_the_code_without_a_restart_and_a_retired_drive_keeps_none(node):
+    def thresholds():
+        files = (node.drive(number) / "key-share" for number in range(1, 8))
+        return [json.loads(file.read_text())["threshold"] for file in files if file.exists()]
+
+    done(node, "layout", "code", "5+1", "--yes", "--force")
+    block_until(lambda: thresholds() == [5] * 6)
+    node.drive(7).mkdir()
+    done(node, "drive", "add", str(node.drive(7)), "--yes")
+    block_until(lambda: thresholds() == [5] * 7)
+    done(node, "drive", "retire", str(node.drive(7)), "--yes")
+    assert thresholds() == [5] * 6
 
 
 def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):
