@@ -70,6 +70,7 @@ _NODE_COMMANDS = {
     "accept-clock": ("cli.commands.nodes", "node_accept_clock"),
     "list": ("cli.commands.nodes", "node_list"),
     "maintenance": ("cli.commands.nodes", "node_maintenance"),
+    "move-state": ("cli.commands.move_state", "node_move_state"),
     "ok-to-stop": ("cli.commands.nodes", "node_ok_to_stop"),
     "remove": ("cli.commands.nodes", "node_remove"),
     "retire": ("cli.commands.nodes", "node_retire"),

@@ -63,10 +63,15 @@ def choose_state(context: click.Context, _: click.Parameter, state: Path | None)
     for variable in () if is_flag else (_VARIABLES["endpoint"], _VARIABLES["profile"]):
         if os.environ.get(variable):
             raise click.UsageError(f"STORECTL_STATE and {variable} are both set: unset one")
-    return _find_state_within(state)
+    from cluster.state.relocation import refuse_moved  # noqa: PLC0415 - remote commands need not wait
+
+    state = find_state_within(state)
+    with exits.exit_on_error():
+        refuse_moved(state)
+    return state
 
 
-def _find_state_within(directory: Path) -> Path:
+def find_state_within(directory: Path) -> Path:
     """Returns the state directory in the DIR of `node start DIR`, or else the directory itself."""
     from cluster.state.directory import DEFAULT_STATE, NODE_FILE, SOCKET  # noqa: PLC0415 - remote commands need not wait
 

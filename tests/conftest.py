@@ -23,6 +23,7 @@ settings.register_profile(
 settings.load_profile("steady")
 # A shell starts background jobs that ignore Ctrl-C, and the nodes of the tests would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+os.environ["XDG_STATE_HOME"] = os.devnull  # nodes leave no spare record in the home directory
 
 MEMORY = "/dev/shm"
 NEEDED_BYTES = 4 << 30  # most of it for tests that fail, whose directories are kept

@@ -12,7 +12,7 @@ from cli.commands.options import JSON, NO_WAIT, STATE, TARGET_NODE, YES, absolut
 from cli.commands.readmit import drive_readmit
 from cli.exits import fail
 from cli.output import drives as output
-from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show
+from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, print_warning, show
 from cli.output.text import format_size
 from cluster.admin.api import drives as api
 from cluster.admin.api.healing import GetRepairStatus
@@ -121,7 +121,11 @@ def drive_replace(
 @click.argument("directories", nargs=-1, required=True, metavar="DIRECTORY...")
 @TARGET_NODE
 @YES
-@click.option("--force", is_flag=True, help="Accept a directory that is not a mount point.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Accept a directory that is not a mount point, or a node that depends on the disk of its first drive.",
+)
 @STATE
 @JSON
 def drive_add(
@@ -146,6 +150,8 @@ def drive_add(
         paragraph(
             f"{one.directory} ({format_size(one.total_bytes)}) becomes a drive of node {one.node_name}"
         )
+    if not as_json and (warning := next((one.warning for one in planned if one.warning), "")):
+        print_warning(warning)
     confirm(yes=yes)
     added = [call_node(state, api.AddDrive(path, node, force)) for path in paths]
     if as_json:
@@ -161,7 +167,9 @@ def drive_add(
 @NO_WAIT
 @click.option("--stop", is_flag=True, help="Cancel the retirement, and move the data back.")
 @click.option(
-    "--force", is_flag=True, help="Accept that the store survives fewer failures afterwards."
+    "--force",
+    is_flag=True,
+    help="Accept that the store survives fewer failures afterwards, or still needs the disk for a state directory.",
 )
 @STATE
 @JSON
@@ -193,8 +201,13 @@ def drive_retire(
     if as_json:
         print_json([asdict(begun) | {"is_over": is_over}])
     elif is_over:
+        disk = (
+            "but its disk still holds the state directory"
+            if begun.old.removal_warning
+            else "and can be taken out"
+        )
         paragraph(
-            f"{output.name_drive(begun.old)} is no longer in use, and can be taken out. Its files were not erased."
+            f"{output.name_drive(begun.old)} is no longer in use, {disk}. Its data was not erased."
         )
 
 

@@ -11,9 +11,13 @@ import time
 from pathlib import Path
 
 from cli import exits
+from cli.client import send_request
 from cli.demo.administrator import ensure_administrator
 from cli.serve.launch import ADMIN_PORT, free_address
-from cluster.state.directory import CREDENTIALS_FILE, ENDPOINT_FILE
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.drives import ListDrives
+from cluster.admin.api.layout import GetLayout
+from cluster.state.directory import CREDENTIALS_FILE, DEFAULT_STATE, ENDPOINT_FILE
 from cluster.state.durable_files import create_directory, write_private
 from storectl.__main__ import STORECTL_COMMAND
 
@@ -24,7 +28,7 @@ _START_SECONDS = 60.0
 def main() -> int:
     """Starts the node, prints what to try once it listens, and waits until it exits. Returns its exit status."""
     root = _DIRECTORY.absolute()
-    state = root / "storectl-state"
+    state = Path(os.environ.get("STORECTL_NODE_STATE") or root / DEFAULT_STATE).absolute()
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
     admin = os.environ.get("STORECTL_ADMIN_LISTEN") or free_address(ADMIN_PORT)
     make_demo_directory(root)
@@ -98,8 +102,7 @@ def _print_instructions(endpoint: str, state: Path) -> None:
     admin = read_admin_url(state)
     print(
         f"""
-storectl is running: one node, six directories as drives under {_DIRECTORY}/, erasure code 4+2.
-The directories share one disk, so the store survives the loss of 2 of them, but not of that disk.
+storectl is running: {_describe_store(state)}
 
   endpoint     {endpoint}
   keys         in {shown}/{CREDENTIALS_FILE} (mode 0600)
@@ -123,6 +126,17 @@ Ctrl-C stops it; `make start` restarts it with the same data.
 """,
         flush=True,
     )
+
+
+def _describe_store(state: Path) -> str:
+    with contextlib.suppress(AdminError, OSError):
+        places = [Path(one.path).parent for one in send_request(state, ListDrives())]
+        if places == [_DIRECTORY.absolute()] * 6 and send_request(state, GetLayout()).code == "4+2":
+            return (
+                f"one node, six directories as drives under {_DIRECTORY}/, erasure code 4+2.\n"
+                "The directories share one disk, so the store survives the loss of 2 of them, but not of that disk."
+            )
+    return "`storectl cluster status` shows its drives, its erasure code, and which failures it survives."
 
 
 def _wait_for_exit(node: "subprocess.Popen[bytes]") -> int:

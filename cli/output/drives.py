@@ -1,6 +1,6 @@
 """Prints drives, and the plans for replacing and retiring them."""
 
-from cli.output.console import WorkLeft, paragraph, short_id, table
+from cli.output.console import WorkLeft, paragraph, print_warning, short_id, table
 from cli.output.text import format_count, format_size, format_time, plural
 from cli.output.topology import names_machines
 from cluster.admin.api import drives as api
@@ -92,6 +92,8 @@ def _print_replacement_plan(plan: api.ReplacementPlan) -> None:
     if old.set is not None:
         risk = _describe_risk(plan.tolerates_drives, plan.tolerates_drives_then)
     paragraph(f"{new} takes its place. {risk}")
+    if old.removal_warning and not plan.renews_index:
+        print_warning(old.removal_warning)
 
 
 def _describe_risk(now: int, then: int) -> str:
@@ -132,6 +134,8 @@ def print_drive_retirement(plan: api.DriveRetirement) -> None:
         paragraph(
             f"The data of {name} moves to the other drives. It serves that data until they have all of it."
         )
+    if old.removal_warning:
+        print_warning(old.removal_warning)
 
 
 def print_node_retirement(name: str, plans: list[NodeRetirement]) -> None:

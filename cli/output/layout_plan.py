@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from cli.output.console import paragraph, short_id, table
+from cli.output.console import paragraph, print_warning, short_id, table
 from cli.output.text import format_size, plural
 from cluster.admin.api.layout_plan import CodePlan, LayoutPlan, Outlook
 
@@ -42,6 +42,8 @@ def print_code_plan(plan: CodePlan) -> None:
     paragraph(
         f"Up to {format_size(plan.rewritten_bytes)} will be rewritten, while clients continue to work."
     )
+    for warning in plan.warnings:
+        print_warning(warning)
 
 
 def _print_outlooks(columns: Mapping[str, Outlook]) -> None:

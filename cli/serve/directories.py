@@ -20,12 +20,11 @@ from cluster.base.errors import ConfigError
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.format import COPIES
 from cluster.state.config import Config, expand_range
-from cluster.state.directory import DEFAULT_STATE, NODE_FILE, StateDirectory
+from cluster.state.directory import DEFAULT_DRIVE, DEFAULT_STATE, NODE_FILE, StateDirectory
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import is_url
+from cluster.state.relocation import MOVED_FILE
 from ext.minio.launch.volumes import refuse_minio_data
-
-_DRIVE = "storectl-drive"
 
 
 class StateVariableTaken(msgspec.Struct, frozen=True):
@@ -42,7 +41,7 @@ def launch_in(patterns: Sequence[str]) -> Launch:
     refuse_minio_data(directories)
     for directory in _holding(COPIES[0], directories):
         raise ConfigError(f"{directory} is a drive: start its node with --drives")
-    drives = tuple(str(directory / _DRIVE) for directory in directories)
+    drives = tuple(str(directory / DEFAULT_DRIVE) for directory in directories)
     state, admin = _find_state(directories, os.environ), free_address(ADMIN_PORT)
 
     def adjust(config: Config) -> Config:
@@ -81,9 +80,12 @@ def link_state(state: Path, environment: Mapping[str, str]) -> list[StateVariabl
 def check_directories(directories: Sequence[Path], state: Path) -> None:
     """Creates the directories of a new store, and checks that this user can write to them. Raises ConfigError.
 
-    An existing store needs only its state directory, because it can run without some of its drives.
+    An existing store is not checked, because it can run without some of its drives.
     """
-    if os.access(state / NODE_FILE, os.R_OK):
+    is_lost = not os.access(state / NODE_FILE, os.F_OK)
+    if os.access(state / NODE_FILE, os.R_OK) or (
+        is_lost and _holding(f"{DEFAULT_DRIVE}/{COPIES[0]}", directories)
+    ):
         return
     for directory in directories:
         try:
@@ -105,12 +107,14 @@ def check_directories(directories: Sequence[Path], state: Path) -> None:
 
 def _find_state(directories: Sequence[Path], environment: Mapping[str, str]) -> Path:
     """Prefers a state directory that exists, so that no new store takes the place of an old one."""
-    if found := [directory / DEFAULT_STATE for directory in _holding(DEFAULT_STATE, directories)]:
+    holders = _holding(DEFAULT_STATE, directories)
+    moved = _holding(f"{DEFAULT_STATE}/{MOVED_FILE}", holders)
+    if found := [directory / DEFAULT_STATE for directory in holders if directory not in moved]:
         return min(found, key=Path.is_symlink)  # in a copy, a link leads to the original
     named = environment.get("STORECTL_STATE")
     if named and os.access(Path(named, NODE_FILE), os.F_OK):
         return Path(named)
-    return directories[0] / DEFAULT_STATE
+    return (moved or directories)[0] / DEFAULT_STATE
 
 
 def _holding(name: str, directories: Sequence[Path]) -> list[Path]:

@@ -21,7 +21,7 @@ from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.file_ops import make_private
 from cluster.engine.local.format import COPIES
 from cluster.state.directory import NODE_FILE, SECRET_FILES
-from cluster.state.durable_files import create_directory, write_private
+from cluster.state.durable_files import create_directory, find_nearest_existing, write_private
 from cluster.state.secrets import describe_exposure
 
 # An empty file that root creates in the state directory. As long as the store's owner cannot read it, the owner is
@@ -51,10 +51,10 @@ def become_owner(
     """
     if os.geteuid():
         return None
-    home = _nearest_existing(state).stat()
+    home = find_nearest_existing(state).stat()
     user = _find_owner(state, drives) or home.st_uid
     if not user:
-        return NodeStaysRoot(f"root owns {_nearest_existing(state)}")
+        return NodeStaysRoot(f"root owns {find_nearest_existing(state)}")
     group, old_group, old_groups = (
         home.st_gid if home.st_uid == user else user,
         os.getegid(),
@@ -86,14 +86,10 @@ def _find_obstacle(state: Path, drives: Sequence[Path], files: Sequence[Path]) -
         if not os.access(path, os.R_OK):
             return f"read {path}"
     # In an existing store, a drive that cannot be written has failed, which is no reason to be root.
-    for path in map(_nearest_existing, [state] if own else [state, *drives]):
+    for path in map(find_nearest_existing, [state] if own else [state, *drives]):
         if not os.access(path, os.W_OK | os.X_OK):
             return f"write to {path}"
     return ""
-
-
-def _nearest_existing(path: Path) -> Path:
-    return next(one for one in (path, *path.parents) if os.access(one, os.F_OK))
 
 
 def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False) -> None:

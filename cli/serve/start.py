@@ -11,6 +11,7 @@ from typing import Any
 
 import attrs
 import trio
+from msgspec.structs import replace
 
 from cli.exits import exit_on_error
 from cli.serve.directories import check_directories, link_state
@@ -32,13 +33,14 @@ from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.supervisor import describe_exit, supervise
 from cluster.base.errors import ConfigError
+from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drive_lifecycle.start_plan import NO_ANSWER, inspect_directories
 from cluster.engine.local.format import DirectoryContent
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.rejoining import prepare_rejoin
-from cluster.node.preparation import find_state_directory, open_state_directory
+from cluster.node.preparation import StateDirectoryLost, find_state_directory, open_state_directory
 from cluster.node.running import RETRY_SECONDS, NodeWaits
 from cluster.state.config import Config, expand_drives, expand_range, load_config
 from cluster.state.directory import NODE_FILE, StateDirectory
@@ -85,8 +87,7 @@ def start_node(
         if launch.directories:
             _log_events(config, *link_state(state, os.environ))
         _choose_user(config, state, only_directories(drives))
-        check_directories(launch.directories, state)
-        open_state_directory(state).lock()
+        _lock_state(config, state, launch, may_join=options.join is not None)
         check_audit_settings(config)
         _warn_of_exposed_secrets(config, state, token_file, secret_file)
         if options.join is not None:
@@ -98,6 +99,19 @@ def start_node(
             _run_with_gateways(settings, options, shared, extensions, launch)
         else:
             trio.run(serve, settings, options, shared, extensions, launch)
+
+
+def _lock_state(config: Config, state: Path, launch: Launch, *, may_join: bool) -> None:
+    """Opens and locks the state directory, and restores its record if it was lost with a disk. Raises ConfigError."""
+    spare = SpareRecord.locate(expand_drives(config.drives), os.environ)
+    lost = spare.recall(state, may_join=may_join)
+    if lost is None:
+        check_directories(launch.directories, state)
+    directory = open_state_directory(state)
+    directory.lock()
+    if lost is not None:
+        directory.write_record(replace(lost, directory=directory.locate()))
+        _log_events(config, StateDirectoryLost(str(state)))
 
 
 def _run_with_gateways(

@@ -11,6 +11,7 @@ from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.moves import list_move_warnings
 from cluster.admin.redundancy import has_parity, warn_of_redundancy
 from cluster.admin.space_warnings import list_space_warnings
+from cluster.admin.state_disks import list_state_warnings
 from cluster.base.ids import PartitionId
 from cluster.drives.drive import FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
@@ -66,6 +67,7 @@ def list_warnings(
         )
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
     warnings += _warn_of_secrets(node)
+    warnings += list_state_warnings(node, drives)
     if node.waits is not None:
         warnings.append(node.waits.reason)
     warnings += list_recovery_warnings(layout, core.describe_lost_quorum())

@@ -6,6 +6,7 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from cluster.admin.api.drives import DriveInfo, ScrubProgress
+from cluster.admin.state_disks import warn_of_removal
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import DriveState, DriveStatus
@@ -127,6 +128,8 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         used_bytes=usage.total - usage.free if usage is not None else None,
         free_bytes=usage.free if usage is not None and usage.total else None,
         reclaimable_bytes=usage.reclaimable if usage is not None else None,
+        removal_warning=status.state_directory
+        and warn_of_removal(status.state_directory, drive.node_name, status.path),
         missing_shards=status.missing_shards,
         scrub=ScrubProgress()
         if scrub is None

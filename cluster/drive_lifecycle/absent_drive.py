@@ -3,6 +3,8 @@
 import math
 from collections.abc import Collection, Sequence
 
+from msgspec.structs import replace
+
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import DataId, DriveId
 from cluster.drives.drive import CommitWatermark, DriveError, DriveState, DriveStatus, Stage
@@ -30,6 +32,7 @@ class AbsentDrive:
     def __init__(self, status: DriveStatus) -> None:
         """`status` holds the drive's state, such as MISSING or FAULTY, and the reason for it."""
         self._status = status
+        self.state_directory = ""  # see DriveStatus
 
     @property
     def root(self) -> DriveLocation:
@@ -99,4 +102,4 @@ class AbsentDrive:
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        return self._status
+        return replace(self._status, state_directory=self.state_directory)

@@ -55,7 +55,7 @@ def is_beside_original(
     if record.directory is not None:
         if (former := os.path.realpath(record.directory.path)) == state.locate().path:
             return False
-        if _may_hold_node(StateDirectory(Path(former)), record):
+        if may_hold_node(StateDirectory(Path(former)), record):
             return True
     if named and not _find_drives(named):  # they may be copies that are not mounted
         usual = [path for path in record.drives.values() if path not in record.added]
@@ -86,7 +86,8 @@ def _is_same_directory(one: DriveLocation, other: DriveLocation) -> bool:
         return False
 
 
-def _may_hold_node(state: StateDirectory, record: NodeRecord) -> bool:
+def may_hold_node(state: StateDirectory, record: NodeRecord) -> bool:
+    """Returns whether a state directory belongs to the node of this record, or has an unreadable record."""
     try:
         found = state.read_record()
     except ConfigError:

@@ -114,6 +114,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     backlog: Backlog = Backlog()
     scrub: ScrubStatus | None = None  # None if unknown
     is_quarantined: bool = False  # rolled back; a forced recovery can readmit it
+    state_directory: str = ""  # the path of its node's state directory, if that is on the same disk
 
     @classmethod
     def missing(cls, drive: DriveId, reason: str) -> "DriveStatus":

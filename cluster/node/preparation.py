@@ -11,6 +11,8 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+import msgspec
+
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
 from cluster.base.runtime import Runtime
@@ -38,6 +40,14 @@ from cluster.state.config import Config, expand_drives
 from cluster.state.directory import DEFAULT_STATE, FORK_FILE, NodeRecord, StateDirectory
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation
+from cluster.state.relocation import refuse_moved
+
+
+class StateDirectoryLost(msgspec.Struct, frozen=True):
+    """Event: the state directory was empty, and the spare record has led the node to its other drives."""
+
+    path: str
+    advice: str = "if the disk of this directory is only not mounted, stop the node and mount it"
 
 
 def find_state_directory(config: Config, paths: Sequence[DriveLocation]) -> Path:
@@ -69,6 +79,7 @@ def open_state_directory(path: Path) -> StateDirectory:
         ) from error
     if not os.access(path, os.W_OK | os.X_OK):
         raise ConfigError(f"cannot write to the state directory {path}. {advice}")
+    refuse_moved(path)
     if (path / FORK_FILE).exists():
         raise ConfigError(
             f"`storectl cluster fork` has not finished with {path}: run it again, with the same options"

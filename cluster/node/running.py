@@ -24,6 +24,7 @@ from cluster.node.join.key_copies import copy_node_key
 from cluster.node.join.member import ClusterMember
 from cluster.node.recent_writes import RecentWrites
 from cluster.node.rotation import SecretRotation
+from cluster.node.state_disk import StateDisk
 from cluster.state.secrets import KeyPair
 
 RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
@@ -44,6 +45,7 @@ class Node:
         self,
         slots: DriveSlots,
         node_drives: NodeDrives,
+        state_disk: StateDisk,
         core: Core,
         keyring: ClusterKeys,
         member: ClusterMember | None,
@@ -52,6 +54,7 @@ class Node:
     ) -> None:
         self.slots = slots
         self.node_drives = node_drives
+        self.state_disk = state_disk
         self.core = core
         self.keyring = keyring
         self.member = member  # None if the node has no peer port

@@ -23,6 +23,9 @@ def list_services(
         "exclusion": node.stop_when_excluded,
         "suspicion of a copy": partial(node.suspicion.keep, lambda: node.waits is None),
         "drives that left": node.node_drives.follow_layout,
+        "disk of the state directory": partial(
+            node.state_disk.follow, node.node_drives.wait_changed
+        ),
         "outages of drives": node.recent_writes.watch,
     }
     if member is not None:

@@ -16,6 +16,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drive_lifecycle.slots import DriveSlots, open_slots
+from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.local.file_ops import FileOps
 from cluster.erasure.codec import codec_for
@@ -41,6 +42,7 @@ from cluster.node.rotation import fetch_master_keys
 from cluster.node.running import Node, NodeWaits
 from cluster.node.services import list_services
 from cluster.node.settings import core_settings, drive_settings
+from cluster.node.state_disk import StateDisk
 from cluster.objects.write_counts import WriteCounts
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory
@@ -133,7 +135,9 @@ async def open_node(
             ClusterMember(port, config, state, core, options.secret) if port is not None else None
         )
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
-        node = Node(slots, node_drives, core, keyring, member, suspicion, runtime.emit)
+        spare = SpareRecord.locate(paths, environment)
+        state_disk = await runtime.offload(partial(StateDisk, state, spare, slots, core))
+        node = Node(slots, node_drives, state_disk, core, keyring, member, suspicion, runtime.emit)
         if member is not None and admission is not None and state.has_key:
             # The first nodes of a cluster need each other to finish their starts.
             member.open(await runtime.offload(state.read_key))

@@ -349,6 +349,7 @@ class Status(Wire, frozen=True, tag=6):
     backlog: Backlog
     reclaimable: Uint63 = 0  # of DriveUsage
     disk: Uint63 = 0  # of DriveUsage
+    state_directory: Text = ""
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
@@ -377,6 +378,7 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
         scrub=status.scrub,
         is_quarantined=status.is_quarantined,
         backlog=status.backlog,
+        state_directory=status.state_directory,
     )
 
 
@@ -397,6 +399,7 @@ def pack_status(status: DriveStatus) -> Status:
         status.backlog,
         0 if usage is None else usage.reclaimable,
         0 if usage is None else usage.disk,
+        status.state_directory[:1024],
     )
 
 

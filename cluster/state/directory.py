@@ -22,6 +22,7 @@ from cluster.state.locations import DriveLocation, parse_location
 from cluster.state.secrets import KeyPair, identify_key, read_private
 
 DEFAULT_STATE = "storectl-state"  # the name of a state directory that the operator has not named
+DEFAULT_DRIVE = "storectl-drive"  # the name of the drive in a directory of `node start DIR`
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
 NEXT_KEY_FILE = "cluster.key.next"  # the master key of a rotation that has not activated it yet

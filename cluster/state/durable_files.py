@@ -16,6 +16,11 @@ def sync_directory(path: Path) -> None:
         os.close(fd)
 
 
+def find_nearest_existing(path: Path) -> Path:
+    """Returns an absolute path itself, or its nearest ancestor that this user can see."""
+    return next(one for one in (path, *path.parents) if os.access(one, os.F_OK))
+
+
 def create_directory(
     path: Path, mode: int = 0o777, sync: Callable[[Path], None] = sync_directory
 ) -> None:

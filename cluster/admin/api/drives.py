@@ -43,6 +43,8 @@ class DriveInfo(AdminResponse, frozen=True):
     reclaimable_bytes: int | None = None
     # False from feature level 2 on, where a drive may hold data of any set, and `set` names only the first of them.
     has_fixed_position: bool = True
+    # Why its disk must stay in the machine even without the drive; empty if no reason is known.
+    removal_warning: str = ""
 
 
 class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):
@@ -175,6 +177,7 @@ class NewDrive(AdminResponse, frozen=True):
     directory: str
     total_bytes: int
     drive: str | None  # null in a plan
+    warning: str = ""  # about the disk of the node's state directory
 
 
 class PlanDriveAddition(AdminRequest[NewDrive], frozen=True):
@@ -190,7 +193,8 @@ class PlanDriveAddition(AdminRequest[NewDrive], frozen=True):
 class AddDrive(AdminRequest[NewDrive], frozen=True):
     """Formats an empty directory as a drive of `node`, by default the node that receives the request.
 
-    The path must be absolute. `force` accepts a directory that is not a mount point.
+    The path must be absolute. `force` accepts a directory that is not a mount point, and a drive that only a
+    state directory on the disk of another drive would know of.
     """
 
     route = "POST /drive/add"
@@ -222,7 +226,8 @@ class RetireDrive(AdminRequest[DriveRetirement], frozen=True):
     route = "POST /drive/retire"
     is_forwardable = True
     drive: Name
-    force: bool = False  # accept that the store survives fewer failures afterwards
+    # Accept that the store survives fewer failures afterwards, or still needs the disk for a state directory.
+    force: bool = False
 
 
 class CancelDriveRetirement(AdminRequest[DriveInfo], frozen=True):

@@ -17,6 +17,7 @@ from cluster.admin.replacement import (
 )
 from cluster.admin.retirement import check_retirement
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.admin.state_disks import check_disk_is_freed, check_new_drive
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drive_lifecycle.readmission import readmit_running
@@ -146,13 +147,18 @@ async def _add(
     await node.node_drives.check_directory(directory)
     if not request.force:
         await node.node_drives.check_mount(directory)
-    return api.NewDrive(
+    new = api.NewDrive(
         node=target,
         node_name=name_of(node.layout, target),
         directory=str(directory),
         total_bytes=await node.node_drives.measure(directory),
-        drive=(await node.node_drives.add(directory)).hex() if request.is_change() else None,
+        drive=None,
+        warning=await check_new_drive(node, directory, force=request.force),
     )
+    if request.is_change():
+        new = replace(new, drive=(await node.node_drives.add(directory)).hex())
+        await node.state_disk.refresh()
+    return new
 
 
 async def _retire(
@@ -164,6 +170,10 @@ async def _retire(
     has_begun = listed is not None and listed.state == "retiring"
     if not has_begun:
         await check_retirement(node, [old.ref.drive], old.name, force=request.force)
+        if not request.force:
+            leaving = {old.ref, *(one.ref for one in node.layout.drives if one.state == "retiring")}
+            staying = [one.status for one in drives if one.ref not in leaving]
+            check_disk_is_freed(old.status, old.node_name, staying)
         if request.is_change():
             await node.core.rebalancer.list_drives()
             change = partial(set_drive_state, drives=[old.ref.drive], state="retiring")

@@ -3,12 +3,15 @@
 from collections import defaultdict
 from functools import partial
 
+from msgspec.structs import replace
+
 from cluster.admin.api import layout as api
 from cluster.admin.api.layout_plan import ChangeCode, CodePlan, LayoutPlan, PlanCode, PlanLayout
 from cluster.admin.code_plan import plan_code
 from cluster.admin.known_drives import find_known_drive, known_drives
 from cluster.admin.layout_plan import plan_layout
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.admin.state_disks import check_code, find_shared_state_disks, warn_of_state_disk
 from cluster.erasure.profile import parse_profile
 from cluster.layout.document import Code, DriveRef, Layout, Position
 from cluster.layout.levels import SECOND_LEVEL, require_level
@@ -85,9 +88,14 @@ async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> C
     await core.peers.refresh_drives()
     inventory, target = await core.rebalancer.take_inventory(), Code(profile.k, profile.m)
     plan = await core.runtime.offload(partial(plan_code, inventory, target, force=request.force))
+    drives = [(one.ref.node, one.status) for one in await known_drives(context.node)]
+    shared = list(find_shared_state_disks(context.node, drives))
+    if not request.force and core.layout.code_change is None:  # going back is always possible
+        for one in shared:
+            check_code(one, target)
     if isinstance(request, ChangeCode):
         await core.rebalancer.change_code(target, inventory.entries())
-    return plan
+    return replace(plan, warnings=tuple(warn_of_state_disk(one, target) for one in shared))
 
 
 async def _list_history(

@@ -79,6 +79,7 @@ class IndexedDrive(ABC):
         self.health = DriveHealth(opening.drive, storage.root, runtime.emit)
         self._unreferenced: Collection[DataId] = ()
         self.write_error = ""  # the first commit error, even if it came after leaving service
+        self.state_directory = ""  # see DriveStatus
         self._closed: trio.Event | None = None  # created when closing begins
         soon = partial(loop_calls().soon, self._run_callback)
         self._writer = WriterThread(
@@ -406,7 +407,13 @@ class IndexedDrive(ABC):
             holds_hints=backlog.hints > 0,
             backlog=backlog,
             scrub=self._scrubber.status() if self._scrubber else None,
+            state_directory=self.state_directory,
         )
+
+    @property
+    def disk(self) -> int:
+        """See DriveUsage."""
+        return self._space.usage.disk if self._space.usage is not None else 0
 
     def start_scrub(self) -> None:
         """Starts a scrub of this drive now."""

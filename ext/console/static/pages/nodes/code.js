@@ -8,7 +8,7 @@ import { button } from "../../ui/button.js";
 import { checkbox, field } from "../../ui/form.js";
 import { banner } from "../../ui/layout.js";
 import { outlookTable } from "./forecast.js";
-import { change, planDialog } from "./plan-dialog.js";
+import { change, planDialog, warningNote } from "./plan-dialog.js";
 
 /** Opens the dialog that plans and begins a change of the code. `suggested` is filled in. */
 export function changeCode(suggested = "") {
@@ -33,6 +33,7 @@ export function changeCode(suggested = "") {
           [`Afterwards (${plan.code})`, plan.after],
         ]),
         h("p", `Up to ${formatBytes(plan.rewritten_bytes)} will be rewritten while clients work.`),
+        ...plan.warnings.map(warningNote),
       ];
     },
     submit: "Change the code",

@@ -11,7 +11,7 @@ import { formDialog, openDialog } from "../../ui/dialog.js";
 import { checkbox, field, select } from "../../ui/form.js";
 import { banner } from "../../ui/layout.js";
 import { toast } from "../../ui/toast.js";
-import { change, planDialog, riskNote } from "./plan-dialog.js";
+import { change, planDialog, riskNote, warningNote } from "./plan-dialog.js";
 import { fullName } from "./snapshot.js";
 
 const READMISSION = {
@@ -117,6 +117,7 @@ export async function addDrive() {
           h("code", plan.directory),
           ` of node ${plan.node_name}, with ${formatBytes(plan.total_bytes)}, is formatted as a drive.`,
         ),
+        warningNote(plan.warning),
       ];
     },
     submit: "Add the drive",
@@ -144,6 +145,7 @@ function describeReplacement(plan, mayLoseData) {
         "p.hint",
         "If the old disk is merely unmounted or unplugged, put it back instead: it returns to service within seconds. After the replacement it no longer can.",
       ),
+    !plan.renews_index && warningNote(old.removal_warning),
     mayLoseData && banner("danger", "Objects may be lost permanently."),
   ];
 }
@@ -157,13 +159,14 @@ async function retireDrive(drive) {
     async plan() {
       const plan = await api.get("/drive/retire", request);
       if (!plan.moves)
-        return h(
-          "p",
-          `The drive is in no set, so it is removed from node ${drive.node_name} at once.`,
-        );
+        return [
+          h("p", `The drive is in no set, so it is removed from node ${drive.node_name} at once.`),
+          warningNote(plan.old.removal_warning),
+        ];
       return [
         h("p", "Its data moves to the other drives. It serves that data until they have all of it."),
         h("p.hint", "If you stop the retirement, the data moves back."),
+        warningNote(plan.old.removal_warning),
       ];
     },
     submit: "Retire the drive",

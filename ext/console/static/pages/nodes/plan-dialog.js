@@ -9,6 +9,7 @@ import { formDialog } from "../../ui/dialog.js";
 import { formValues } from "../../ui/form.js";
 import { banner } from "../../ui/layout.js";
 import { errorBanner, loadingState } from "../../ui/states.js";
+import { message } from "../../ui/text.js";
 import { toast } from "../../ui/toast.js";
 
 /**
@@ -76,4 +77,9 @@ export function riskNote(during, afterwards) {
     during ? "info" : "warning",
     `Until the rebuild has ended, the affected data can lose ${losses(during)}; afterwards ${afterwards}.`,
   );
+}
+
+/** Returns the banner for a warning of a plan, or null if the text is empty. */
+export function warningNote(text) {
+  return text ? banner("warning", h("p", message(text))) : null;
 }

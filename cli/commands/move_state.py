@@ -1,0 +1,38 @@
+"""The command `node move-state`, which works on the files of a stopped node."""
+
+from pathlib import Path
+
+import click
+
+from cli import exits
+from cli.commands.options import LOCAL_STATE
+from cli.exits import exit_on_error, fail
+from cli.output.console import paragraph
+from cli.target import find_state_within, refuse_remote
+from cluster.state.directory import StateDirectory
+from cluster.state.relocation import advise_start, move_state
+
+
+@click.command("move-state")
+@click.argument("new", type=click.Path(path_type=Path))
+@LOCAL_STATE
+def node_move_state(*, new: Path, state: Path | None) -> None:
+    """Move the state directory of a stopped node to NEW.
+
+    The state directory holds the node's keys. NEW should be on a disk without drives, such as the system disk, and in a
+    container on a volume. Afterwards the node starts only with --state NEW. If the command is interrupted, run it again.
+    """
+    refuse_remote("it moves the files of a stopped node")
+    if state is None:
+        fail("name the node's state directory with --state DIR or STORECTL_STATE", exits.USAGE)
+    old, new = find_state_within(state).resolve(), new.resolve()
+    with exit_on_error():
+        try:
+            StateDirectory(old).lock()
+            move_state(old, new)
+        except OSError as error:
+            fail(
+                f"{old} cannot be moved: {error}. Correct that, and run this command again",
+                exits.FAILED,
+            )
+    paragraph(f"The state directory is now {new}. {advise_start(new)}.")

@@ -1,0 +1,170 @@
+"""Says what the loss of a disk costs that holds a state directory as well as a drive (ADR 79)."""
+
+import shlex
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+import attrs
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import NodeId
+from cluster.drives.drive import ANSWERING, DriveStatus
+from cluster.layout.document import Code
+from cluster.layout.names import name_of
+from cluster.node.running import Node
+from cluster.state.key_shares import choose_threshold
+
+
+@attrs.frozen
+class SharedStateDisk:
+    """A disk with the state directory of a node, one drive on it, and the number of the node's drives elsewhere."""
+
+    node_name: str
+    drive: DriveStatus
+    others: int
+    has_peers: bool
+    has_key_server: bool
+    is_only_trace: bool  # see StateDisk; it is not known of other nodes
+
+    def describe(self) -> str:
+        """Returns the fact as a clause."""
+        return describe_sharing(self.drive.state_directory, self.node_name, self.drive.path)
+
+
+def describe_sharing(state: object, node_name: str, drive: object) -> str:
+    """Returns the clause that a state directory is on the disk of a drive."""
+    return f"the state directory {state} of node {node_name} is on the same disk as {drive}"
+
+
+def advise_move(state: object) -> str:
+    """Returns the sentence, without its period, that gives the command for moving a state directory."""
+    return (
+        f"Stop the node, and run `storectl node move-state NEW --state {shlex.quote(str(state))}` there, where NEW is a "
+        "directory on a disk without drives"
+    )
+
+
+def find_shared_state_disks(
+    node: Node, drives: Iterable[tuple[NodeId, DriveStatus]]
+) -> Iterator[SharedStateDisk]:
+    """Yields the shared disk of each node that also has drives elsewhere. Any other node fails as a whole anyway."""
+    layout, by_node = node.layout, defaultdict[NodeId, list[DriveStatus]](list)
+    for host, drive in drives:
+        by_node[host].append(drive)
+    for host, own in by_node.items():
+        sharers = [one for one in own if one.state_directory]
+        disks = {one.usage.disk for one in sharers if one.usage}
+        others = sum(one.usage.disk not in disks for one in own if one.usage)
+        if sharers and others:
+            yield SharedStateDisk(
+                name_of(layout, host),
+                sharers[0],
+                others,
+                has_peers=len(layout.nodes) > 1,
+                has_key_server=bool(node.rotation.record.wrapped_keys),
+                is_only_trace=host == node.core.me and node.state_disk.is_only_trace,
+            )
+
+
+def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[str]:
+    """Yields the warnings of the status. Only the node itself knows of the disk of a drive that has left it."""
+    layout, me, disk = node.layout, node.core.me, node.state_disk
+    hosts = {ref.drive: ref.node for ref in layout.named_drives.values()}
+    for shared in find_shared_state_disks(
+        node, ((hosts.get(one.drive, me), one) for one in drives)
+    ):
+        yield warn_of_state_disk(shared, Code(layout.k, layout.m))
+    if (
+        disk.sharers
+        and not disk.is_system_disk
+        and disk.sharers.isdisjoint(drive.root for drive in node.slots.drives)
+    ):
+        former = f"its former drive {min(map(str, disk.sharers))}"
+        yield warn_of_removal(disk.state.path, name_of(layout, me), former)
+    if disk.spare_problem:
+        yield (
+            f"{disk.spare_problem}, so a start without the disk of the state directory might form a new store. "
+            f"{advise_move(disk.state.path)}"
+        )
+
+
+async def check_new_drive(node: Node, directory: Path, *, force: bool) -> str:
+    """Returns the warning for a new drive of this node, or an empty string.
+
+    Without `force`, raises ConfigError if the node's start command would not find the drive after the loss of the
+    disk with the state directory.
+    """
+    disk, name = node.state_disk, name_of(node.layout, node.core.me)
+    is_here = await disk.holds(directory)
+    roots = node.slots.find_open_roots()
+    sharers = [root for root in roots if root in disk.sharers] + [directory] * is_here
+    if not 0 < len(sharers) <= len(roots):
+        return ""
+    fact, advice = describe_sharing(disk.state.path, name, sharers[0]), advise_move(disk.state.path)
+    if disk.is_only_trace and not (is_here or force):
+        raise ConfigError(
+            f"{fact}, and nothing else would record the new drive. If that disk failed, the node's start command would "
+            f"form a new, empty store. {advice}. To accept the risk instead, repeat the request with --force."
+        )
+    return f"{fact}, and would be lost with it. {advice}"
+
+
+def warn_of_state_disk(shared: SharedStateDisk, code: Code) -> str:
+    """Returns the warning for a store that has this code."""
+    state = shared.drive.state_directory
+    if shared.drive.state not in ANSWERING:
+        return (
+            f"the state directory {state} of node {shared.node_name} lies beside the drive {shared.drive.path}, which "
+            f"is out of service. Move it before you take that disk out, or mount another there. {advise_move(state)}"
+        )
+    loss = _describe_loss(shared, code)
+    loss = (
+        loss or "the node must be restarted with its other drives, from which it recovers its keys"
+    )
+    return f"{shared.describe()}. If that disk fails, {loss}. {advise_move(state)}"
+
+
+def check_code(shared: SharedStateDisk, target: Code) -> None:
+    """Raises ConfigError if the code promises to survive the loss of the disk, and its node would not."""
+    loss = _describe_loss(shared, target)
+    if loss and target.m and (shared.has_peers or shared.others >= target.k):
+        raise ConfigError(
+            f"the code {target} would not protect the whole store, because {shared.describe()}. If that disk fails, "
+            f"{loss}. {advise_move(shared.drive.state_directory)}. To accept the risk instead, repeat the request with "
+            "--force."
+        )
+
+
+def check_disk_is_freed(drive: DriveStatus, node_name: str, staying: Sequence[DriveStatus]) -> None:
+    """Raises ConfigError if a working drive is the last one on the disk of a state directory.
+
+    Such a drive is usually retired so that the disk can go. `staying` are the other drives that are not being retired.
+    """
+    state, disks = drive.state_directory, {one.usage.disk for one in staying if one.usage}
+    if state and drive.state in ANSWERING and drive.usage and drive.usage.disk not in disks:
+        raise ConfigError(
+            f"{describe_sharing(state, node_name, drive.path)}, so the node would still need that disk for its keys. "
+            f"{advise_move(state)}. If the disk is to stay in the machine, repeat the request with --force instead."
+        )
+
+
+def warn_of_removal(state: object, node_name: str, drive: object) -> str:
+    """Returns the warning for a drive that leaves the store, and whose disk holds this state directory."""
+    return (
+        f"{describe_sharing(state, node_name, drive)}. It holds the node's keys, so do not remove or erase that disk "
+        f"before you have moved it. {advise_move(state)}"
+    )
+
+
+def _describe_loss(shared: SharedStateDisk, code: Code) -> str:
+    """Returns what the loss of the disk costs, or an empty string if the node recovers at its next start."""
+    if shared.has_peers:
+        return "the node cannot start with its other drives until you have run `storectl cluster restore`"
+    if shared.others < choose_threshold(code.k) and not shared.has_key_server:
+        return "the master key is lost, and with it all access keys and encrypted objects, unless you have a backup"
+    if shared.is_only_trace:
+        return (
+            "the node's start command does not find the other drives, and forms a new, empty store"
+        )
+    return ""

@@ -1,0 +1,93 @@
+"""Keeps a spare copy of node.json for a node whose state directory is on the disk of a drive (ADR 79).
+
+When that disk fails, its mount point looks like the directory of a first start. The copy tells the start that there is
+a store, and where its other drives are. It holds no secret. All functions block.
+"""
+
+import hashlib
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from cluster.base.errors import ConfigError
+from cluster.drive_lifecycle.recorded_paths import may_hold_node
+from cluster.drive_lifecycle.start_plan import inspect_directories
+from cluster.state.directory import NODE_FILE, NodeRecord, StateDirectory
+from cluster.state.durable_files import create_directory
+from cluster.state.locations import DriveLocation
+
+
+class SpareRecord(msgspec.Struct, frozen=True):
+    """The spare copy in the directory `path`, for a start command that names the drives `named`."""
+
+    path: Path
+    named: Sequence[DriveLocation]
+
+    @classmethod
+    def locate(
+        cls, named: Sequence[DriveLocation], environment: Mapping[str, str]
+    ) -> "SpareRecord":
+        """Chooses the directory by the XDG Base Directory Specification, and by the first named drive."""
+        home = environment.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
+        base = home if home.startswith("/") else os.devnull
+        name = hashlib.sha256(os.fsencode(str(named[0]))).hexdigest()[:16]
+        return cls(Path(base, "storectl", name), named)
+
+    def list_copies(self, record: NodeRecord) -> list[Path]:
+        """Returns the directories with a copy for this node, also from earlier start commands. Raises OSError.
+
+        A copy of the node itself has its drives at other paths, so it finds none of the original's.
+        """
+        found = []
+        for file in self.path.parent.glob(f"*/{NODE_FILE}"):
+            with suppress(ConfigError):
+                held = StateDirectory(file.parent).read_record()
+                if held is not None and held.drives.items() & record.drives.items():
+                    found.append(file.parent)
+        return found
+
+    def keep(self, record: NodeRecord, *, is_needed: bool) -> None:
+        """Updates the node's copies, and creates this one if it `is_needed`. Raises OSError."""
+        for path in {*self.list_copies(record), *([self.path] if is_needed else [])}:
+            create_directory(path, 0o700)
+            StateDirectory(path).write_record(record)
+
+    def recall(self, state: Path, *, may_join: bool) -> NodeRecord | None:
+        """Returns the record that the state directory has lost, if some of the node's drives are left.
+
+        Raises:
+            ConfigError: The start would form a new store in the place of the recorded one. A node that `may_join`
+                a cluster does not do that.
+        """
+        if os.access(state / NODE_FILE, os.F_OK) or not os.access(self.path / NODE_FILE, os.F_OK):
+            return None
+        record = StateDirectory(self.path).read_record()
+        if record is None:
+            return None
+        owner, named = (record.cluster, record.node), _find_owners(self.named)
+        former = Path(record.directory.path) if record.directory is not None else state
+        is_elsewhere = os.access(former / NODE_FILE, os.R_OK) and may_hold_node(
+            StateDirectory(former), record
+        )
+        if not is_elsewhere and owner in (named or _find_owners(record.added)):
+            return record
+        if named or may_join:
+            return None
+        remedy = (
+            f"Its state directory is {former}: start the node with --state {former}"
+            if is_elsewhere
+            else f"Its state directory {former} is gone, too. Mount the disks or, if they have failed and the cluster "
+            "has other nodes, let this one join it again with --seed and --token-file"
+        )
+        raise ConfigError(
+            f"{self.named[0]} holds no drive, but belonged to a node of cluster {record.cluster.hex()[:8]}, which has "
+            f"data on other disks. {remedy}. To form a new, empty store here instead, first remove {self.path}"
+        )
+
+
+def _find_owners(paths: Sequence[DriveLocation]) -> set[tuple[bytes, int]]:
+    formats = (found.format for found in inspect_directories(paths))
+    return {(form.cluster, form.node) for form in formats if form is not None}

@@ -1,0 +1,130 @@
+"""Finds the drives that share a disk with the node's state directory, and keeps the spare record (ADR 79)."""
+
+import os
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from cluster.base.errors import ConfigError
+from cluster.drive_lifecycle.slots import DriveSlots
+from cluster.drive_lifecycle.spare_record import SpareRecord
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.drive import LocalDrive
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import COPIES
+from cluster.node.core import Core, ask_statuses
+from cluster.state.directory import DEFAULT_DRIVE, DEFAULT_STATE, NodeRecord, StateDirectory
+from cluster.state.durable_files import find_nearest_existing
+from cluster.state.locations import DriveLocation, only_directories
+
+_POLL_SECONDS = 10.0  # for peers that were down, and after a failure to write the spare record
+
+
+class StateDisk:
+    """The disk of a node's state directory. The constructor blocks, and `follow` must be running.
+
+    Attributes:
+        sharers: The directories on this disk that hold a drive, or did so when they were last seen.
+        spare_problem: Why the spare record is missing or outdated, or an empty string.
+    """
+
+    def __init__(
+        self, state: StateDirectory, spare: SpareRecord, slots: DriveSlots, core: Core
+    ) -> None:
+        self.state, self._spare, self._slots, self._core = state, spare, slots, core
+        self._disk = _find_disk(state.path)
+        self.sharers: set[DriveLocation] = set()
+        if state.path.name == DEFAULT_STATE and self._holds(state.path.parent):
+            self.sharers = set(spare.named) & {state.path.with_name(DEFAULT_DRIVE)}
+        home = find_nearest_existing(spare.path)
+        self._can_keep_spare = home.is_dir() and os.access(home, os.W_OK) and not self._holds(home)
+        # No start command outlives the system disk.
+        self.is_system_disk = self._holds(Path("/"))
+        self._needs_spare, self.spare_problem = False, ""
+        self._kept: tuple[NodeRecord, bool] | None = None
+        self._lock = trio.Lock()
+
+    @property
+    def is_only_trace(self) -> bool:
+        """Whether the start command would find no sign of the store after the loss of this disk."""
+        return self.sharers.issuperset(self._spare.named) and not (
+            self._can_keep_spare or self.is_system_disk
+        )
+
+    async def holds(self, directory: Path) -> bool:
+        """Returns whether a directory is known to be on this disk."""
+        return await self._core.runtime.offload(partial(self._holds, directory))
+
+    async def follow(self, wait_changed: Callable[[], Awaitable[None]]) -> None:
+        """Calls `refresh` whenever `wait_changed` returns. Runs until cancelled."""
+        self._mark_drives()
+        closed = set(self._slots.plan.directories).difference(self._slots.find_open_roots())
+        search = partial(call_for_directories, self._holds_drive, only_directories(closed))
+        found = await self._core.runtime.offload(search)
+        self.sharers.update(path for path, is_here in found.items() if is_here)
+        while True:
+            drives, layout = self._slots.by_id, self._core.layout
+            await self.refresh()
+            if self._slots.by_id is drives and self._core.layout is layout:
+                with trio.move_on_after(_POLL_SECONDS):
+                    await wait_changed()
+
+    async def refresh(self) -> None:
+        """Makes the drives on this disk say so in their status, and updates the spare record."""
+        self._mark_drives()
+        async with self._lock:
+            if (
+                self._can_keep_spare
+                and not self._needs_spare
+                and self.sharers.intersection(self._spare.named)
+            ):
+                self._needs_spare = await self._has_other_disks()
+            try:
+                await self._core.runtime.offload(self._keep_spare)
+            except OSError as error:
+                self.spare_problem = f"{self._spare.path} cannot be written ({error.strerror})"
+            else:
+                self.spare_problem = ""
+
+    def _mark_drives(self) -> None:
+        for drive in self._slots.drives:
+            if isinstance(drive, LocalDrive) and drive.disk:
+                self.sharers.discard(drive.root)
+                if drive.disk == self._disk:
+                    self.sharers.add(drive.root)
+            drive.state_directory = str(self.state.path) if drive.root in self.sharers else ""
+
+    async def _has_other_disks(self) -> bool:
+        disks = {drive.disk for drive in self._slots.drives if isinstance(drive, LocalDrive)}
+        if disks <= {0, self._disk} and len(self._core.layout.nodes) > 1:
+            core = self._core
+            drives = [core.layout_drives.drive(ref) for ref in core.rebalancer.known_drives()]
+            disks |= {one.usage.disk for one in await ask_statuses(drives) if one.usage}
+        return bool(disks - {0, self._disk})
+
+    def _keep_spare(self) -> None:
+        with suppress(
+            ConfigError
+        ):  # if the state directory has failed, the copy must stay as it is
+            record = self.state.read_record()
+            # Until a start has finished, a copy of a node has the record of its original.
+            is_own = record is not None and record.directory == self.state.locate()
+            if record is not None and is_own and (record, self._needs_spare) != self._kept:
+                self._spare.keep(record, is_needed=self._needs_spare)
+                self._kept = record, self._needs_spare
+
+    def _holds(self, directory: Path) -> bool:
+        return _find_disk(directory) == self._disk != 0
+
+    def _holds_drive(self, directory: Path) -> bool:
+        # An empty mount point is on another disk than its drive.
+        return os.access(directory / COPIES[0], os.F_OK) and self._holds(directory)
+
+
+def _find_disk(path: Path) -> int:
+    with suppress(OSError):
+        return FileOps().disk_id(path)
+    return 0

@@ -1,0 +1,142 @@
+"""Moves the state directory of a stopped node (ADR 79). All functions block.
+
+Two marks ensure that at most one of the directories can start a node at any time, and that a move can be repeated after
+an interruption. The new directory is marked as incomplete first, and loses that mark last. The old one is marked as
+moved, for good, once all copies are durable, and only then loses its files.
+"""
+
+import os
+import shlex
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.state.directory import ENDPOINT_FILE, FORK_FILE, NODE_FILE, SOCKET, StateDirectory
+from cluster.state.durable_files import create_directory, sync_directory, write_private
+from cluster.state.locations import only_directories
+
+MOVED_FILE = "moved-to"
+_INCOMPLETE_FILE = "moving-from"
+# The entries of docs/formats/state-directory.md. Any others belong to the operator, and stay.
+_OWN_ENTRIES = (
+    "cluster.key*", "key-server", "root-credentials.json*", "node.json", "drive-faults.json", "peer-watermarks",
+    "authority.pem*", "node-key.pem*", "node.pem", "clock-jump.json", "admission", "last-backup", "last-token",
+    "minio-variables.json", "written-by-root", "former", "former-[0-9]*",
+)  # fmt: skip
+
+
+def move_state(old: Path, new: Path) -> None:
+    """Moves a node's files to `new`, or finishes doing so. The caller must have locked `old`.
+
+    Both paths must be absolute and free of symbolic links. Raises ConfigError before anything is changed, and OSError.
+    """
+    is_resumed = _read_mark(new / _INCOMPLETE_FILE) == old
+    if not (is_resumed and _read_mark(old / MOVED_FILE) == new):
+        _check(old, new, is_resumed=is_resumed)
+        _copy_state(old, new)
+        _write_mark(old / MOVED_FILE, new)
+    _remove_own_entries(old)
+    StateDirectory(new).remove(_INCOMPLETE_FILE)
+
+
+def refuse_moved(state: Path) -> None:
+    """Raises ConfigError if the state directory has been moved away, or has not arrived completely."""
+    target = _read_mark(state / MOVED_FILE)
+    new = target or state
+    if old := _read_mark(new / _INCOMPLETE_FILE):
+        command = shlex.join(["storectl", "node", "move-state", str(new), "--state", str(old)])
+        raise ConfigError(f"the move of the state directory was interrupted: run `{command}` again")
+    if target:
+        raise ConfigError(
+            f"the state directory {state} has been moved to {target}. {advise_start(target)}"
+        )
+
+
+def advise_start(state: Path) -> str:
+    """Returns the sentences, without the last period, that say how to use a state directory that has been moved."""
+    path = shlex.quote(str(state))
+    return (
+        f"Give --state {path} to `storectl node start` and to other commands. For `storectl server` and `make start`, "
+        f"set STORECTL_NODE_STATE={path}"
+    )
+
+
+def _check(old: Path, new: Path, *, is_resumed: bool) -> None:
+    refuse_moved(old)
+    record = StateDirectory(old).read_record()
+    if record is None or (old / FORK_FILE).exists():
+        raise ConfigError(
+            f"no node has finished a start with {old}: name the state directory with --state"
+        )
+    for other in (old, *only_directories(record.drives.values())):
+        if new.is_relative_to(os.path.realpath(other)):
+            raise ConfigError(
+                f"{new} is within {other}: choose a directory on a disk without drives"
+            )
+    if not is_resumed and (_list_own_entries(new) or StateDirectory(new).is_locked):
+        raise ConfigError(
+            f"{new} is the state directory of a node already: choose an empty directory"
+        )
+
+
+def _copy_state(old: Path, new: Path) -> None:
+    source, target, owner = StateDirectory(old), StateDirectory(new), (old / NODE_FILE).stat()
+    create_directory(new, 0o700)
+    if not any(new.iterdir()):
+        _set_owner(new, owner)
+    _write_mark(new / _INCOMPLETE_FILE, old)
+    target.remove(MOVED_FILE)  # the state may be returning
+    _remove_own_entries(new)  # the node may have run since an interrupted move
+    for entry in _list_own_entries(old):
+        _copy(entry, new / entry.name)
+    record = source.read_record()
+    # The copy of a node must remain recognizable as one, and the original as the original (I30).
+    if record is not None and record.directory == source.locate():
+        target.write_record(replace(record, directory=target.locate()))
+        _set_owner(new / NODE_FILE, owner)
+
+
+def _copy(source: Path, target: Path) -> None:
+    if source.is_symlink():  # such as a secret that the operator manages
+        target.symlink_to(source.resolve())
+    elif source.is_dir():
+        create_directory(target, 0o700)
+        for entry in source.iterdir():
+            if not entry.is_socket():
+                _copy(entry, target / entry.name)
+    else:
+        write_private(target, source.read_bytes())
+    _set_owner(target, source.lstat())
+    sync_directory(target.parent)
+
+
+def _list_own_entries(state: Path) -> list[Path]:
+    return [entry for pattern in _OWN_ENTRIES for entry in state.glob(pattern)]
+
+
+def _remove_own_entries(state: Path) -> None:
+    for entry in (*_list_own_entries(state), state / SOCKET, state / ENDPOINT_FILE):
+        if entry.is_dir() and not entry.is_symlink():
+            shutil.rmtree(entry)
+        else:
+            entry.unlink(missing_ok=True)
+    sync_directory(state)
+
+
+def _set_owner(path: Path, like: os.stat_result) -> None:
+    if os.geteuid() == 0:
+        os.chown(path, like.st_uid, like.st_gid, follow_symlinks=False)
+
+
+def _write_mark(path: Path, other: Path) -> None:
+    write_private(path, os.fsencode(other) + b"\n")
+    path.chmod(0o644)  # root may be moving the state of another user
+
+
+def _read_mark(path: Path) -> Path | None:
+    with suppress(OSError):
+        return Path(os.fsdecode(path.read_bytes().removesuffix(b"\n")))
+    return None
