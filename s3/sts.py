@@ -67,9 +67,9 @@ class SessionIssuer(Protocol):
         ...
 
     async def assume_ldap_identity(
-        self, username: str, password: str, *, remote: str, seconds: int, policy: str
+        self, username: str, password: str, *, role: RoleRequest, seconds: int, policy: str
     ) -> IssuedSession:
-        """Returns a session for a person of the LDAP directory. `remote` is the client's address."""
+        """Returns a session for a person of the LDAP directory. `role` has only the facts of the request."""
         ...
 
 
@@ -150,7 +150,11 @@ class TokenService:
             raise StsError("MissingParameter", "LDAPUsername and LDAPPassword cannot be empty")
         seconds, policy = _seconds(fields, MAX_LDAP_SECONDS), _policy(fields)
         session = await self._issuer.assume_ldap_identity(
-            username, password, remote=head.remote, seconds=seconds, policy=policy
+            username,
+            password,
+            role=_role(head, fields, self._now()),
+            seconds=seconds,
+            policy=policy,
         )
         trace.identity = session.credential.identity
         return _describe_credentials(session)

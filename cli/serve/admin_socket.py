@@ -32,11 +32,12 @@ from cluster.base.unix_path import short_path
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.join.server import JoinServer
 from cluster.state.directory import SOCKET
+from ext.identity.join_tokens import CREATE_JOIN_TOKEN
 from ext.identity.oidc.operations import PROVIDER_OPERATIONS
 from ext.identity.roles.operations import ROLE_OPERATIONS
 from ext.identity.session_operations import TokenHandlers, self_service_operations
 from ext.site import ROUTE_ACTIONS, outage_actions
-from s3.authorization.admin_actions import ASSUME_ROLE
+from s3.authorization.admin_actions import ASSUME_ACTIONS
 from s3.delegation import DelegatedS3, local_caller
 from s3.operations import S3_OPERATIONS, S3Operation, all_actions
 from s3.policies.conditions import PolicyError
@@ -60,7 +61,7 @@ def node_operations(
 
     def actions() -> list[str]:
         of_operations = (operation.request.action() for operation in table)
-        return [*s3_actions, *of_operations, *ROUTE_ACTIONS, ASSUME_ROLE]
+        return [*s3_actions, *of_operations, *ROUTE_ACTIONS, *ASSUME_ACTIONS]
 
     def validate_policy(name: str, document: str, level: int) -> list[str]:
         try:
@@ -81,6 +82,7 @@ def node_operations(
             [
                 *built_in,
                 *of_identities,
+                CREATE_JOIN_TOKEN,
                 *sharing_operations(find_port, s3_actions),
                 *FEED_OPERATIONS,
                 *FAULT_OPERATIONS,

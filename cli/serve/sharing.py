@@ -17,7 +17,7 @@ from cluster.state.config import Config
 from ext.identity.authenticator import Authenticator
 from ext.identity.credentials import NodeCredential
 from ext.site import ROUTE_ACTIONS
-from s3.authorization.admin_actions import ASSUME_ROLE
+from s3.authorization.admin_actions import ASSUME_ACTIONS
 from s3.buckets.ownership import ownership_of
 from s3.buckets.settings import bucket_statements
 from s3.delegation import DelegatedS3, S3Call, S3Caller
@@ -181,7 +181,11 @@ async def _check_policy(
         statements = parse_policy(request.document, of_bucket=request.bucket)
     except PolicyError as error:
         return api.PolicyCheck(str(error), [], is_public=False)
-    of_admins = [*(one.request.action() for one in context.operations), *ROUTE_ACTIONS, ASSUME_ROLE]
+    of_admins = [
+        *(one.request.action() for one in context.operations),
+        *ROUTE_ACTIONS,
+        *ASSUME_ACTIONS,
+    ]
     actions = [*s3_actions, *(() if request.bucket else of_admins)]
     unknown = await trio.to_thread.run_sync(without_effect, statements, actions, limiter=limiter)
     return api.PolicyCheck(None, list(unknown), is_public(statements))

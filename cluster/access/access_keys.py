@@ -96,13 +96,19 @@ class AccessKeys:
         return pair
 
     async def limit(self, key_id: str, *, expires_ms: int | None, policy: str) -> None:
-        """Replaces the expiry and the narrowing policy of an access key. Raises NotFoundError, ConfigError."""
+        """Replaces the expiry and the narrowing policy of an access key. Any change ends its sessions for good.
+
+        Raises NotFoundError or ConfigError.
+        """
+
+        def limited(key: AccessKey) -> AccessKey:
+            if (key.expires_ms, key.policy) == (expires_ms, policy):
+                return key
+            generation = self._editor.runtime.rng.randbytes(8)
+            return replace(key, expires_ms=expires_ms, policy=policy, generation=generation)
+
         check_policy_size("of the key", policy)
-        await self._editor.change(
-            key_name(key_id),
-            AccessKey,
-            lambda key: replace(key, expires_ms=expires_ms, policy=policy),
-        )
+        await self._editor.change(key_name(key_id), AccessKey, limited)
 
     def has_secret(self, key: AccessKey) -> bool:
         """Returns whether the key's secret can be decrypted, which it cannot if its master key was lost."""

@@ -58,6 +58,11 @@ class Holder:
     key_policy: str = ""  # the document that narrows the access key
     expires_ms: int | None = None  # of the access key
     ldap: LdapPerson | None = None  # the person for whom the user stands
+    assumed: "tuple[Role, Holder] | None" = None  # the role, and the caller who has assumed it
+
+    def has_expired(self, now_ms: int) -> bool:
+        """Returns whether the access key has expired."""
+        return self.expires_ms is not None and self.expires_ms <= now_ms
 
 
 class Resolved(msgspec.Struct, frozen=True):
@@ -141,7 +146,7 @@ class _Resolver:
 
     def follow(self, access_key: str | Session) -> Holder | None:
         if isinstance(access_key, Session):
-            return None if self.has_ended(access_key) else self._of_origin(access_key.origin)
+            return self._of_session(access_key)
         root = self._find(ROOT) or self._root
         if isinstance(root, KeyPair) and root.access_key == access_key:
             return _root_holder(root)
@@ -161,6 +166,11 @@ class _Resolver:
     def _find(self, name: bytes) -> KnownRecord | None:
         kept = self.found[name] = self._leases.find(name)
         return None if kept is None else kept.known
+
+    def _of_session(self, session: Session) -> Holder | None:
+        if self.has_ended(session) or (session.maker and self._of_origin(session.maker) is None):
+            return None
+        return self._of_origin(session.origin)
 
     def _of_origin(self, origin: Origin) -> Holder | None:
         holder = None
@@ -229,6 +239,7 @@ class _Resolver:
             user_id=principal_id(name, role.role_id),
             account_id=principal_id(role.account, role.account_id),
             expires_ms=source.expires_ms,
+            assumed=(role, source),
         )
         return self._with_policies_of(holder, [role])
 

@@ -93,6 +93,12 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         now = self.rotation
         return now.new_key if now is not None and now.step != "prepare" else b""
 
+    @property
+    def stores_new_key(self) -> bool:
+        """Whether a rotation has put a new master key into the state directories. That key decrypts the old one."""
+        now = self.rotation
+        return now is not None and now.new_key not in {b"", *dict(self.wrapped_keys)}
+
     def advanced(self, now_ms: int) -> "RotationRecord":
         """Returns the record at the next step."""
         assert self.rotation is not None

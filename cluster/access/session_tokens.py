@@ -61,6 +61,15 @@ class WebOrigin(_Part, frozen=True, tag="web"):
     claims: Claims
 
 
+class Assumption(_Part, frozen=True):
+    """The facts of the request that has assumed a role, with which that decision can be made again."""
+
+    external_id: str
+    remote: str
+    is_secure: bool
+    time_ms: int
+
+
 class RoleOrigin(_Part, frozen=True, tag="role"):
     """A role with its generation, the name that the caller gave to the session, and the origin of that caller."""
 
@@ -69,6 +78,7 @@ class RoleOrigin(_Part, frozen=True, tag="role"):
     generation: bytes
     session_name: str
     source: "Origin"
+    assumption: Assumption | None = None  # needs feature level 3
 
 
 Origin: TypeAlias = RootOrigin | KeyOrigin | UserOrigin | WebOrigin | RoleOrigin
@@ -85,6 +95,8 @@ class Session(_Part, frozen=True, kw_only=True):
         limits: Policy documents, each of which must allow a request.
         token_id: The admin token that this session is or was derived from, if any.
         outage_actions: The admin actions that a node allows if it can neither read nor remember the origin.
+        maker: The origin of the caller who has made the session for another user. The session also ends with that
+            origin. It needs feature level 3.
     """
 
     session_id: str
@@ -94,9 +106,20 @@ class Session(_Part, frozen=True, kw_only=True):
     limits: tuple[str, ...] = ()
     token_id: str = ""
     outage_actions: tuple[str, ...] = ()
+    maker: Origin | None = None
 
 
 _decoder = msgspec.msgpack.Decoder(Session)
+
+
+def is_revocable(origin: Origin) -> bool:
+    """Returns whether the store learns of it when the credential behind an origin is revoked.
+
+    It does not for an ID token, nor for the password of a person whose directory does not show when that was set.
+    """
+    if isinstance(origin, UserOrigin):
+        return origin.password != b""
+    return not isinstance(origin, WebOrigin)
 
 
 def draw_session_id(expires_ms: int, rng: Random) -> str:

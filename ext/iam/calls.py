@@ -28,6 +28,7 @@ IAM_NOUNS: dict[type, str] = {
 _DEFAULT_ITEMS, _MAX_ITEMS = 100, 1000
 _CODES = {
     400: "InvalidInput",
+    403: "AccessDenied",
     404: "NoSuchEntity",
     409: "EntityAlreadyExists",
     503: "ServiceUnavailable",

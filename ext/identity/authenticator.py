@@ -15,14 +15,15 @@ from cluster.access.session_tokens import (
     Origin,
     Session,
     SessionKind,
-    WebOrigin,
     draw_session_id,
+    is_revocable,
     open_session,
     seal_session,
     session_secret,
 )
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
+from cluster.layout.levels import THIRD_LEVEL
 from cluster.node.coordinator import Coordinator
 from cluster.state.secrets import KeyPair
 from ext.identity.credentials import (
@@ -31,6 +32,7 @@ from ext.identity.credentials import (
     key_credential,
     session_credential,
 )
+from ext.identity.roles.trust import has_lost_role
 from s3.authorization.admin_actions import may_always_administer
 from s3.errors import S3Error
 from s3.policies.conditions import PolicyError
@@ -41,6 +43,9 @@ SIGN_IN_SECONDS = 12 * 3600
 MAX_SESSION_SECONDS = 100 * 365 * 86400
 _CREDENTIAL_BYTES = 2048  # an estimate, without the policies of the user, which are shared
 _PARSED_FACTOR = 16  # the bytes of memory for each character of a policy
+_OUTGOING = (
+    "this session ends with the rotation of the master key: sign in again, or use an access key"
+)
 
 
 class Authenticator:
@@ -111,16 +116,6 @@ class Authenticator:
             raise UnavailableError("the root key pair is being created or replaced: try again")
         return found
 
-    async def of_user(self, name: str) -> NodeCredential:
-        """Returns a sign-in of a user without asking for its password. Raises NotFoundError or ConfigError."""
-        user = await self._core.credentials.find_record(user_name(name))
-        if not isinstance(user, User):
-            raise NotFoundError("user", name)
-        found = await self.start_session(user_origin(user, by_password=False))
-        if found is None:
-            raise ConfigError(f"user {name} is disabled")
-        return found
-
     # -- issuing
 
     async def sign_in(self, name: str, password: str) -> NodeCredential | None:
@@ -154,7 +149,12 @@ class Authenticator:
         seconds: float = SIGN_IN_SECONDS,
         policy: str = "",
     ) -> NodeCredential | None:
-        """Returns a new session for an origin that the caller has authenticated. Raises the errors of `derive`."""
+        """Returns a new session for an origin that the caller has authenticated. Raises the errors of `derive`.
+
+        If the store would not learn of a revocation of the origin, the session lasts at most SIGN_IN_SECONDS.
+        """
+        if not is_revocable(origin):
+            seconds = min(seconds, SIGN_IN_SECONDS)
         session = self._draft(kind, origin, seconds, policy)
         holder = await self._core.credentials.find(session)
         return None if holder is None else self._issue(holder, session)
@@ -168,11 +168,35 @@ class Authenticator:
         """Returns a session with at most the permissions of `parent`, narrowed by a policy document if one is given.
 
         It outlasts a sign-in with a password or a key, but no other session, and never the password or the key itself.
+        It is encrypted with the same master key as `parent`, so that a rotation ends both.
 
         Raises:
-            ConfigError: The policy is invalid, too long or too expensive.
+            ConfigError: The policy is invalid, too long or too expensive, or a rotation has just ended `parent`.
         """
-        return self._issue(parent.holder, self._draft_child("derived", parent, seconds, policy))
+        session = self._draft_child("derived", parent, seconds, policy)
+        return self._issue(parent.holder, session, self._master_key_of(parent))
+
+    async def as_user(self, name: str, maker: NodeCredential | None) -> NodeCredential:
+        """Returns a sign-in of a user without asking for its password. Raises NotFoundError or ConfigError.
+
+        The sign-in and what it makes end with `maker`, which is None for an operator on the node's own machine.
+        """
+        user = await self._core.credentials.find_record(user_name(name))
+        if not isinstance(user, User):
+            raise NotFoundError("user", name)
+        session = self._draft("sign-in", user_origin(user, by_password=False), SIGN_IN_SECONDS)
+        if (holder := await self._core.credentials.find(session)) is None:
+            raise ConfigError(f"user {name} is disabled")
+        if maker is None:
+            return self._issue(holder, session)
+        if self._core.layout.feature_level >= THIRD_LEVEL:
+            session = replace(session, maker=maker.holder.origin)
+        return self._issue(holder, session, self._master_key_of(maker))
+
+    def refuse_outgoing(self, parent: NodeCredential) -> None:
+        """Raises ConfigError for a session of the master key that a rotation is about to drop."""
+        if self._master_key_of(parent) == self._core.vault.keys.previous:
+            raise ConfigError(_OUTGOING)
 
     async def create_token(
         self, parent: NodeCredential, *, label: str, seconds: float, policy: str = ""
@@ -182,8 +206,10 @@ class Authenticator:
             raise ConfigError(
                 "a token needs an access key or a sign-in, and not a temporary credential"
             )
+        self.refuse_outgoing(parent)
         session = self._draft_child("token", parent, seconds, policy)
-        credential = self._issue(parent.holder, replace(session, token_id=session.session_id))
+        session = replace(session, token_id=session.session_id)
+        credential = self._issue(parent.holder, session, self._master_key_of(parent))
         expires_ms = credential.expires_ms or session.expires_ms
         await self._core.sessions.add_token(
             AdminToken(
@@ -222,16 +248,21 @@ class Authenticator:
         child, session = self._draft(kind, parent.holder.origin, seconds, policy), parent.session
         if session is None:
             return child
-        if session.kind != "sign-in" or isinstance(session.origin, WebOrigin):
+        if session.kind != "sign-in" or not is_revocable(session.origin):
             child = replace(child, expires_ms=min(child.expires_ms, session.expires_ms))
-        return replace(child, limits=session.limits + child.limits, token_id=session.token_id)
+        return replace(
+            child,
+            limits=session.limits + child.limits,
+            token_id=session.token_id,
+            maker=session.maker,
+        )
 
-    def _issue(self, holder: Holder, session: Session) -> NodeCredential:
+    def _issue(self, holder: Holder, session: Session, key: bytes = b"") -> NodeCredential:
         identity = session_credential(session, "", "", holder).identity
         if session.kind != "derived":
             allowed = [one for one in self._outage_actions if may_always_administer(identity, one)]
             session = replace(session, outage_actions=tuple(allowed))
-        key = self._master_keys()[0]
+        key = key or self._master_keys()[0]
         token = seal_session(session, key, self._core.runtime.rng)
         if len(token) > MAX_TOKEN_LENGTH:
             raise ConfigError("the policies and claims of this session are too long for its token")
@@ -258,13 +289,13 @@ class Authenticator:
     def _credential(
         self, access_key: str, holder: Holder | None, session: Session | None, token: str
     ) -> NodeCredential | None:
-        if holder is None or (
-            holder.expires_ms is not None and holder.expires_ms <= self._now_ms()
-        ):
+        if holder is None or holder.has_expired(self._now_ms()):
             return None
         found = self._known.get(access_key)
         if found is not None and found.holder is holder and found.token == token:
             return found
+        if has_lost_role(holder):
+            return None
         if session is None:
             found = key_credential(access_key, holder)
         else:
@@ -285,6 +316,13 @@ class Authenticator:
             if (session := open_session(token, key)) is not None:
                 return session, key
         return None, b""
+
+    def _master_key_of(self, parent: NodeCredential) -> bytes:
+        """Returns the master key that has issued a session, or the current one for an access key."""
+        key = self._open(parent.token)[1] if parent.token else self._master_keys()[0]
+        if not key:
+            raise ConfigError(_OUTGOING)
+        return key
 
     def _master_keys(self) -> tuple[bytes, ...]:
         """Returns MasterKeys.all, or the saved key until a quorum has confirmed it. Raises SealedError."""

@@ -25,6 +25,7 @@ def describe_caller(
         user=identity.user,
         access_key=identity.access_key,
         remote=head.remote,
+        is_restricted=credential.is_restricted,
     )
     is_secure = head.scheme == "https"
     return WebCaller(

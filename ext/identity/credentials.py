@@ -85,6 +85,12 @@ def session_credential(session: Session, token: str, secret: str, holder: Holder
     )
 
 
+def identity_of(holder: Holder) -> Identity:
+    """Returns a holder as policies see it, without the limits of any session."""
+    origin = holder.origin
+    return _identity(origin.key_id if isinstance(origin, KeyOrigin) else "", holder, ())
+
+
 def _identity(
     access_key: str, holder: Holder, limits: tuple[str, ...], *, has_signed_in: bool = False
 ) -> Identity:

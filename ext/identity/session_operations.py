@@ -11,7 +11,7 @@ from cluster.access.records import AccessKey
 from cluster.admin.api import sessions as api
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.iam import AccessKeyInfo, NewKeyPair
-from cluster.admin.handlers.iam import describe_key
+from cluster.admin.handlers.iam import describe_key, refuse_self_promotion
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import LDAP_USER, principal_id
@@ -55,7 +55,9 @@ class TokenHandlers:
         if request.user:
             if parent.holder.user or parent.is_restricted:
                 raise AdminError(403, "only the root key can create a token for another user")
-            parent = await authenticator.of_user(request.user)
+            parent = await authenticator.as_user(
+                request.user, parent if context.credential else None
+            )
         token = await authenticator.create_token(
             parent, label=request.label, seconds=request.seconds, policy=policy
         )
@@ -85,11 +87,8 @@ def _own_credential(context: AdminContext, *, to_change: bool = True) -> NodeCre
     credential = context.credential
     if not isinstance(credential, NodeCredential) or not credential.is_of_user:
         raise AdminError(400, "only a user has a password and access keys of its own")
-    if to_change and credential.is_restricted:
-        raise AdminError(
-            403,
-            "a credential that is narrowed or expires cannot change the credentials of its user",
-        )
+    if to_change:
+        refuse_self_promotion(context, credential.holder.user)
     return credential
 
 

@@ -8,13 +8,18 @@ import attrs
 
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError, UnavailableError
-from ext.identity.authenticator import SIGN_IN_SECONDS, Authenticator
-from ext.identity.credentials import NodeCredential
+from ext.identity.authenticator import Authenticator
+from ext.identity.credentials import NodeCredential, identity_of
 from ext.identity.ldap.sessions import LdapSessions
 from ext.identity.oidc.errors import IdTokenError, IdTokenExpiredError, NoPolicyError, ProviderError
 from ext.identity.oidc.web_identities import WebIdentities, audiences_of
 from ext.identity.roles.sessions import RoleSessions
-from s3.authorization.admin_actions import may_assume_role
+from s3.authorization.admin_actions import (
+    ASSUME_ROLE,
+    ASSUME_WITH_LDAP_IDENTITY,
+    ASSUME_WITH_WEB_IDENTITY,
+    is_denied,
+)
 from s3.authorization.roles import RoleRequest
 from s3.request import Credential
 from s3.sts import IssuedSession, StsError
@@ -44,10 +49,7 @@ class NodeSessionIssuer:
                 parent, role, seconds=seconds, policy=policy
             ):
                 return _issued(session)
-            if not may_assume_role(
-                parent.identity, remote=role.remote, is_secure=role.is_secure, now=role.now
-            ):
-                raise StsError("AccessDenied", "a policy denies sts:AssumeRole", 403)
+            _refuse_denied(parent, ASSUME_ROLE, role)
             return _issued(self._authenticator.derive(parent, seconds=seconds, policy=policy))
 
     async def assume_web_identity(
@@ -66,19 +68,20 @@ class NodeSessionIssuer:
             credential = await self._authenticator.start_session(
                 await self._web.origin_of(provider, claims),
                 kind="derived",
-                seconds=min(seconds, SIGN_IN_SECONDS),
+                seconds=seconds,
                 policy=policy,
             )
         if credential is None:
             raise UnavailableError(f"provider {provider.name} has just been changed")
+        _refuse_denied(credential, ASSUME_WITH_WEB_IDENTITY, role)
         return _issued(credential)
 
     async def assume_ldap_identity(
-        self, username: str, password: str, *, remote: str, seconds: int, policy: str
+        self, username: str, password: str, *, role: RoleRequest, seconds: int, policy: str
     ) -> IssuedSession:
         """See SessionIssuer."""
         try:
-            origin = await self._ldap.find_origin(username, password, remote=remote)
+            origin = await self._ldap.find_origin(username, password, remote=role.remote)
         except AdminError as error:
             code, status = _LDAP_ERRORS.get(error.status, ("ServiceUnavailable", 503))
             raise StsError(code, str(error), status) from error
@@ -88,7 +91,17 @@ class NodeSessionIssuer:
             )
         if credential is None:
             raise UnavailableError(f"user {origin.name} has just been changed")
+        _refuse_denied(credential, ASSUME_WITH_LDAP_IDENTITY, role)
         return _issued(credential)
+
+
+def _refuse_denied(caller: NodeCredential, action: str, request: RoleRequest) -> None:
+    """A session with the caller's own permissions gains nothing, so only a Deny forbids it."""
+    identity = identity_of(caller.holder)
+    if is_denied(
+        identity, action, remote=request.remote, is_secure=request.is_secure, now=request.now
+    ):
+        raise StsError("AccessDenied", f"a policy denies {action}", 403)
 
 
 def _issued(credential: NodeCredential) -> IssuedSession:

@@ -1,4 +1,4 @@
-"""Decides on the actions that concern no bucket: admin operations, and sts:AssumeRole.
+"""Decides on the actions that concern no bucket: admin operations, and those of STS.
 
 Only the root key pair, and users of the built-in account whose policies name an `admin:` action, can administer the
 cluster. The exception is that every user can manage its own password and keys.
@@ -18,6 +18,9 @@ from s3.request import Identity, Need
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 
 ASSUME_ROLE = "sts:AssumeRole"
+ASSUME_WITH_WEB_IDENTITY = "sts:AssumeRoleWithWebIdentity"
+ASSUME_WITH_LDAP_IDENTITY = "sts:AssumeRoleWithLDAPIdentity"
+ASSUME_ACTIONS = (ASSUME_ROLE, ASSUME_WITH_WEB_IDENTITY, ASSUME_WITH_LDAP_IDENTITY)
 # A user who has signed in with its password needs no Allow for these.
 SELF_SERVICE_ACTIONS = frozenset(
     {
@@ -40,11 +43,6 @@ def may_administer(
 def may_always_administer(identity: Identity, action: str) -> bool:
     """Returns whether an admin operation is allowed whatever values the condition keys have."""
     return _allows(identity, action, _UnknownFacts())
-
-
-def may_assume_role(identity: Identity, *, remote: str, is_secure: bool, now: float) -> bool:
-    """Returns whether a caller may get a session for itself. That gains nothing, so only a Deny forbids it."""
-    return not is_denied(identity, ASSUME_ROLE, remote=remote, is_secure=is_secure, now=now)
 
 
 def is_denied(identity: Identity, action: str, *, remote: str, is_secure: bool, now: float) -> bool:

@@ -9,14 +9,12 @@ from collections.abc import Sequence
 import attrs
 from msgspec.structs import replace
 
-from s3.authorization.admin_actions import ASSUME_ROLE, caller_facts
+from s3.authorization.admin_actions import ASSUME_ROLE, ASSUME_WITH_WEB_IDENTITY, caller_facts
 from s3.policies.decision import Decision, Question, UnknownFactError, evaluate
-from s3.policies.language import CLAIM, Statement, Statements
+from s3.policies.language import CLAIM, Grants, Statement, Statements
 from s3.policies.patterns import Facts
 from s3.policies.trust import EXTERNAL_ID, ROLE_SESSION_NAME, TrustedIssuer, TrustStatement
 from s3.request import ANONYMOUS, Identity
-
-ASSUME_WITH_WEB_IDENTITY = "sts:AssumeRoleWithWebIdentity"
 
 
 @attrs.frozen(kw_only=True)
@@ -47,9 +45,7 @@ def trusts_caller(role: TrustingRole, identity: Identity, request: RoleRequest) 
     matching = [one for one in named if _holds(one.statement, ASSUME_ROLE, facts)]
     if not matching or not all(one.statement.allow for one in matching):
         return False
-    # "arn:aws:s3:::*" also stands for all resources, although it does not match the ARN of a role.
-    own = (s for statements in (grants.statements, *grants.limits) for s in statements.denials())
-    if any(s.everywhere and _holds(s, ASSUME_ROLE, facts) for s in own):
+    if _denies_everywhere(grants, ASSUME_ROLE, facts):
         return False
     is_named = any(one.principals.include(facts, with_users=False) for one in matching)
     if is_named and identity.owner_id == role.account_id:
@@ -70,6 +66,22 @@ def trusts_web_identity(
     named = [one for one in role.trust if one.principals.everybody or issuer in one.issuers]
     matching = [one for one in named if _holds(one.statement, ASSUME_WITH_WEB_IDENTITY, facts)]
     return bool(matching) and all(one.statement.allow for one in matching)
+
+
+def denies_web_identity(role: TrustingRole, identity: Identity, request: RoleRequest) -> bool:
+    """Returns whether one of the policies that a web identity has from its provider denies it a role."""
+    facts = _TrustFacts.of(identity, ASSUME_WITH_WEB_IDENTITY, request)
+    if _denies_everywhere(identity.grants, ASSUME_WITH_WEB_IDENTITY, facts):
+        return True
+    question = Question(ASSUME_WITH_WEB_IDENTITY, role.arn, facts)
+    decision = evaluate(question, identity.grants, Statements(), is_foreign=False)
+    return decision is Decision.EXPLICIT_DENY
+
+
+def _denies_everywhere(grants: Grants, action: str, facts: Facts) -> bool:
+    # "arn:aws:s3:::*" also stands for all resources, although it does not match the ARN of a role.
+    own = (s for statements in (grants.statements, *grants.limits) for s in statements.denials())
+    return any(s.everywhere and _holds(s, action, facts) for s in own)
 
 
 def _holds(statement: Statement, action: str, facts: Facts) -> bool:

@@ -76,6 +76,8 @@ async def test_sessions_end_for_good_with_what_they_came_from(world, make):
         (lambda: one.passwords.set("ann", PASSWORD), {"password"}),
         (lambda: directory.access_keys.rotate("ann", "minioadmin"), {"key"}),
         (lambda: again(directory.access_keys.set_disabled, "ann"), {"key"}),
+        (lambda: directory.access_keys.limit("ann", expires_ms=None, policy=""), set()),
+        (lambda: directory.access_keys.limit("ann", expires_ms=2**45, policy=""), {"key"}),
         (same_key_again, {"key"}),
         (lambda: again(directory.set_user_disabled, "ann"), {"key", "password"}),
         (same_user_again, {"key", "password"}),
@@ -184,7 +186,7 @@ async def test_without_a_quorum_a_node_decides_by_what_it_knows(world, make):
     key = await add_ann(one, "consoleAdmin")
     await one.directory.add_user("bob")
     good, revoked = [await one.auth.create_token(key, label="a", seconds=9000) for _ in range(2)]
-    of_bob = await one.auth.of_user("bob")
+    of_bob = await one.auth.as_user("bob", None)
     await one.sessions.remove_token(revoked.identity.access_key)
     assert await aware.auth.find_bearer(revoked.bearer) is None
     signed_in = await aware.auth.sign_in_with_key("ann", "minioadmin")

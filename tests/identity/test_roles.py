@@ -162,6 +162,8 @@ def test_sessions_end_with_the_key_the_user_the_trust_and_the_role(store):
     for end in (
         lambda user, _: iam.RotateAccessKey(user),
         lambda user, _: iam.LimitAccessKey(user, expires_ms=1),
+        lambda user, _: iam.LimitAccessKey(user, policy=denying("*")),
+        lambda user, _: SetInlinePolicy("user", user, "out", denying("sts:AssumeRole")),
         lambda user, _: iam.DisableUser(user),
         lambda _, role: roles.SetTrustPolicy(role, policy_of(trusting("root:root"))),
         lambda _, role: roles.RemoveRole(role),
@@ -173,6 +175,66 @@ def test_sessions_end_with_the_key_the_user_the_trust_and_the_role(store):
         s3.get_object(**OBJECT)
         store.send(end(user, role))
         assert code(s3.get_object, **OBJECT) == "InvalidAccessKeyId"
+
+
+def test_a_session_is_refused_once_its_caller_may_no_longer_assume_the_role(store):
+    wanted = {
+        "StringEquals": {"sts:ExternalId": "42"},
+        "IpAddress": {"aws:SourceIp": "127.0.0.0/8"},
+    }
+    user, role = store.user(), store.role(trusting("root:root", Condition=wanted))
+    store.send(groups.AddGroup("restorers"))
+    store.send(SetInlinePolicy("group", "restorers", "may", allowing("sts:AssumeRole")))
+    store.send(groups.AddGroupMember("restorers", user))
+    s3 = store.s3(user, role, ExternalId="42")
+    store.send(SetInlinePolicy("user", user, "unrelated", denying("s3:*")))
+    s3.get_object(**OBJECT)
+    store.send(groups.RemoveGroupMember("restorers", user))
+    assert code(s3.get_object, **OBJECT) == "InvalidAccessKeyId"
+
+
+def test_a_web_identity_that_is_locked_out_neither_gets_nor_keeps_a_role(node, store):
+    keys = json.dumps({"keys": [KEY.as_dict(private=False)]})
+    settings = ProviderSettings(f"https://{ISSUER}", ("corp",), keys=keys, policy_claim="policy")
+    store.send(SetProvider("corp", settings))
+    store.send(iam.SetPolicy("of-staff", allowing("s3:*")))
+    staff = {"StringEquals": {"jwt:sub": ["ann", "eve"]}}
+    role = store.role(trusting(f"root:oidc-provider/{ISSUER}", Condition=staff))
+    arn, sts = f"arn:aws:iam::root:role/{role}", aws_client("sts", node)
+
+    def assume(sub, arn=arn):
+        claims = {"iss": settings.issuer, "aud": "corp", "sub": sub, "policy": "of-staff"}
+        token = jwt.encode({"alg": "ES256"}, claims | {"exp": int(time.time()) + 600}, KEY)
+        return sts.assume_role_with_web_identity(
+            RoleArn=arn, RoleSessionName="job", WebIdentityToken=token
+        )
+
+    ann, eve = (client_of(assume(sub), node) for sub in ("ann", "eve"))
+    of_eve = {"Effect": "Deny", "Condition": {"StringEquals": {"jwt:sub": "eve"}}}
+    for denied in ("sts:AssumeRoleWithWebIdentity", arn), ("*", "arn:aws:s3:::*"), ("*", "*"):
+        store.send(iam.SetPolicy("of-staff", allowing(*denied, **of_eve)))
+        ann.get_object(**OBJECT)
+        assert code(eve.get_object, **OBJECT) == "InvalidAccessKeyId"
+        assert code(assume, sub="eve") == "AccessDenied"
+    assert code(assume, sub="eve", arn="arn:aws:iam::123456789012:role/any") == "AccessDenied"
+    store.send(RemoveProvider("corp"))
+
+
+@pytest.mark.parametrize("limit", [{"expires_ms": 2**42}, {"policy": allowing("admin:*")}])
+def test_a_limited_key_of_an_administrator_cannot_shed_its_limits(node, store, limit):
+    user, other = store.user(allowing("admin:*")), store.user()
+    unlimited = store.send(iam.CreateAccessKey(user)).access_key
+    store.send(iam.LimitAccessKey(user, **limit))
+    http = connect(node, auth=Signature(user, SECRET))
+    for path, fields in {
+        "/key/create": {"user": user},
+        "/key/limit": {"key": user},
+        "/key/rotate": {"key": unlimited},
+        "/user/password": {"user": user, "password": "a new password"},
+    }.items():
+        assert http.post(path, json=fields).status_code == 403, path
+    assert code(aws_client("iam", node, user, SECRET).create_access_key) == "AccessDenied"
+    assert http.post("/key/create", json={"user": other}).status_code == 200
 
 
 def test_a_reused_name_inherits_neither_trust_nor_grants_nor_sessions(node, store):

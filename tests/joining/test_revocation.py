@@ -6,10 +6,14 @@ from functools import partial
 
 import pytest
 
+from cluster.admin.api.base import AdminCaller
+from cluster.admin.api.nodes import CreateJoinToken
+from cluster.admin.service import AdminContext
 from cluster.base.errors import ConfigError
 from cluster.membership.addresses import AddressBook
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.key_copies import KEY_COPY_FILE
+from cluster.node.join.tokens import decode_token
 from cluster.node.startup import open_node
 from cluster.state.backup import create_authority
 from cluster.state.config import Config
@@ -18,6 +22,8 @@ from cluster.topology.changes.members import remove_node
 from cluster.transport.base import PeerDownError, PeerRefusedError
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import fingerprint
+from ext.identity.authenticator import Authenticator
+from ext.identity.join_tokens import CREATE_JOIN_TOKEN
 from tests.cluster.test_clock_ahead import ShiftedRuntime
 from tests.transport.networks import issue
 from tests.transport.test_peer_transport import in_time, wait_until
@@ -102,3 +108,21 @@ async def test_a_member_gets_its_key_back_from_its_drives_or_by_a_new_authority(
         assert second.member.identity.credentials.key != key
         authority = fingerprint(second.member.identity.authority.certificate)
         await wait_until(lambda: all(node.pinned_key(authority) for node in first.layout.nodes))
+
+
+@in_time
+async def test_a_join_token_ends_with_every_credential_that_led_to_it(tmp_path):
+    async with first_node(tmp_path) as first:
+        issuer = Authenticator(first.core)
+        await first.directory.add_user("ops", ["consoleAdmin"])
+        ops = await issuer.as_user("ops", await issuer.root())
+        maker = await issuer.create_token(ops, label="nodes", seconds=600)
+        context = AdminContext(first, AdminCaller("token", "user/ops"), maker)
+        token = (await CREATE_JOIN_TOKEN.handler(context, CreateJoinToken(5, 86400))).token
+        assert decode_token(token).expires_ms == pytest.approx(maker.expires_ms, abs=5000)
+        async with start(tmp_path, "second", first, token):
+            await first.keyring.rotate_root()
+            assert await issuer.find_bearer(maker.bearer) is None
+            await fails_to_start(
+                "made the token was revoked", start(tmp_path, "thief", first, token)
+            )

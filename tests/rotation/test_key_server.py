@@ -11,6 +11,10 @@ import trio
 from cryptography.hazmat.primitives.keywrap import aes_key_unwrap, aes_key_wrap
 
 from cluster.access.key_server import KeyServerError
+from cluster.admin.api.base import AdminCaller, AdminError
+from cluster.admin.api.rotation import GetSecretsStatus, StartRotation
+from cluster.admin.handlers.rotation import ROTATION_OPERATIONS
+from cluster.admin.service import AdminService, OperationTable
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.meters import METERS
 from cluster.node.join.admission import JoinOptions, StartOptions
@@ -107,6 +111,20 @@ async def test_no_copy_of_the_key_is_left_and_a_starting_node_waits(tmp_path):
         await until(lambda: one.waits is None)
         assert METERS["key_server_up"].series[()] == [1]
         assert await one.core.key_encryption_keys.find(used[0]) == used[1]
+
+
+async def test_only_a_local_operator_takes_the_key_off_the_server_and_the_status_says_so(tmp_path):
+    async with start(tmp_path, "one", LocalKeyServer()) as one:
+        await rotate(one, on_server=True)
+        execute = AdminService(
+            one, OperationTable(ROTATION_OPERATIONS), one.core.runtime.emit
+        ).execute
+        away, local = StartRotation(frozenset({"master-key"}), False), AdminCaller("local", "uid=0")
+        with pytest.raises(AdminError, match="own machine"):
+            await execute(away, AdminCaller("token", "root"))
+        assert find_secret_files(tmp_path) == []
+        assert (await execute(GetSecretsStatus(), local)).secrets[0].is_on_key_server
+        assert not (await execute(away, local)).secrets[0].is_on_key_server
 
 
 def open_escrowed_keys(node, root):

@@ -184,12 +184,20 @@ async def test_sessions_last_until_the_old_key_is_dropped(tmp_path):
         with pytest.raises(ConfigError, match="in use already"):
             await node.rotation.cancel()
         after = await issuer.sign_in("ann", PASSWORD)
+        link = issuer.derive(before, seconds=3600)
+        assert await issuer.find_bearer(link.bearer) is not None
+        for parent in before, await issuer.as_user("ann", before):
+            with pytest.raises(ConfigError, match="sign in again"):
+                await issuer.create_token(parent, label="late", seconds=3600)
         assert (await issuer.find_bearer(before.bearer)).secret == before.secret
         await node.directory.access_keys.write_root(late)  # a slow request with the old key
         assert is_sealed_with((await node.table.read_document(ROOT))[0], node.core.vault.key)
         await node.rotation.confirm()
         await until_step(node, None)
         assert await issuer.find_bearer(before.bearer) is None
+        assert await issuer.find_bearer(link.bearer) is None
+        with pytest.raises(ConfigError, match="sign in again"):  # a request that was under way
+            issuer.derive(before, seconds=3600)
         assert await issuer.find_bearer(after.bearer) is not None
     assert judge_last_backup(store.state) == "current"
 

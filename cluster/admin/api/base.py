@@ -81,6 +81,7 @@ class AdminCaller(msgspec.Struct, frozen=True):
     user: str = ""  # empty for the root key, too
     access_key: str = ""
     remote: str = ""  # the address of the client
+    is_restricted: bool = False  # its credential is narrowed, or expires
 
     @property
     def label(self) -> str:

@@ -139,7 +139,10 @@ class CreateAccessKey(AdminRequest[NewKeyPair], frozen=True):
 
 
 class LimitAccessKey(AdminRequest[None], frozen=True):
-    """Replaces both the expiry and the narrowing policy of an access key. What is not given is removed."""
+    """Replaces both the expiry and the narrowing policy of an access key. What is not given is removed.
+
+    Any change ends the sessions, tokens and share links that the key has made.
+    """
 
     route = "POST /key/limit"
     unlogged = frozenset({"policy"})

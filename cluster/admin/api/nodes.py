@@ -48,7 +48,10 @@ class NewJoinToken(AdminResponse, frozen=True):
 
 
 class CreateJoinToken(AdminRequest[NewJoinToken], frozen=True):
-    """Creates a token with which `uses` nodes can join within `seconds`, which may be up to 30 days."""
+    """Creates a token with which `uses` nodes can join within `seconds`, which may be up to 30 days.
+
+    It ends earlier if the credential of the caller expires or is revoked.
+    """
 
     route = "POST /node/token"
     uses: int = 1

@@ -54,7 +54,7 @@ class StartRotation(AdminRequest[SecretsStatus], frozen=True):
     """Makes new secrets and hands them to all members, which use them once a backup holds them.
 
     `key_server` says whether the key server is to wrap the new master key. By default it does if it wraps the old one.
-    A move to the server also rotates the certificate authority.
+    A move to the server also rotates the certificate authority. A move away from it is accepted only on the socket.
     """
 
     route = "POST /cluster/rotation/start"

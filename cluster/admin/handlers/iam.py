@@ -11,6 +11,7 @@ from msgspec import UNSET
 from cluster.access.directory import WithPolicies
 from cluster.access.records import AccessKey, Role, User, UserGroup, key_name, register_of
 from cluster.admin.api import iam as api, inline_policies as inline
+from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import SetUserQuota
 from cluster.admin.handlers.buckets import add_up_usage, quota_fields, set_user_quota
 from cluster.admin.handlers.details import shown_details, stored_details
@@ -74,7 +75,23 @@ async def _detach_policy(context: AdminContext, request: api.DetachPolicy) -> No
     await context.node.directory.detach(request.user, request.policy)
 
 
+def refuse_self_promotion(context: AdminContext, user: str) -> None:
+    """Raises AdminError (403) if the caller could shed its own limits by changing the credentials of this user."""
+    if context.caller.is_restricted and context.caller.user == user:
+        raise AdminError(
+            403,
+            "a credential that is narrowed or expires cannot change the credentials of its user: "
+            "sign in with the password, or ask another administrator",
+        )
+
+
+async def _owner_of(context: AdminContext, key_id: str) -> str:
+    key, _ = await context.node.directory.editor.read(key_name(key_id), AccessKey)
+    return key.user
+
+
 async def _set_password(context: AdminContext, request: api.SetPassword) -> None:
+    refuse_self_promotion(context, request.user)
     await context.node.core.passwords.set(request.user, request.password)
 
 
@@ -97,6 +114,7 @@ async def _list_keys(context: AdminContext, _: api.ListAccessKeys) -> list[api.A
 
 
 async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> api.NewKeyPair:
+    refuse_self_promotion(context, await _owner_of(context, request.key))
     pair = await context.node.directory.access_keys.rotate(request.key, request.secret_key)
     return api.NewKeyPair(pair.access_key, pair.secret_key)
 
@@ -247,6 +265,7 @@ class PolicyHandlers:
     ) -> api.NewKeyPair:
         if request.policy:
             self._validate(context, "of the key", request.policy)
+        refuse_self_promotion(context, request.user)
         pair = await context.node.directory.access_keys.create(
             request.user,
             access_key=request.access_key,
@@ -259,6 +278,7 @@ class PolicyHandlers:
     async def _limit_key(self, context: AdminContext, request: api.LimitAccessKey) -> None:
         if request.policy:
             self._validate(context, "of the key", request.policy)
+        refuse_self_promotion(context, await _owner_of(context, request.key))
         await context.node.directory.access_keys.limit(
             request.key, expires_ms=request.expires_ms, policy=request.policy
         )

@@ -68,16 +68,22 @@ async def _find_nodes(context: AdminContext, request: api.FindNodes) -> list[api
     return [row for row in describe_nodes(context.node) if row.node in found]
 
 
-def create_join_token(server: JoinServer, request: api.CreateJoinToken) -> api.NewJoinToken:
-    """Creates a join token. This also works while the cluster is being bootstrapped. Raises ConfigError."""
+def check_token_request(request: api.CreateJoinToken) -> None:
+    """Raises ConfigError unless a join token may have these limits."""
     if not 1 <= request.uses <= MAX_USES or not 1 <= request.seconds <= _MAX_TOKEN_SECONDS:
         raise ConfigError(
             f"a token must be valid for 1 to {MAX_USES} nodes, and for 1 second to 30 days"
         )
+
+
+def create_join_token(server: JoinServer, request: api.CreateJoinToken) -> api.NewJoinToken:
+    """Creates a join token for a local operator, also while the cluster is being bootstrapped. Raises ConfigError."""
+    check_token_request(request)
     return api.NewJoinToken(server.make_token(uses=request.uses, seconds=request.seconds))
 
 
-async def _create_token(context: AdminContext, request: api.CreateJoinToken) -> api.NewJoinToken:
+def require_join_server(context: AdminContext) -> JoinServer:
+    """Returns the server that admits new nodes. Raises ConfigError if the node has none."""
     member = context.node.member
     if member is None or not member.transport.address:
         raise ConfigError(
@@ -91,7 +97,7 @@ async def _create_token(context: AdminContext, request: api.CreateJoinToken) -> 
         raise ConfigError(
             "the node has not finished starting: `storectl cluster status` shows what it is waiting for"
         )
-    return create_join_token(member.join_server, request)
+    return member.join_server
 
 
 async def _plan_removal(context: AdminContext, request: api.PlanNodeRemoval) -> api.NodeInfo:
@@ -187,7 +193,6 @@ async def _accept_clock(context: AdminContext, request: api.AcceptClock) -> api.
 NODE_OPERATIONS = (
     AdminOperation(api.ListNodes, _list_nodes),
     AdminOperation(api.FindNodes, _find_nodes),
-    AdminOperation(api.CreateJoinToken, _create_token),
     AdminOperation(api.PlanNodeRemoval, _plan_removal),
     AdminOperation(api.RemoveNode, _remove),
     AdminOperation(api.PlanNodeRetirement, _retire),

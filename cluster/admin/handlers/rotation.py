@@ -4,6 +4,7 @@ import trio
 
 from cluster.access.rotation import Rotation
 from cluster.admin.api import rotation as api
+from cluster.admin.api.base import AdminError
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
 from cluster.layout.names import name_of
@@ -27,7 +28,7 @@ async def _get_status(context: AdminContext, _: object) -> api.SecretsStatus:
         "master-key",
         identify_key(core.vault.key).hex(),
         record.key_rotated_ms or None,
-        context.node.keyring.master_key.is_wrapped(core.vault.key),
+        context.node.keyring.master_key.is_wrapped(core.vault.key) and not record.stores_new_key,
     )
     secrets = [key]
     if (authority := await context.node.rotation.authority.read()) is not None:
@@ -65,6 +66,12 @@ async def _start(context: AdminContext, request: api.StartRotation) -> api.Secre
     if request.key_server is not None and "master-key" not in request.names:
         raise ConfigError(
             "a store moves to a key server, or back, only with a new master key: rotate that"
+        )
+    if request.key_server is False and context.caller.kind != "local":
+        raise AdminError(
+            403,
+            "a move away from the key server puts the master key on the disks, so it is accepted only on a node's "
+            "own machine: run the command there, with --state DIR",
         )
     await context.node.rotation.start(
         master_key="master-key" in request.names,

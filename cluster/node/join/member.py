@@ -27,7 +27,7 @@ from cluster.node.join.peer_identity import (
 )
 from cluster.node.join.renewal import renew_certificate
 from cluster.node.join.server import ClusterSecrets, JoiningNode, JoinServer
-from cluster.node.join.token_uses import use_token
+from cluster.node.join.token_uses import check_maker, use_token
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.state.authority_files import (
     activate_next_authority,
@@ -136,6 +136,7 @@ class ClusterMember:
                 "the certificate authority is about to be replaced. Finish that rotation and make a new token, or "
                 "cancel it: see `storectl cluster rotate`"
             )
+        await check_maker(core, joining.token)
         await use_token(core.table, joining.token, entry.fingerprint, self._runtime.wall_ms())
 
         def add(layout: Layout) -> Layout:

@@ -1,14 +1,43 @@
-"""Records which nodes have joined with which token, in one system document."""
+"""Records which nodes have joined with which token, and who has made it, in one system document."""
 
 from collections.abc import Sequence
 
 import msgspec
 
+from cluster.access.session_tokens import open_session
+from cluster.base.errors import ConfigError
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
-from cluster.node.join.tokens import Token, TokenUse, merge_uses, use_for
+from cluster.node.coordinator import Coordinator
+from cluster.node.join.tokens import Token, TokenError, TokenUse, merge_uses, use_for
 
 _USES = msgspec.msgpack.Decoder(tuple[TokenUse, ...])
+_MAX_MAKER_BYTES = 128 * 1024  # of all tokens together; one usually has 200
+
+
+async def bind_token(table: Table, token: Token, maker: str, now_ms: int) -> None:
+    """Makes a new token end with the session whose token is `maker`. Raises ConfigError or UnavailableError."""
+
+    def with_token(uses: tuple[TokenUse, ...]) -> tuple[TokenUse, ...]:
+        kept = [use for use in uses if use.expires_ms > now_ms]
+        if sum(len(use.maker) for use in kept) > _MAX_MAKER_BYTES:
+            raise ConfigError(
+                "too many join tokens have not expired yet: use one of them, or run this command on a node's machine"
+            )
+        return merge_uses(kept, [TokenUse(token.token_id, token.expires_ms, (), maker)])
+
+    await _document(table).update(with_token)
+
+
+async def check_maker(core: Coordinator, token: Token) -> None:
+    """Raises TokenError if the credential that has made a token was revoked, and UnavailableError."""
+    for use in await _document(core.table).read():
+        if use.token_id == token.token_id and use.maker:
+            session = open_session(use.maker, core.vault.key)
+            if session is None or await core.credentials.find(session) is None:
+                raise TokenError(
+                    "the credential that has made the token was revoked: make another with `storectl node token`"
+                )
 
 
 async def use_token(table: Table, token: Token, key: bytes, now_ms: int) -> None:

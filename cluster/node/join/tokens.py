@@ -3,8 +3,8 @@
     "storectl-" ‖ base64url(version(1) ‖ cluster(16) ‖ CA fingerprint(32) ‖ id(8) ‖ expiry, ms(8) ‖ uses(2) ‖ MAC(16))
 
 The MAC key is derived from the master key and the layout's `token_salt`, so every member can create and verify tokens
-without storing them. Removing a node changes the salt, which revokes all tokens. Only the uses of a token are stored
-(see cluster.node.join.token_uses).
+without storing them. Removing a node changes the salt, which revokes all tokens. Only the uses and the maker of a token
+are stored (see cluster.node.join.token_uses).
 """
 
 import base64
@@ -50,6 +50,7 @@ class TokenUse(msgspec.Struct, frozen=True, array_like=True):
     token_id: bytes
     expires_ms: int
     keys: tuple[bytes, ...]  # key fingerprints, since an attacker could match a 32-bit node id
+    maker: str = ""  # the token of a session with which it ends; needs feature level 3
 
 
 def sign_token(token: Token, master_key: bytes, salt: bytes) -> Token:
@@ -130,7 +131,7 @@ def merge_uses(some: Sequence[TokenUse], more: Sequence[TokenUse]) -> tuple[Toke
     for use in more:
         before = merged.get(use.token_id, use)
         keys = tuple(dict.fromkeys((*before.keys, *use.keys)))
-        merged[use.token_id] = TokenUse(use.token_id, use.expires_ms, keys)
+        merged[use.token_id] = TokenUse(use.token_id, use.expires_ms, keys, before.maker)
     return tuple(merged.values())
 
 

@@ -72,22 +72,29 @@ class WebIdentities:
 
     async def origin_of(self, provider: Provider, claims: Mapping[str, Any]) -> WebOrigin:
         """Returns the origin for verified claims. Raises NoPolicyError if they give it no policy."""
-        policies, claimed = granted_policies(provider, claims), claimed_policies(provider, claims)
-        if len(claimed) > MAX_CLAIMED_POLICIES:
-            raise IdTokenError(f"the token names more than {MAX_CLAIMED_POLICIES} policies")
-        find = self._core.credentials.find_record
-        for name in claimed:
-            if name in BUILT_IN_POLICIES or await find(policy_name(name)) is not None:
-                policies.add(name)
-        if not policies:
+        origin = await find_web_origin(self._core, provider, claims)
+        if not origin.policies:
             raise NoPolicyError(f"provider {provider.name} grants no policy to {claims['sub']!r}")
-        return WebOrigin(
-            provider.name,
-            provider.generation,
-            claims["sub"],
-            tuple(sorted(policies)),
-            carried_claims(provider, claims),
-        )
+        return origin
+
+
+async def find_web_origin(
+    core: Coordinator, provider: Provider, claims: Mapping[str, Any]
+) -> WebOrigin:
+    """Returns the origin for verified claims, which may have no policy. Raises IdTokenError or UnavailableError."""
+    policies, claimed = granted_policies(provider, claims), claimed_policies(provider, claims)
+    if len(claimed) > MAX_CLAIMED_POLICIES:
+        raise IdTokenError(f"the token names more than {MAX_CLAIMED_POLICIES} policies")
+    for name in claimed:
+        if name in BUILT_IN_POLICIES or await core.credentials.find_record(policy_name(name)):
+            policies.add(name)
+    return WebOrigin(
+        provider.name,
+        provider.generation,
+        claims["sub"],
+        tuple(sorted(policies)),
+        carried_claims(provider, claims),
+    )
 
 
 def _read_unverified(token: str) -> tuple[str, Sequence[str]]:

@@ -7,36 +7,34 @@ from typing import Any
 
 import attrs
 import msgspec
+from msgspec.structs import replace
 
 from cluster.access.records import Provider, Role, is_name, role_name
-from cluster.access.session_tokens import Origin, RoleOrigin, WebOrigin
+from cluster.access.session_tokens import Assumption, Origin, RoleOrigin
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.service import AdminCall
 from cluster.base.errors import UnavailableError
-from cluster.base.ids import principal_id
 from cluster.base.meters import CounterMeter
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
 from cluster.node.coordinator import Coordinator
 from ext.identity.authenticator import Authenticator
 from ext.identity.credentials import NodeCredential
 from ext.identity.oidc.claims import carried_claims, claim_values
-from ext.identity.oidc.web_identities import audiences_of
-from s3.authorization.admin_actions import ASSUME_ROLE
+from ext.identity.oidc.web_identities import audiences_of, find_web_origin
+from ext.identity.roles.trust import trusting_role
+from s3.authorization.admin_actions import ASSUME_ROLE, ASSUME_WITH_WEB_IDENTITY
 from s3.authorization.roles import (
-    ASSUME_WITH_WEB_IDENTITY,
     RoleRequest,
-    TrustingRole,
+    denies_web_identity,
     trusts_caller,
     trusts_web_identity,
 )
 from s3.policies.principals import (
     ROOT_ACCOUNT_NUMBER,
-    PrincipalName,
     account_in_arn,
-    role_arn,
     split_role_arn,
 )
-from s3.policies.trust import TrustedIssuer, parse_trust_policy, short_issuer
+from s3.policies.trust import TrustedIssuer, short_issuer
 from s3.sts import StsError
 
 _ROLE_SESSIONS = CounterMeter(
@@ -76,7 +74,7 @@ class RoleSessions:
         name = f"user/{identity.user}" if identity.user else "root"
         who = AdminCaller("key", name, access_key=identity.access_key, remote=request.remote)
         with self._audit(ASSUME_ROLE, who, request) as record:
-            if role is None or not trusts_caller(_trusting(role), identity, request):
+            if role is None or not trusts_caller(trusting_role(role), identity, request):
                 raise _refusal(caller.name, request)
             return await self._start(role, caller.holder.origin, request, seconds, policy, record)
 
@@ -99,11 +97,14 @@ class RoleSessions:
                 role is None
                 or role.account_id != provider.account_id
                 or not trusts_web_identity(
-                    _trusting(role), issuer, (("aud", audiences), *carried), request
+                    trusting_role(role), issuer, (("aud", audiences), *carried), request
                 )
             ):
                 raise _refusal(name, request)
-            source = WebOrigin(provider.name, provider.generation, claims["sub"], (), carried)
+            source = await find_web_origin(self._core, provider, claims)
+            caller = await self._authenticator.start_session(source, kind="derived")
+            if caller is None or denies_web_identity(trusting_role(role), caller.identity, request):
+                raise _refusal(name, request)
             return await self._start(role, source, request, seconds, policy, record)
 
     async def _find(self, request: RoleRequest) -> Role | None:
@@ -126,6 +127,11 @@ class RoleSessions:
                 f"DurationSeconds exceeds the {role.max_session_seconds} that role {role.name} allows",
             )
         origin = RoleOrigin(role.name, role.role_id, role.generation, request.session_name, source)
+        if self._core.layout.feature_level >= THIRD_LEVEL:
+            facts = Assumption(
+                request.external_id, request.remote, request.is_secure, int(request.now * 1000)
+            )
+            origin = replace(origin, assumption=facts)
         session = await self._authenticator.start_session(
             origin, kind="derived", seconds=seconds, policy=policy
         )
@@ -154,15 +160,6 @@ class RoleSessions:
                     action=action, is_change=False, caller=caller, request=fields, status=status
                 )
             )
-
-
-def _trusting(role: Role) -> TrustingRole:
-    ids = tuple((PrincipalName(account, name), bound) for account, name, bound in role.trusted_ids)
-    return TrustingRole(
-        arn=role_arn(role.account, role.name),
-        account_id=principal_id(role.account, role.account_id),
-        trust=parse_trust_policy(role.trust_policy, ids),
-    )
 
 
 def _refusal(caller: str, request: RoleRequest) -> StsError:

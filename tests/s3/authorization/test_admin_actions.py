@@ -4,7 +4,12 @@ import json
 
 import pytest
 
-from s3.authorization.admin_actions import may_administer, may_always_administer, may_assume_role
+from s3.authorization.admin_actions import (
+    ASSUME_ROLE,
+    is_denied,
+    may_administer,
+    may_always_administer,
+)
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, EVERYTHING, grants_of, limit_grants, parse_policy
 from s3.request import Identity
@@ -73,8 +78,8 @@ def test_a_conditional_permission_is_not_carried_into_an_outage():
 
 
 def test_only_a_deny_forbids_assume_role():
-    assert may_assume_role(user(allow(Action="s3:GetObject")), **WHERE)
-    assert not may_assume_role(user(allow(Action="*"), deny(Action="sts:*")), **WHERE)
+    assert not is_denied(user(allow(Action="s3:GetObject")), ASSUME_ROLE, **WHERE)
+    assert is_denied(user(allow(Action="*"), deny(Action="sts:*")), ASSUME_ROLE, **WHERE)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,29 @@
+"""Creates join tokens that end with the credential of their maker (ADR 83)."""
+
+from cluster.admin.api.nodes import CreateJoinToken, NewJoinToken
+from cluster.admin.handlers.nodes import check_token_request, create_join_token, require_join_server
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.layout.levels import THIRD_LEVEL
+from cluster.node.join.token_uses import bind_token
+from cluster.node.join.tokens import decode_token
+from ext.identity.authenticator import Authenticator
+from ext.identity.credentials import NodeCredential
+
+
+async def _create(context: AdminContext, request: CreateJoinToken) -> NewJoinToken:
+    server, core, caller = require_join_server(context), context.node.core, context.credential
+    if caller is None:
+        return create_join_token(server, request)
+    assert isinstance(caller, NodeCredential)
+    check_token_request(request)
+    authenticator = Authenticator(core)
+    authenticator.refuse_outgoing(caller)
+    maker, now_ms = authenticator.derive(caller, seconds=request.seconds), core.runtime.wall_ms()
+    assert maker.expires_ms is not None
+    text = server.make_token(uses=request.uses, seconds=(maker.expires_ms - now_ms) / 1000)
+    if core.layout.feature_level >= THIRD_LEVEL:
+        await bind_token(core.table, decode_token(text), maker.token, now_ms)
+    return NewJoinToken(text)
+
+
+CREATE_JOIN_TOKEN = AdminOperation(CreateJoinToken, _create)
