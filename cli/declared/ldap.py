@@ -20,9 +20,9 @@ from cli.declared.identities import check_key_owners, plan_user
 from cli.declared.model import DeclaredLdap, DeclaredUser
 from cli.declared.steps import DeclarationPlan, PlanStep, Verb, diff
 from cluster.admin.api import ldap as api
-from cluster.admin.api.base import AdminRequest
+from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.iam import RemoveUser
-from cluster.base.distinguished_names import normalize_dn
+from cluster.base.distinguished_names import exact_dn, normalize_dn
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 
@@ -40,7 +40,7 @@ def read_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
         groups={one.group: one.policies for one in found.groups if not one.is_missing},
         users={
             one.dn: replace(users[one.user], account=UNSET)
-            for one in send_request(state, api.ListLdapUsers())
+            for one in _list_people(state)
             if one.state != "left" and _has_anything(users.get(one.user))
         },
     )
@@ -82,12 +82,17 @@ def _plan_groups(
     plan: DeclarationPlan, groups: list[api.LdapGroupInfo], declared: Mapping[str, tuple[str, ...]]
 ) -> None:
     found = {one.group: one.policies for one in sorted(groups, key=lambda one: not one.is_missing)}
-    wanted = _by_normalized_dn(declared)
+    wanted, spellings = _by_normalized_dn(declared), {normalize_dn(dn): dn for dn in declared}
     for dn, names in wanted.items():
         subject, old, new = f"LDAP group {dn}", found.get(dn, ()), tuple(sorted({*names}))
         if new != old:
             details = diff("policies", old or None, new or None)
-            plan.add("change" if old else "create", subject, api.SetLdapGroup(dn, new), *details)
+            plan.add(
+                "change" if old else "create",
+                subject,
+                api.SetLdapGroup(spellings[dn], new),
+                *details,
+            )
             plan.references.setdefault("policy", {}).update(dict.fromkeys(new, subject))
     for dn in plan.pruned((one.group for one in groups if not one.is_missing), wanted):
         plan.add("delete", f"LDAP group {dn}", api.SetLdapGroup(dn))
@@ -96,16 +101,18 @@ def _plan_groups(
 def _plan_users(
     plan: DeclarationPlan, account: str, declared: Mapping[str, DeclaredUser | None]
 ) -> None:
-    people = send_request(plan.state, api.ListLdapUsers())
+    people, spellings = _list_people(plan.state), {normalize_dn(dn): dn for dn in declared}
     names = {one.dn: one.user for one in sorted(people, key=lambda one: one.state != "left")}
     found, wanted = current.read_users(plan.state), _by_normalized_dn(declared)
     check_key_owners(found, {names.get(dn, dn): user for dn, user in wanted.items()})
     for dn, user in wanted.items():
         if dn in names:
+            if not exact_dn(spellings[dn]).isascii() and spellings[dn] != dn:
+                _check_meaning(plan, spellings[dn], names[dn])
             plan_user(plan, names[dn], found.get(names[dn]), user or DeclaredUser())
         else:
             of_user = _NewUserPlan(**attrs.asdict(plan, recurse=False))
-            of_user.add_user(dn)
+            of_user.add_user(spellings[dn])
             plan_user(
                 of_user, dn, DeclaredUser(account=account, password=None), user or DeclaredUser()
             )
@@ -114,6 +121,25 @@ def _plan_users(
     ]
     for dn in plan.pruned(present, wanted):
         plan.add("delete", f"user {names[dn]}", RemoveUser(names[dn]))
+
+
+def _list_people(state: Path | None) -> list[api.LdapUserInfo]:
+    """Lists the users, without those whose distinguished name can be mistaken for that of another entry."""
+    return [
+        one for one in send_request(state, api.ListLdapUsers()) if one.dn == normalize_dn(one.dn)
+    ]
+
+
+def _check_meaning(plan: DeclarationPlan, dn: str, user: str) -> None:
+    """Raises ConfigError if the directory takes a name for that of another person than the user's."""
+    try:
+        person = send_request(plan.state, api.FindLdapPerson(dn))
+    except AdminError as error:
+        if error.status != 404:
+            raise
+        return
+    if person.dn != normalize_dn(dn):
+        raise ConfigError(f"{_SUBJECT}: {dn!a} can be mistaken for user {user}: rename the entry")
 
 
 class _NewUserPlan(DeclarationPlan):
@@ -125,7 +151,7 @@ class _NewUserPlan(DeclarationPlan):
         def run() -> None:
             self._name = send_request(self.state, api.AddLdapUser(dn)).user
 
-        self.changes.append(PlanStep("create", f"user {dn}", (), run))
+        self.changes.append(PlanStep("create", f"user {normalize_dn(dn)}", (), run))
 
     def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:
         def run() -> None:

@@ -35,6 +35,12 @@ def print_directory(info: api.LdapInfo | None) -> None:
         )
     if settings.allow_plaintext and any(url.startswith("ldap:") for url in settings.urls):
         warn("passwords are sent to the directory without TLS")
+    if info.without_password_time:
+        warn(
+            f"for {info.without_password_time} of its people, the directory does not show when the password was set. "
+            "A new password may not end their sessions, which therefore last at most 12 hours. In OpenLDAP, enable "
+            "the overlay ppolicy, and let the account that searches read pwdChangedTime"
+        )
     if info.problem:
         warn(f"the last synchronization has failed: {info.problem}")
 

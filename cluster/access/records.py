@@ -74,7 +74,7 @@ class LdapPerson(_Record, frozen=True, kw_only=True):
     """What the LDAP directory last said of a person (ADR 67). Only an active person has access."""
 
     entry_id: str
-    dn: str  # normalized
+    dn: str  # normalized, unless that would name another entry
     username: str  # with which it signs in
     groups: tuple[LdapGroup, ...]  # including those that contain them, sorted by id
     password_set: (

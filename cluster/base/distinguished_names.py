@@ -2,6 +2,7 @@
 
 import re
 import unicodedata
+from collections.abc import Callable
 
 from cluster.base.errors import ConfigError
 
@@ -17,12 +18,21 @@ _SPECIAL = re.compile(r'[\\,+"<>;]|^#')
 def normalize_dn(text: str) -> str:
     """Returns a name in lower case, without insignificant spaces, and with only the escapes that it needs.
 
-    Values are compared as by caseIgnoreMatch (RFC 4518), which the usual naming attributes have. The result is a valid
-    name of the same entry.
+    Values are compared as by caseIgnoreMatch (RFC 4518), which the usual naming attributes have. A directory may tell
+    apart names that have the same result, because it uses another rule or an older version of Unicode.
 
     Raises:
         ConfigError: The text is not a distinguished name.
     """
+    return _respell(text, fold_case)
+
+
+def exact_dn(text: str) -> str:
+    """Like `normalize_dn`, but keeps the characters of all values, including their case and spaces."""
+    return _respell(text, str)
+
+
+def _respell(text: str, spell: Callable[[str], str]) -> str:
     invalid = ConfigError(
         f"{text[:80]!r} is not a distinguished name such as cn=staff,ou=groups,dc=example,dc=com"
     )
@@ -36,7 +46,7 @@ def normalize_dn(text: str) -> str:
             value = _ESCAPE.sub(_unescape, pair["value"].encode()).decode()
         except UnicodeError:
             raise invalid from None
-        names[-1].append(f"{pair['type'].lower()}={_escape(fold_case(value))}")
+        names[-1].append(f"{pair['type'].lower()}={_escape(spell(value))}")
         position, end = pair.end(), pair["end"]
         if end == ",":
             names.append([])

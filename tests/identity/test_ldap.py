@@ -1,7 +1,9 @@
 """Sign-ins and access that follows the directory, with a real node and a real slapd."""
 
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
 import pytest
 
@@ -171,6 +173,54 @@ def test_a_person_who_takes_the_name_of_another_loses_access_and_not_the_other(w
     assert is_refused(world, "gus")
     assert is_refused(world, "boss", password_of("gus"))
     assert world.sync() == {"ldap:boss": "active", "ldap:gus": "unresolved"}
+
+
+@pytest.mark.parametrize(("id_attribute", "name"), [("", "amy"), ("dn", "abe")])
+def test_a_look_alike_gets_nothing_of_another_entry(world, tmp_path, id_attribute, name):
+    node, slapd, alike = world.node, world.slapd, f"\u1d43{name[1:]}"
+    world.connect(id_attribute=id_attribute)
+    real, thief = world.add_writer(name), world.add_writer(f"not-{name}")
+    key = world.new_key(f"not-{name}")
+    slapd.rename(thief, f"uid={alike}")
+    assert "ambiguous" in ask_sts(node, alike, password_of(f"not-{name}"))["Message"]
+    world.sync()
+
+    def apply(dn, policy):
+        (file := tmp_path / "store.yaml").write_text(
+            json.dumps({"ldap": {"users": {dn: {"policies": [policy]}}}})
+        )
+        return node.storectl("apply", str(file)).returncode
+
+    assert apply(person_dn(alike), "deny") != 0
+    assert apply(real, "consoleAdmin") == 0
+    assert apply(person_dn(alike), "deny") != 0
+    users = world.send(ldap.ListLdapUsers())
+    assert [one.user for one in users if "consoleAdmin" in one.policies] == [f"ldap:{name}"]
+    assert (may_write(node, key), may_write(node, assume(node, name))) == (False, True)
+
+    group = slapd.add_group(alike, real)
+    assert "can be mistaken" in refusal(world, ldap.SetLdapGroup(group, ("readwrite",)))[1]
+    assert world.sync()[f"ldap:{name}"] == "unresolved"
+
+
+def test_ordinary_names_of_other_languages_are_not_taken_for_look_alikes(world):
+    for number, name in enumerate(["İpek", "ΝΙΚΟΣ", "Jörg  Strauß", "営業\uff08東京\uff09"]):
+        world.add_writer(f"person{number}", f"cn={name},{PEOPLE}", cn=name)
+        assert may_write(world.node, assume(world.node, f"person{number}"))
+
+
+def test_a_session_that_a_new_password_cannot_end_lasts_twelve_hours(world):
+    def hours_of(name):
+        expiry = ask_sts(world.node, name, DurationSeconds="360000")["Expiration"]
+        return round((datetime.fromisoformat(expiry).timestamp() - time.time()) / 3600)
+
+    world.add_writer("timed", pwdLastSet="134000000000000000")
+    world.add_writer("untimed")
+    assert (hours_of("timed"), hours_of("untimed")) == (100, 12)
+    assert "for 1 of its people" in world.node.storectl("ldap", "show").stderr
+    world.send(iam.SetPolicy("no-sts", allowing("sts:*", Effect="Deny")))
+    world.send(iam.AttachPolicy("ldap:timed", "no-sts"))
+    assert ask_sts(world.node, "timed")["Code"] == "AccessDenied"
 
 
 def test_nobody_escapes_the_synchronization_through_a_name_that_cannot_be_used(world):

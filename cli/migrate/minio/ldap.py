@@ -56,9 +56,9 @@ def _external(
 
 def look_up_entries(state: Path | None, export: IamExport) -> FoundEntries | None:
     """Returns None if the export names no entry, or the target has no directory. Raises AdminError and OSError."""
-    groups = {as_dn(name) for name, _ in external_groups(export)} - {""}
-    people = {as_dn(name) for name, _ in external_users(export)}
-    people = (people | {*map(ldap_parent, export.svcaccts.values())}) - {""}
+    groups = {name for name, _ in external_groups(export) if as_dn(name)}
+    people = {name for name, _ in external_users(export) if as_dn(name)}
+    people |= {key.parent for key in export.svcaccts.values() if ldap_parent(key)}
     directory = None
     with _unless_missing():  # the node may have disabled the extension
         directory = send_request(state, GetLdap()) if groups or people else None
@@ -74,8 +74,15 @@ def look_up_entries(state: Path | None, export: IamExport) -> FoundEntries | Non
             if send_request(state, FindLdapPerson(dn)).state != "unresolved":
                 found_people.add(dn)
     return FoundEntries(
-        frozenset(found_groups), frozenset(found_people), directory.settings.nested_groups
+        _unambiguous(groups, found_groups),
+        _unambiguous(people, found_people),
+        directory.settings.nested_groups,
     )
+
+
+def _unambiguous(names: set[str], found: set[str]) -> frozenset[str]:
+    """Returns the normalized names of which all spellings were found. Any other one may stand for two entries."""
+    return frozenset(map(as_dn, found)).difference(map(as_dn, names - found))
 
 
 @contextmanager

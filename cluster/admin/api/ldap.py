@@ -65,6 +65,7 @@ class LdapInfo(AdminResponse, frozen=True):
     groups: list[LdapGroupInfo]
     synced_ms: int | None  # when all known people were last looked up
     problem: str | None  # why the last attempt to do that has failed, if it has
+    without_password_time: int = 0  # the active people whose sessions a new password may not end
 
 
 class LdapUserInfo(AdminResponse, frozen=True):

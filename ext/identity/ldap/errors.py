@@ -2,7 +2,7 @@
 
 from cluster.base.errors import UnavailableError
 
-UNRESOLVED = "has no readable and unique name, or has groups that cannot all be read"
+UNRESOLVED = "has no readable and unique name, or has groups that cannot all be read and told apart"
 
 
 class DirectoryError(UnavailableError):

@@ -185,7 +185,11 @@ async def _get(context: AdminContext, _: api.GetLdap) -> api.LdapInfo | None:
         api.LdapGroupInfo(one.group.dn, one.policies, one.is_missing)
         for one in (grants.grants if grants else ())
     ]
-    return api.LdapInfo(entry.settings, groups, status.synced_ms or None, status.problem or None)
+    people = [user.ldap for user in await LdapUsers(context.node).all() if user.ldap]
+    untimed = sum(one.state == "active" and not one.password_set for one in people)
+    return api.LdapInfo(
+        entry.settings, groups, status.synced_ms or None, status.problem or None, untimed
+    )
 
 
 async def _compare(context: AdminContext, request: api.CompareLdapSecret) -> bool:

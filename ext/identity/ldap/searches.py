@@ -1,5 +1,6 @@
 """Finds people and groups in the directory, and verifies passwords. Everything here blocks."""
 
+import re
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
@@ -9,7 +10,7 @@ from msgspec.structs import replace
 
 from cluster.access.records import LdapGroup, LdapPerson
 from cluster.admin.api.ldap import LdapSettings
-from cluster.base.distinguished_names import normalize_dn
+from cluster.base.distinguished_names import exact_dn, normalize_dn
 from cluster.base.errors import ConfigError
 from ext.identity.ldap import entries, filters
 from ext.identity.ldap.entries import LdapEntry
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 MAX_LDAP_GROUPS = 1000  # of one person; a token of Windows holds 1,015
 _MAX_NAMESAKES = 10
 _MEMBERS_PER_SEARCH = 50
+# Every directory ignores the case of ASCII letters in these attributes (RFC 4519).
+_USUAL_NAME = re.compile(r"(?:(?:cn|uid|ou|dc|o|c|l|st)=[^,+\\]*(?:,|\Z))+")
 
 
 @attrs.frozen
@@ -109,6 +112,8 @@ class DirectorySearch:
             entry_id=self._id_of(entry), dn=normalize_dn(entry.dn), username=name, groups=(),
             password_set=entries.password_set(entry), state="unresolved",
         )  # fmt: skip
+        if not self._owns_normalized_dn(entry):
+            return replace(person, dn=entry.dn)
         if found_as and not name:
             return person
         with suppress(TooManyEntriesError, ConfigError):  # the latter for the DN of a group
@@ -159,10 +164,10 @@ class DirectorySearch:
         return None if entry is None else self.refresh_group(self._as_group(entry))
 
     def refresh_group(self, known: LdapGroup) -> LdapGroup | None:
-        """Returns a group with the name that it has now, or None if it is gone."""
+        """Returns a group with the name that it has now, or None if it is gone or that name is ambiguous."""
         attributes = entries.id_attributes(self._settings)
         entry = self._find_by_id(known.entry_id, self._search_groups, attributes)
-        return None if entry is None else self._as_group(entry)
+        return self._as_group(entry) if entry and self._owns_normalized_dn(entry) else None
 
     def _groups_of(self, dn: str, name: str) -> tuple[LdapGroup, ...]:
         """Searches breadth-first, and visits each group once, so that a cycle ends. Raises TooManyEntriesError."""
@@ -190,9 +195,25 @@ class DirectorySearch:
         ]
 
     def _as_group(self, entry: LdapEntry) -> LdapGroup:
+        if not self._owns_normalized_dn(entry):
+            raise ConfigError(
+                f"{entry.dn!a} can be mistaken for {normalize_dn(entry.dn)!a}: rename the group"
+            )
         return LdapGroup(self._id_of(entry), normalize_dn(entry.dn))
 
     # -- entries
+
+    def _owns_normalized_dn(self, entry: LdapEntry) -> bool:
+        """Returns whether the name by which policies and declarations know an entry cannot mean another one."""
+        exact, normalized = exact_dn(entry.dn), normalize_dn(entry.dn)
+        is_only_lowered = exact.lower() == normalized
+        if exact == normalized or (
+            is_only_lowered and exact.isascii() and _USUAL_NAME.fullmatch(exact)
+        ):
+            return True
+        meant = self._read(normalized, entries.id_attributes(self._settings))
+        # Directories disagree with Unicode on the lower case of some ordinary letters, such as the Turkish dotted I.
+        return is_only_lowered if meant is None else exact_dn(meant.dn) == exact
 
     def _find_by_id(
         self,

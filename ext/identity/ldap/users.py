@@ -148,7 +148,7 @@ def _stands_for(user: User, person: LdapPerson) -> bool:
 def _names_for(person: LdapPerson) -> Iterator[str]:
     """Yields ldap:NAME, and then the same with a part of the id. Nobody's own name can look like the latter."""
     plain = re.sub(r"[^a-z0-9._@-]", "_", person.username.lower())[:_MAX_PLAIN_NAME]
-    if plain == person.username.lower():
+    if person.username.isascii() and plain == person.username.lower():
         yield f"{LDAP_USER}{plain}"
     for length in 6, 16:
         yield f"{LDAP_USER}{plain}+{link_digest(person.entry_id)[:length]}"
