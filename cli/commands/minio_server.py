@@ -14,7 +14,8 @@ def server(arguments: tuple[str, ...]) -> None:
     """Start a node with the command line and the environment of `minio server`.
 
     It takes MinIO's options --address, --console-address, --certs-dir, --json and --quiet, and its MINIO_* variables.
-    The log names those that have no effect. The extension `minio` is enabled, and each DIR is used as by `node start`.
+    The log names those that have no effect, and a restriction that would not be enforced is refused. The extension
+    `minio` is enabled, and each DIR is used as by `node start`.
     """
     _run(("server", *arguments))
 

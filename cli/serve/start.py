@@ -49,6 +49,7 @@ from cluster.state.secrets import read_private, read_root_key_pair, root_key_fil
 from ext.api import Extension
 from ext.loading import load_extensions
 from ext.minio.environment import MinioVariablesIgnored, root_key_variables, translate_variables
+from ext.minio.launch.restrictions import refuse_restrictions
 
 
 def start_node(
@@ -143,6 +144,7 @@ def _read_root_variables(config: Config, *, has_minio: bool) -> None:
     """Adopts MinIO's variables for the root key pair, and checks the pair before anything is written."""
     allowed = config.allow_well_known_keys
     if has_minio:
+        refuse_restrictions(os.environ)
         os.environ.update(root_key_variables(os.environ, allow_well_known=allowed))
     elif translate_variables(os.environ):
         _log_events(config, MinioVariablesIgnored())

@@ -183,6 +183,8 @@ def test_the_variables_of_minio_connect_the_directory(world, tmp_path):
         assert "ALWAYS verified" in node.output()
     with running_in(data, line, ROOT) as node:  # the keys of its users are not deleted unasked
         block_until(lambda: "use force to remove them" in node.output())
+    with running_in(data, line, environment | {"MINIO_IDENTITY_LDAP_ENABLE": "off"}) as node:
+        assert "nobody can sign in" in ask_sts(node, "ann")["Message"]
 
     unused = tmp_path / "unused"
     for settings in environment, ROOT:

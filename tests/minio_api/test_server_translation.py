@@ -52,7 +52,8 @@ def test_addresses_and_volumes(line, environment, expected):
 
 
 @pytest.mark.parametrize(
-    "line", ["gateway s3", "", "/data", "server /d --nonsense", "server --address"]
+    "line",
+    ["gateway s3", "", "/data", "server /d --nonsense", "server --address", "server --anonymous"],
 )
 def test_other_command_lines_are_refused(line):
     with pytest.raises(UsageError, match="server"):
@@ -62,7 +63,7 @@ def test_other_command_lines_are_refused(line):
 def test_whatever_has_no_effect_is_named_without_its_value():
     ignored = {
         "MINIO_ACCESS_KEY": "hidden",
-        "MINIO_KMS_AUTO_ENCRYPTION": "on",
+        "MINIO_KMS_AUTO_ENCRYPTION": "off",
         "MINIO_NOTIFY_WEBHOOK_ENDPOINT_OFF": "http://hidden",
         "MINIO_REGION_NAME": "hidden",
         "MINIO_TYPO": "hidden",
@@ -123,6 +124,8 @@ def test_the_urls_of_a_cluster_become_seeds_if_it_has_a_secret():
     [
         ("server /a http://b/c", {}, "either directories"),
         ("server http://a:{9001...9004}/d", SECRET, "storectl node start"),
+        ("server -S /absent", {"MINIO_SCHEME": "https"}, "public.crt"),
+        ("server https://localhost/d", {}, "public.crt"),
         ("server --config minio.yaml", {}, "as arguments"),
         ("server", {"MINIO_DISTRIBUTED_MODE_ENABLED": "yes"}, "drives of all nodes"),
         ("server", {"MINIO_ROOT_USER": "ann"}, "both MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"),
@@ -137,6 +140,35 @@ def test_the_urls_of_a_cluster_become_seeds_if_it_has_a_secret():
 def test_what_cannot_be_served_is_refused_with_the_way_out(line, environment, message):
     with pytest.raises(ConfigError, match=message):
         translate(line, **environment)
+
+
+@pytest.mark.parametrize(
+    ("name", "restricting", "harmless"),
+    [
+        ("API_ROOT_ACCESS", "OFF", "on"),
+        ("API_ROOT_ACCESS", "f", ""),
+        ("API_REQUESTS_MAX", "100", "0"),
+        ("AUDIT_WEBHOOK_ENABLE_siem", "on", "off"),
+        ("IDENTITY_OPENID_VENDOR_corp", "keycloak", ""),
+        ("KMS_AUTO_ENCRYPTION", "on", "off"),
+        ("KMS_KES_ENDPOINT", "https://hidden", ""),
+        ("POLICY_PLUGIN_URL", "https://hidden", ""),
+        ("STS_DURATION", "15m", ""),
+    ],
+)
+def test_a_restriction_that_would_not_be_enforced_is_refused(tmp_path, name, restricting, harmless):
+    name = f"MINIO_{name}"
+    translate(**{name: harmless})
+    (file := tmp_path / "env").write_text(f"{name}={restricting}")
+    for environment in {name: restricting}, {"MINIO_CONFIG_ENV_FILE": str(file)}:
+        with pytest.raises(ConfigError, match=f"{name}: ") as caught:
+            translate(**environment)
+        assert "hidden" not in str(caught.value)
+
+
+def test_a_variable_that_closes_the_metrics_beats_our_own_setting():
+    server = translate(MINIO_PROMETHEUS_AUTH_TYPE="jwt", STORECTL_ADMIN_METRICS_PUBLIC="true")
+    assert server.settings["metrics_public"] is False
 
 
 def test_a_bucket_that_exists_is_left_alone():

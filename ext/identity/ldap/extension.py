@@ -1,7 +1,10 @@
 """The built-in extension `ldap`. Without it, a node signs nobody in, but accepts people's keys and sessions."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from cluster.admin.api.base import API_PREFIX
 from cluster.admin.api.ldap import AuthenticateLdapUser
@@ -17,26 +20,34 @@ if TYPE_CHECKING:
     from starlette.routing import BaseRoute
 
 
-def setup_ldap() -> Extension:
+class LdapNodeSettings(msgspec.Struct, frozen=True):
+    """The table [ext.ldap]. Without `sign_in`, the node accepts no password of the directory, but still follows it."""
+
+    sign_in: bool = True
+
+
+def setup_ldap(settings: LdapNodeSettings) -> Extension:
     """Returns the extension."""
     client = LdapClient()
     synchronizer = Synchronizer(client)
+    operations = LdapHandlers(client, synchronizer).operations()
+    if settings.sign_in:
+        operations.append(AdminOperation(AuthenticateLdapUser, PasswordCheck(client).handle))
     return Extension(
-        admin_operations=[
-            *LdapHandlers(client, synchronizer).operations(),
-            AdminOperation(AuthenticateLdapUser, PasswordCheck(client).handle),
-        ],
-        routes=_routes,
+        admin_operations=operations,
+        routes=partial(_routes, settings),
         task=synchronizer.run,
     )
 
 
-def _routes(site: AdminSite) -> Sequence["BaseRoute"]:
+def _routes(settings: LdapNodeSettings, site: AdminSite) -> Sequence["BaseRoute"]:
     from starlette.responses import JSONResponse  # noqa: PLC0415 - slow to load
     from starlette.routing import Route  # noqa: PLC0415
 
     async def is_offered(_: object) -> JSONResponse:
         """Tells the sign-in page whether the store has a directory."""
-        return JSONResponse(bool(await site.node.core.registries.of(DIRECTORIES).all()))
+        return JSONResponse(
+            settings.sign_in and bool(await site.node.core.registries.of(DIRECTORIES).all())
+        )
 
     return [Route(f"{API_PREFIX}/ldap/offered", is_offered)]

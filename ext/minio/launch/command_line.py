@@ -10,7 +10,6 @@ import attrs
 _HAS_NO_EFFECT = {
     "ftp": "there is no FTP server; `rclone serve ftp` can be put in front of a bucket",
     "sftp": "there is no SFTP server; `rclone serve sftp` can be put in front of a bucket",
-    "anonymous": "the log never holds secrets, but it does hold the names of buckets and keys",
     "compat": "ETags are always those of S3",
     "no-compat": "ETags are always those of S3",
 }
@@ -59,6 +58,10 @@ def parse_command_line(arguments: Sequence[str]) -> CommandLine:
         )
     if command != "server":
         raise UsageError("of MinIO's commands, there is only `server`")
+    if found.anonymous:
+        raise UsageError(
+            "the server's log never holds secrets, but it cannot hide the names of buckets and keys: remove --anonymous"
+        )
     return CommandLine(
         volumes=volumes,
         address=found.address,

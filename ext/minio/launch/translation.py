@@ -22,6 +22,7 @@ from ext.minio.launch.declarations import (
     provide_webhooks,
 )
 from ext.minio.launch.ldap import provide_ldap
+from ext.minio.launch.restrictions import refuse_restrictions
 from ext.minio.launch.root_user import MinioRootMissing, translate_root
 from ext.minio.launch.variables import CORS_VARIABLE, MinioSettingUnused, Variables
 from ext.minio.launch.volumes import PEER_PORT, find_bucket_directories, place_node
@@ -55,16 +56,24 @@ class MinioServer:
 def translate_server(line: CommandLine, environment: Mapping[str, str]) -> MinioServer:
     """Translates without writing anything. Raises ConfigError for what cannot be served."""
     variables = Variables(environment)
+    refuse_restrictions(variables.environment)
+    volumes = _find_volumes(line, variables)
     config = load_config(None, variables.environment, {})
     placement = place_node(
-        _find_volumes(line, variables),
+        volumes,
         peer_address=config.peer_address,
         has_secret="STORECTL_CLUSTER_SECRET" in variables.environment,
     )
     translated = translate_root(variables, allow_well_known=config.allow_well_known_keys)
-    named = line.certs_dir or ("/certs" if variables.take("MINIO_SCHEME") == "https" else "")
+    has_scheme = variables.take("MINIO_SCHEME").lower() == "https"
+    named = line.certs_dir or ("/certs" if has_scheme else "")
     default = Path(environment.get("HOME", "/"), ".minio/certs")
     certificates = read_certs_dir(Path(named) if named else default, is_named=bool(named))
+    needs_tls = has_scheme or any(volume.startswith("https://") for volume in volumes)
+    if needs_tls and not (certificates.settings or config.tls_certificate):
+        raise ConfigError(
+            f"MINIO_SCHEME or a drive's URL asks for HTTPS: put public.crt and private.key into {named or default}"
+        )
     if certificates.authorities:
         trust_also(certificates.authorities, translated)
 
@@ -77,6 +86,10 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
     buckets = provide_buckets(variables, directories)
     provisions = [*filter(None, [buckets]), *provide_webhooks(variables), *providers.values()]
     provisions += filter(None, [provide_ldap(variables)])
+    is_ldap_off = not variables.is_on("MINIO_IDENTITY_LDAP_ENABLE", default=True)
+    if is_ldap_off and "ldap" not in config.disabled_extensions:
+        # A directory that has users stays connected, so that they do not lose their access keys.
+        settings.setdefault("extension_settings", {})["ldap"] = {"sign_in": False}
 
     events: list[object] = [MinioSettingUnused(*one) for one in line.unused.items()]
     events += [*certificates.unused, *variables.unused(), *not_served]
@@ -131,8 +144,8 @@ def _translate_settings(line: CommandLine, variables: Variables, config: Config)
         settings["domains"] = (*config.domains, *(f"minio.{one}" for one in domains), *domains)
     if url := variables.take("MINIO_SERVER_URL"):
         settings["public_url"] = url
-    if variables.take("MINIO_PROMETHEUS_AUTH_TYPE").lower() == "public":
-        settings["metrics_public"] = True
+    if kind := variables.take("MINIO_PROMETHEUS_AUTH_TYPE"):
+        settings["metrics_public"] = kind.lower() == "public"
     if not variables.is_on("MINIO_BROWSER", default=True):
         settings["admin_listen"] = ""
     return settings

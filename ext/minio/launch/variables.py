@@ -11,7 +11,8 @@ from ext.minio.environment import ROOT_NAMES
 
 CORS_VARIABLE = "MINIO_API_CORS_ALLOW_ORIGIN"  # the extension reads it itself
 
-_ON, _OFF = {"on", "true", "yes", "1", "enable", "enabled"}, {"off", "false", "no", "0", "disable", "disabled"}  # fmt: skip
+ON_VALUES = frozenset({"on", "true", "yes", "1", "enable", "enabled"})
+OFF_VALUES = frozenset({"off", "false", "no", "0", "disable", "disabled"})
 _ENVIRONMENT_FILE = "MINIO_CONFIG_ENV_FILE"
 # What to do instead of setting a variable, by the beginning of its name. The first match applies.
 _ADVICE = {
@@ -21,8 +22,7 @@ _ADVICE = {
     r"IDENTITY_LDAP_TLS_SKIP": "the directory's certificate is ALWAYS verified: put its authority into certs/CAs",
     r"IDENTITY_LDAP": "see `storectl ldap set --help`",
     r"IDENTITY_OPENID": "see `storectl oidc set --help`",
-    r"KMS_AUTO_ENCRYPTION": "objects are NOT encrypted unless their bucket says so: `mc encrypt set sse-s3`",
-    r"KMS_": "the store has its own master key; add a key that clients name with `storectl encryption-key create`",
+    r"KMS_": "the state directory holds the master key; add a key that clients name with `storectl encryption-key create`",
     r"NOTIFY_WEBHOOK_QUEUE": "events always wait on the drives until they are delivered",
     r"NOTIFY_WEBHOOK": "a target needs ENABLE=on and an ENDPOINT",
     r"NOTIFY_": "add targets for NATS, Redis and Kafka with `storectl target add`",
@@ -60,9 +60,9 @@ class Variables:
     def is_on(self, name: str, *, default: bool = False) -> bool:
         """Returns the value of a switch. Raises ConfigError."""
         value = self.take(name).lower()
-        if value and value not in _ON | _OFF:
+        if value and value not in ON_VALUES | OFF_VALUES:
             raise ConfigError(f"{name} must be on or off")
-        return value in _ON if value else default
+        return value in ON_VALUES if value else default
 
     def suffixes(self, name: str) -> list[str]:
         """Returns "" if the variable is set, and "_ID" for each variable NAME_ID that is."""
