@@ -88,6 +88,12 @@ class DelegatedS3:
         self._service, self._context = service, context
         self._buckets = BucketLookup(context.objects)
 
+    @property
+    def default_origins(self) -> list[str] | None:
+        """The patterns of the origins whose pages may use the buckets that have no CORS rules, or None if unknown."""
+        default = self._context.default_cors
+        return [] if default is None else getattr(default, "origins", None)
+
     async def run(self, call: S3Call, caller: S3Caller, body: RequestBody = NO_BODY) -> Response:
         """Runs an operation, and returns the response that the S3 port would send."""
         identify = partial(self._identify, call, caller)

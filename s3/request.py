@@ -125,7 +125,10 @@ class FindRegistered(Protocol):
 
 
 class DefaultCors(Protocol):
-    """A function that decides on the requests of browsers that concern no bucket with CORS rules."""
+    """A function that decides on the requests of browsers that concern no bucket with CORS rules.
+
+    If it has the attribute `origins`, the console shows these patterns as the origins that it allows.
+    """
 
     def __call__(self, head: RequestHead, /) -> list[tuple[bytes, bytes]]:
         """Returns the Access-Control-* headers for a request that has an Origin, or none if it is not allowed."""

@@ -58,8 +58,13 @@ def sharing_operations(
     async def create_link(context: AdminContext, request: api.CreateShareLink) -> api.ShareLink:
         return await _create_link(find_port(), context, request)
 
+    async def list_origins(_context: AdminContext, _: api.ListDefaultOrigins) -> list[str] | None:
+        await trio.lowlevel.checkpoint()
+        return find_port().s3.default_origins
+
     return [
         AdminOperation(api.CreateShareLink, create_link),
+        AdminOperation(api.ListDefaultOrigins, list_origins),
         AdminOperation(api.ListPublicBuckets, _list_public_buckets),
         AdminOperation(api.ValidatePolicy, check_policy),
     ]

@@ -21,12 +21,13 @@ class MinioCors:
     """A s3.request.DefaultCors. The origins may contain the wildcards * and ?."""
 
     def __init__(self, origins: Sequence[str]) -> None:
-        self._origins = [compile_pattern(origin.lower()) for origin in origins]
+        self.origins = list(origins)
+        self._patterns = [compile_pattern(origin.lower()) for origin in origins]
 
     def __call__(self, head: RequestHead) -> list[tuple[bytes, bytes]]:
         """See DefaultCors."""
         origin = head.headers.raw(b"origin") or b""
-        if not any(one.matches(origin.decode("latin-1").lower()) for one in self._origins):
+        if not any(one.matches(origin.decode("latin-1").lower()) for one in self._patterns):
             return []
         headers = [
             (b"Access-Control-Allow-Origin", origin),

@@ -42,6 +42,16 @@ class ListPublicBuckets(AdminRequest[list[str]], frozen=True):
     route = "GET /buckets/public"
 
 
+class ListDefaultOrigins(AdminRequest[list[str] | None], frozen=True):
+    """Lists the origins whose pages this node lets use the buckets that have no CORS rules.
+
+    They may have wildcards. The answer is null if an extension decides without naming them.
+    """
+
+    route = "GET /buckets/default-origins"
+    audience = "authenticated"
+
+
 class PolicyCheck(AdminResponse, frozen=True):
     """What is wrong with a policy document."""
 

@@ -14,7 +14,7 @@ import { addButton, nameCell } from "./lists.js";
 export async function accountsTab(signal) {
   const count = (title, name) => ({ title, numeric: true, cell: (row) => formatCount(row[name]) });
   return {
-    description: "Each account has its own users and buckets, which other accounts cannot see.",
+    description: "Each account has its own users and buckets. Other accounts need a grant.",
     actions: addButton("admin:CreateAccount", "Create account", createAccount),
     content: filteredTable({
       label: "Accounts",

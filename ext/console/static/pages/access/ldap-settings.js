@@ -21,7 +21,12 @@ export function editSettings(old = DEFAULTS) {
         value: old.urls?.join(" "),
         required: true,
         placeholder: "ldaps://ldap.example.com",
-        hint: "Separated by spaces. With ldap://, StartTLS is used.",
+        hint: "Separated by spaces.",
+      }),
+      checkbox("Use ldap:// without StartTLS", {
+        name: "allow_plaintext",
+        checked: old.allow_plaintext,
+        hint: "This exposes all passwords to the network.",
       }),
       setting("Bind DN", "bind_dn", { hint: "The account that searches." }),
       field("Bind password", {

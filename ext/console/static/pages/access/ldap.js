@@ -55,12 +55,23 @@ export async function ldapTab(signal) {
           h("p", "The last synchronization has failed, so people who have left may keep access."),
           h("p", message(directory.problem)),
         ),
+      warnings(directory).map((text) => banner("warning", h("p", text))),
       settingsCard(directory, users),
       h("h2", "Groups with policies"),
       groupTable(directory.groups),
       may("admin:ListLdapUsers") && [h("h2", "People"), userTable(users)],
     ),
   };
+}
+
+function warnings({ settings, without_password_time: untimed }) {
+  return [
+    settings.allow_plaintext &&
+      settings.urls.some((url) => url.startsWith("ldap:")) &&
+      "Passwords are sent to the directory without TLS.",
+    untimed > 0 &&
+      `The directory does not show when the password of ${plural(untimed, "user")} was set, so a new one may not end their sessions. These last at most 12 hours.`,
+  ].filter(Boolean);
 }
 
 function settingsCard({ settings, synced_ms: synced }, users) {

@@ -6,7 +6,7 @@ import { may } from "../../lib/session.js";
 import { menu } from "../../ui/button.js";
 import { editDialog, removeDialog } from "../../ui/edit.js";
 import { filteredTable } from "../../ui/filtered-table.js";
-import { field, textarea } from "../../ui/form.js";
+import { checkbox, field, textarea } from "../../ui/form.js";
 import { toast } from "../../ui/toast.js";
 import { addButton, nameCell, nameList, nothingYet } from "./lists.js";
 
@@ -86,6 +86,11 @@ function inputs(settings, hasSecret = false) {
     field(label, { name, value: settings[name], ...options });
   return [
     setting("Issuer", "issuer", { required: true, placeholder: "https://login.example.com" }),
+    checkbox("Allow plain HTTP", {
+      name: "allow_http",
+      checked: settings.allow_http,
+      hint: "Anyone on the network can then forge identities.",
+    }),
     setting("Client id", "client_id", { hint: "With one, the sign-in page offers the provider." }),
     field("Client secret", {
       name: "secret",

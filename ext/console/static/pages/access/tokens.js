@@ -76,7 +76,7 @@ async function createToken() {
       select("Expires", {
         name: "days",
         options: LIFETIMES,
-        hint: "It also ends when the password or the key with which you have signed in changes.",
+        hint: "It ends earlier if the store sees a change of the password or the key with which you have signed in. If it cannot see one, as with single sign-on, the token expires with this sign-in.",
       }),
     ],
     submit: "Create",

@@ -1,6 +1,6 @@
 // The CORS rules of a bucket, which let the scripts of other websites use it.
 
-import { ApiError } from "../../lib/api.js";
+import { api, ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { children, textOf, xml } from "../../lib/s3.js";
 import { checkbox, field } from "../../ui/form.js";
@@ -9,7 +9,9 @@ import { rulesCard } from "./rules.js";
 const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
 /** Returns the card. */
-export function corsCard(bucket, signal) {
+export async function corsCard(bucket, signal) {
+  const origins = await api.get("/buckets/default-origins", {}, { signal }).catch(() => null);
+  const otherwise = describeDefault(origins);
   return rulesCard(bucket, signal, {
     title: "Cross-origin requests (CORS)",
     description:
@@ -17,7 +19,8 @@ export function corsCard(bucket, signal) {
     setting: "cors",
     root: "CORSConfiguration",
     element: "CORSRule",
-    empty: "There are no rules, so browsers block such requests.",
+    empty: `There are no rules, so ${otherwise}.`,
+    removal: `It stops applying at once. If no rule is left, ${otherwise}.`,
     columns: [
       { title: "Origins", wide: true, cell: (rule) => list(rule, "AllowedOrigin") },
       { title: "Methods", cell: (rule) => list(rule, "AllowedMethod") },
@@ -26,6 +29,13 @@ export function corsCard(bucket, signal) {
     form,
     build,
   });
+}
+
+function describeDefault(origins) {
+  if (!origins) return "the node's default applies, which could not be read";
+  if (!origins.length) return "browsers do not let such scripts read the answers";
+  const allowed = origins.includes("*") ? "all websites" : origins.join(", ");
+  return `this node allows the scripts of ${allowed}`;
 }
 
 function list(rule, name) {

@@ -54,7 +54,7 @@ async function policy(bucket, signal) {
     return {
       content: h(
         "p.muted",
-        "There is no bucket policy, so the policies of the account's users decide.",
+        "There is no bucket policy, so the policies of users and any ACLs decide.",
       ),
       actions: button("Add a policy", { icon: "plus", onclick: edit }),
     };
@@ -118,7 +118,7 @@ async function block(bucket, signal) {
     content: h(
       "p",
       isComplete
-        ? [badge("ok", "On"), " Every request needs credentials or a share link."]
+        ? [badge("ok", "On"), " A policy can still admit unsigned requests from named networks."]
         : partly,
     ),
     actions: [
