@@ -31,6 +31,11 @@ _R = TypeVar("_R")
 ROUTE_ACTIONS = (ACT_AS_ACCOUNT, USE_REMOTE)  # the admin actions that belong to no operation
 
 
+def admin_actions(operations: OperationTable) -> list[str]:
+    """Returns all admin actions that a node with these operations checks."""
+    return [*(one.request.action() for one in operations), *ROUTE_ACTIONS]
+
+
 def outage_actions(operations: OperationTable) -> list[str]:
     """Returns the actions for which a node without a quorum accepts a credential that it can verify by itself."""
     kinds = (operation.request for operation in operations)

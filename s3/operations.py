@@ -39,6 +39,7 @@ from s3.ops import (
     replicas,
     tagging,
 )
+from s3.policies.actions import ON_STORED_VERSIONS
 from s3.protocol.messages import Headers, Response
 from s3.protocol.router import QueryString, ResourceType, Route
 from s3.protocol.unsupported import (
@@ -56,11 +57,6 @@ from s3.request import Context, Need, Parsed, S3Request
 
 SERVICE, BUCKET, OBJECT = ResourceType.SERVICE, ResourceType.BUCKET, ResourceType.OBJECT
 _ParsedT = TypeVar("_ParsedT", bound=Parsed)
-# These actions depend on the stored version: on its tags (s3:ExistingObjectTag), and on its ACL.
-_ABOUT_EXISTING = frozenset({
-    "s3:GetObject", "s3:GetObjectAcl", "s3:GetObjectAttributes", "s3:GetObjectTagging", "s3:PutObjectAcl",
-    "s3:PutObjectTagging", "s3:DeleteObjectTagging",
-})  # fmt: skip
 
 
 @attrs.frozen
@@ -106,7 +102,7 @@ class S3Operation(Generic[_ParsedT]):
         version_id = requested_version(route.query) if self.version_action else None
         action = self.action if version_id is None else self.version_action
         return Need(
-            action, route.bucket or "", route.key, version_id, self.action in _ABOUT_EXISTING
+            action, route.bucket or "", route.key, version_id, self.action in ON_STORED_VERSIONS
         )
 
     async def authorize(

@@ -178,6 +178,7 @@ class Context:
     ignores_public_acls: bool = False  # new buckets start with IgnorePublicAcls
     default_cors: DefaultCors | None = None
     keeps_raw_metadata: bool = False  # of forms; see s3.browsers.form_upload
+    actions: Sequence[str] = ()  # the IAM actions of the operations that extensions add
     contributions: Sequence[object] = ()  # what extensions offer to each other
     emit: Callable[[object], None] = lambda _: None  # publishes an event
     large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))

@@ -89,7 +89,7 @@ def group_detach(name: str, policy: str, state: Path | None) -> None:
 @click.argument("name")
 @STATE
 def group_disable(name: str, state: Path | None) -> None:
-    """Suspend the policies of a group, including their Deny statements."""
+    """Suspend what the policies of a group allow. Their Deny statements stay in force."""
     call_node(state, api.DisableGroup(name))
     paragraph(f"group {name} disabled")
 

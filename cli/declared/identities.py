@@ -26,9 +26,8 @@ from cluster.admin.api import buckets, groups, iam, inline_policies as inline, p
 from cluster.admin.api.details import EntityDetails, UpdateDetails
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
+from s3.authorization.validation import validate_policy, validate_trust_policy
 from s3.policies.conditions import PolicyError
-from s3.policies.language import parse_policy
-from s3.policies.trust import parse_trust_policy
 
 _Holder = DeclaredUser | DeclaredGroup | DeclaredRole
 _ATTACH_AND_DETACH = {
@@ -42,7 +41,7 @@ def policy_text(subject: str, policy: JsonObject, *, of_bucket: str = "") -> str
     """Returns a policy as JSON. Raises ConfigError if it is invalid."""
     try:
         text = json.dumps(policy)
-        parse_policy(text, of_bucket=of_bucket)
+        validate_policy(text, None, of_bucket=of_bucket)
     except (PolicyError, TypeError, ValueError) as error:
         raise ConfigError(f"{subject}: the policy is invalid: {error}") from error
     return text
@@ -257,7 +256,7 @@ def _plan_role(
         raise ConfigError(f"{subject}: it is in account {old.account}, and cannot be moved")
     if new.trust_policy is not UNSET and new.trust_policy != old.trust_policy:
         try:
-            parse_trust_policy(text := json.dumps(new.trust_policy))
+            validate_trust_policy(text := json.dumps(new.trust_policy))
         except (PolicyError, TypeError, ValueError) as error:
             raise ConfigError(f"{subject}: the trust policy is invalid: {error}") from error
         details = diff("trust_policy", old.trust_policy, new.trust_policy)

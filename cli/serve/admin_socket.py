@@ -36,12 +36,13 @@ from ext.identity.join_tokens import CREATE_JOIN_TOKEN
 from ext.identity.oidc.operations import PROVIDER_OPERATIONS
 from ext.identity.roles.operations import ROLE_OPERATIONS
 from ext.identity.session_operations import TokenHandlers, self_service_operations
-from ext.site import ROUTE_ACTIONS, outage_actions
+from ext.site import admin_actions, outage_actions
 from s3.authorization.admin_actions import ASSUME_ACTIONS
+from s3.authorization.validation import validate_policy
 from s3.delegation import DelegatedS3, local_caller
 from s3.operations import S3_OPERATIONS, S3Operation, all_actions
 from s3.policies.conditions import PolicyError
-from s3.policies.language import BUILT_IN, names_roles, parse_policy, uses_ldap_keys, without_effect
+from s3.policies.language import BUILT_IN, names_roles, uses_ldap_keys, without_effect
 from s3.protocol.messages import (
     BodyError,
     RequestBody,
@@ -60,12 +61,11 @@ def node_operations(
     s3_actions = all_actions([*S3_OPERATIONS, *extra_s3])
 
     def actions() -> list[str]:
-        of_operations = (operation.request.action() for operation in table)
-        return [*s3_actions, *of_operations, *ROUTE_ACTIONS, *ASSUME_ACTIONS]
+        return [*s3_actions, *admin_actions(table), *ASSUME_ACTIONS]
 
-    def validate_policy(name: str, document: str, level: int) -> list[str]:
+    def validate(name: str, document: str, level: int) -> list[str]:
         try:
-            statements = parse_policy(document)
+            statements = validate_policy(document, actions())
         except PolicyError as error:
             raise ConfigError(f"policy {name}: {error}") from None
         if names_roles(statements):
@@ -74,7 +74,7 @@ def node_operations(
             require_level(level, SECOND_LEVEL, "a condition on LDAP")
         return list(without_effect(statements, actions()))
 
-    built_in = built_in_operations(PolicyHandlers(BUILT_IN, validate_policy))
+    built_in = built_in_operations(PolicyHandlers(BUILT_IN, validate))
     tokens = TokenHandlers(actions, lambda: outage_actions(table)).operations()
     of_identities = [*tokens, *self_service_operations(), *PROVIDER_OPERATIONS, *ROLE_OPERATIONS]
     try:

@@ -31,6 +31,7 @@ from s3.http.health import Health
 from s3.http.proxies import TrustedProxies
 from s3.http.rate_limits import RateLimit, RateLimits
 from s3.http.server import HttpServer, ServerSettings
+from s3.operations import all_actions
 from s3.request import Context
 from s3.service import S3Service, S3ServiceSettings
 
@@ -59,7 +60,9 @@ class FrontEnd:
         self._certificate, self._log, self._shared = certificate, log, shared
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
         self._max_connections = files_for_clients(own_drives)
+        operations = [operation for one in extensions for operation in one.s3_operations]
         context = Context(
+            actions=all_actions(operations),
             ignores_public_acls=any(one.ignores_public_acls for one in extensions),
             default_cors=next((one.default_cors for one in extensions if one.default_cors), None),
             keeps_raw_metadata=any(one.keeps_raw_metadata for one in extensions),
@@ -102,7 +105,7 @@ class FrontEnd:
             health=health,
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
             emit=machine.emit,
-            operations=[operation for one in extensions for operation in one.s3_operations],
+            operations=operations,
             paths={
                 path: partial(answer, site)
                 for one in extensions

@@ -53,6 +53,7 @@ from ext.api import Extension, connect_consumers, connect_queries
 from s3.buckets.expirer import Expirer, ExpirySettings
 from s3.http.certificate import Certificate
 from s3.http.server import HttpServer, ServerSettings
+from s3.operations import all_actions
 from s3.protocol.messages import Handler
 
 if TYPE_CHECKING:
@@ -121,8 +122,8 @@ class _Running:
         stopping.callback(self._recorder.close)
         added = [operation for one in extensions.values() for operation in one.admin_operations]
         added.append(settings_operation(lambda: self._config))
-        added.append(diagnosis_operation(lambda: self._config))
         of_s3 = [operation for one in extensions.values() for operation in one.s3_operations]
+        added.append(diagnosis_operation(lambda: self._config, all_actions(of_s3)))
         self._operations = admin_socket.node_operations(added, self._find_s3_port, of_s3)
         self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))

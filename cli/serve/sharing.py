@@ -3,6 +3,7 @@
 import socket
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
@@ -16,15 +17,16 @@ from cluster.objects.model import Bucket
 from cluster.state.config import Config
 from ext.identity.authenticator import Authenticator
 from ext.identity.credentials import NodeCredential
-from ext.site import ROUTE_ACTIONS
+from ext.site import admin_actions
 from s3.authorization.admin_actions import ASSUME_ACTIONS
+from s3.authorization.validation import validate_policy
 from s3.buckets.ownership import ownership_of
 from s3.buckets.settings import bucket_statements
 from s3.delegation import DelegatedS3, S3Call, S3Caller
 from s3.errors import S3Error
 from s3.policies.acl import without_public
 from s3.policies.conditions import PolicyError
-from s3.policies.language import parse_policy, without_effect
+from s3.policies.language import without_effect
 from s3.policies.public import is_public
 from s3.protocol.names import check_bucket_name, check_key
 from s3.request import DEFAULT_S3_REGION, Identity
@@ -182,15 +184,12 @@ async def _check_policy(
     request: api.ValidatePolicy,
 ) -> api.PolicyCheck:
     """Any user may ask, and thousands of wildcards take tenths of a second, so one thread at a time matches them."""
+    of_admins = [*admin_actions(context.operations), *ASSUME_ACTIONS]
+    actions = [*s3_actions, *(() if request.bucket else of_admins)]
+    validate = partial(validate_policy, request.document, actions, of_bucket=request.bucket)
     try:
-        statements = parse_policy(request.document, of_bucket=request.bucket)
+        statements = await trio.to_thread.run_sync(validate, limiter=limiter)
     except PolicyError as error:
         return api.PolicyCheck(str(error), [], is_public=False)
-    of_admins = [
-        *(one.request.action() for one in context.operations),
-        *ROUTE_ACTIONS,
-        *ASSUME_ACTIONS,
-    ]
-    actions = [*s3_actions, *(() if request.bucket else of_admins)]
     unknown = await trio.to_thread.run_sync(without_effect, statements, actions, limiter=limiter)
     return api.PolicyCheck(None, list(unknown), is_public(statements))

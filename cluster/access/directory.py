@@ -291,7 +291,7 @@ class Directory:
         return await list_records(self._table, GROUPS, UserGroup)
 
     async def set_group_disabled(self, name: str, *, disabled: bool) -> None:
-        """Suspends or restores the effect of a group's policies. Raises NotFoundError("group")."""
+        """Suspends or restores what a group's policies allow. Raises NotFoundError("group")."""
         await self.editor.change(
             group_name(name), UserGroup, lambda group: replace(group, disabled=disabled)
         )

@@ -103,7 +103,7 @@ class User(_Record, frozen=True, tag="user"):
 
 
 class UserGroup(_Record, frozen=True, tag="group"):
-    """A group, whose policies apply to its members unless it is disabled. Each user lists its own groups."""
+    """A group, whose policies apply to its members, but only deny while it is disabled. Users list their groups."""
 
     name: str
     disabled: bool

@@ -54,6 +54,7 @@ class Holder:
     secret: str = attrs.field(default="", repr=False)  # of the access key; a session has its own
     documents: tuple[str, ...] = ()  # the documents of the stored and inline policies
     built_in: tuple[str, ...] = ()  # the names of the built-in policies
+    denying: tuple[str, ...] = ()  # the documents of disabled groups, of which only a Deny applies
     lacks_policy: bool = False  # a policy or a group is missing, and may have contained a Deny
     key_policy: str = ""  # the document that narrows the access key
     expires_ms: int | None = None  # of the access key
@@ -222,6 +223,11 @@ class _Resolver:
         groups = [group for group in found if isinstance(group, UserGroup)]
         if len(groups) < len(found):
             return attrs.evolve(holder, lacks_policy=True)
+        if disabled := [one for one in groups if one.disabled]:
+            suspended = self._with_policies_of(holder, disabled)
+            holder = attrs.evolve(
+                holder, denying=suspended.documents, lacks_policy=suspended.lacks_policy
+            )
         enabled = (one for one in groups if not one.disabled)
         return self._with_policies_of(holder, [user, *enabled], of_directory)
 

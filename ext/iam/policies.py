@@ -5,8 +5,9 @@ from cluster.admin.api import groups, iam, roles
 from ext.iam.calls import IAM_NOUNS, IamAction, IamCall, no_such_entity
 from ext.iam.elements import derived_id, detail_fields, entity_arn, members, policy_element
 from ext.iam.parameters import PAGING
+from s3.authorization.validation import validate_policy
 from s3.policies.conditions import PolicyError
-from s3.policies.language import BUILT_IN, parse_policy
+from s3.policies.language import BUILT_IN
 from s3.policies.principals import IAM_ARN
 from s3.protocol.xml import element, nested
 from s3.query_protocol import QueryError
@@ -50,7 +51,7 @@ def given_policy_document(call: IamCall) -> str:
     """Returns a valid PolicyDocument. The admin operation checks it again, but has no code for that error."""
     document = call.given.text("PolicyDocument")
     try:
-        parse_policy(document)
+        validate_policy(document, None)
     except PolicyError as error:
         raise QueryError("MalformedPolicyDocument", str(error)) from None
     return document

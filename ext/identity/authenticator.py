@@ -4,7 +4,7 @@ The S3 port, the admin listener and extensions all use this class, and only deci
 """
 
 import hmac
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -34,9 +34,10 @@ from ext.identity.credentials import (
 )
 from ext.identity.roles.trust import has_lost_role
 from s3.authorization.admin_actions import may_always_administer
+from s3.authorization.validation import validate_limit_policy
 from s3.errors import S3Error
 from s3.policies.conditions import PolicyError
-from s3.policies.language import allow_everywhere, check_limit_policy
+from s3.policies.language import allow_everywhere
 from s3.signatures.sigv4 import DUMMY_SECRET
 
 SIGN_IN_SECONDS = 12 * 3600
@@ -333,11 +334,14 @@ class Authenticator:
         return self._core.runtime.wall_ms()
 
 
-def check_limit(document: str) -> str:
-    """Returns a policy that narrows an access key or a session. Raises ConfigError if it is invalid or expensive."""
+def check_limit(document: str, actions: Collection[str] = ()) -> str:
+    """Returns a policy that narrows an access key or a session. Raises ConfigError if it is invalid or expensive.
+
+    `actions` are those of the node's admin operations and extensions, if the caller knows them.
+    """
     check_policy_size("of the key or session", document)
     try:
-        check_limit_policy(document)
+        validate_limit_policy(document, actions)
     except PolicyError as error:
         raise ConfigError(f"the policy is invalid: {error}") from None
     return document

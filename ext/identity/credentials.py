@@ -126,4 +126,6 @@ def _grants(holder: Holder) -> Grants:
         return EVERYTHING
     if holder.lacks_policy:
         return DENIED
-    return grants_of((*holder.documents, *(BUILT_IN[name] for name in holder.built_in)))
+    return grants_of(
+        (*holder.documents, *(BUILT_IN[name] for name in holder.built_in)), holder.denying
+    )

@@ -18,6 +18,7 @@ from cluster.base.ids import LDAP_USER, principal_id
 from ext.identity.attempts import SignInAttempts
 from ext.identity.authenticator import Authenticator, check_limit
 from ext.identity.credentials import NodeCredential
+from ext.site import admin_actions
 from s3.policies.language import allow_everywhere, parse_policy, without_effect
 
 MAX_OWN_KEYS = 32
@@ -46,7 +47,7 @@ class TokenHandlers:
     async def _create(self, context: AdminContext, request: api.CreateToken) -> api.NewAdminToken:
         if bool(request.actions) == bool(request.policy):
             raise ConfigError("a token needs either actions or a policy")
-        policy = check_limit(request.policy or allow_everywhere(*request.actions))
+        policy = check_limit(request.policy or allow_everywhere(*request.actions), self.actions())
         if unknown := without_effect(parse_policy(policy), self.actions()):
             raise ConfigError(f"{', '.join(unknown)} names no action of this version")
         authenticator = Authenticator(context.node.core, outage_actions=self.outage_actions())
@@ -104,7 +105,7 @@ async def _list_keys(context: AdminContext, _: api.ListOwnAccessKeys) -> list[Ac
 
 async def _create_key(context: AdminContext, request: api.CreateOwnAccessKey) -> NewKeyPair:
     credential = _own_credential(context)
-    policy = request.policy and check_limit(request.policy)
+    policy = request.policy and check_limit(request.policy, admin_actions(context.operations))
     if len(await _own_keys(context, credential)) >= MAX_OWN_KEYS:
         raise ConfigError(f"you have {MAX_OWN_KEYS} access keys: remove one first")
     pair = await context.node.directory.access_keys.create(

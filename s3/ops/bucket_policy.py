@@ -2,11 +2,12 @@
 
 from msgspec.structs import replace
 
+from s3.authorization.validation import validate_policy
 from s3.buckets.settings import BucketSettings, PublicBlock, bucket_statements, settings_of
 from s3.errors import S3Error
 from s3.ops.updates import write_settings
 from s3.policies.conditions import PolicyError
-from s3.policies.language import LDAP_LEVEL, parse_policy, uses_ldap_keys
+from s3.policies.language import LDAP_LEVEL, uses_ldap_keys
 from s3.policies.principals import named_principals, with_removed_as_ids
 from s3.policies.public import is_public
 from s3.protocol.documents import parse_boolean, parse_document
@@ -53,7 +54,7 @@ async def put_bucket_policy(context: Context, request: S3Request) -> Response:
     """PutBucketPolicy. The principals that it names must exist, and it is bound to their ids."""
     text = (await request.body().read_all(_MAX_BYTES)).decode("utf-8", "replace")
     try:
-        statements = parse_policy(text, of_bucket=request.bucket)
+        statements = validate_policy(text, context.actions, of_bucket=request.bucket)
     except PolicyError as error:
         raise S3Error("MalformedPolicy", str(error)) from None
     if uses_ldap_keys(statements) and not context.has_level(LDAP_LEVEL):

@@ -2,14 +2,15 @@
 
 A condition compares a fact, which is the request's value of a condition key such as aws:SourceIp, with the values in
 the policy. If the request has no such value, the condition does not hold, unless it is negated (StringNotEquals) or its
-operator ends in IfExists.
+operator ends in IfExists. If it has several, one that matches is enough, and a negated operator holds only if none
+matches. With ForAllValues or ForAnyValue, the operator is applied to each value, including its negation.
 
 The values in the policy are parsed once, with the policy. A fact is parsed once for each condition.
 """
 
 import operator
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Any
@@ -89,11 +90,18 @@ class Condition(msgspec.Struct, frozen=True):
     is_negated: bool = False
     if_exists: bool = False
     each: str = ""  # "ForAllValues" or "ForAnyValue", for keys with several values
+    literals: frozenset[str] | None = None  # the values, if all are patterns that match one text
 
     @property
     def cost(self) -> int:
         """An upper estimate of the time of `holds`, in the unit of Pattern.cost."""
         return _PARSING_COST + sum(v.cost for v in self.values if isinstance(v, Pattern))
+
+    def cost_for_list(self, weight: int) -> int:
+        """Like `cost`, for a key whose values take `weight` times as long to match as one long text."""
+        if weight == 1 or self.literals is not None or self.operator == "Null":
+            return self.cost
+        return weight * max(self.cost, _PARSING_COST + len(self.values))
 
     def holds(self, facts: Facts) -> bool:
         """Returns whether the condition holds for a request."""
@@ -104,8 +112,15 @@ class Condition(msgspec.Struct, frozen=True):
             return (
                 self.if_exists or self.each == "ForAllValues" or (self.is_negated and not self.each)
             )
-        quantifier = all if self.each == "ForAllValues" else any
-        return quantifier(self._matches(text, facts) is not self.is_negated for text in found)
+        # "Some value differs" is "not all values match", and "all values differ" is "not any value matches".
+        needs_all = self.each == ("ForAnyValue" if self.is_negated else "ForAllValues")
+        return self._match_values(found, facts, needs_all=needs_all) is not self.is_negated
+
+    def _match_values(self, found: Sequence[str], facts: Facts, *, needs_all: bool) -> bool:
+        if self.literals is None:
+            return (all if needs_all else any)(self._matches(text, facts) for text in found)
+        texts = map(str.casefold, found) if self.operator == "StringEqualsIgnoreCase" else found
+        return self.literals.issuperset(texts) if needs_all else not self.literals.isdisjoint(texts)
 
     def _matches(self, text: str, facts: Facts) -> bool:
         how = _OPERATORS[self.operator]
@@ -131,4 +146,6 @@ def parse_condition(name: str, key: str, texts: list[str]) -> Condition:
             values.append(_OPERATORS[plain].parse_value(text))
         except ValueError:
             raise PolicyError(f"{name} cannot compare {key} with {text!r}") from None
-    return Condition(plain, key, tuple(values), signed in _NEGATED, signed != rest, each)
+    are_literal = all(isinstance(one, Pattern) and one.is_literal for one in values)
+    literals = frozenset(one.literal for one in values) if are_literal else None
+    return Condition(plain, key, tuple(values), signed in _NEGATED, signed != rest, each, literals)

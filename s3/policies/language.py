@@ -183,10 +183,14 @@ DENIED = Grants((Statement(False, (compile_pattern("*"),), (compile_pattern("*")
 
 
 @memoize(16 * MIB)
-def grants_of(documents: tuple[str, ...]) -> Grants:
-    """Combines identity policies. If one cannot be parsed, everything is denied, since it might contain any Deny."""
+def grants_of(documents: tuple[str, ...], denying: tuple[str, ...] = ()) -> Grants:
+    """Combines identity policies, and the Deny statements of those in `denying`.
+
+    If one cannot be parsed, everything is denied, since it might contain any Deny.
+    """
     try:
-        return Grants(tuple(s for document in documents for s in parse_policy(document)))
+        denials = (s for document in denying for s in parse_policy(document) if not s.allow)
+        return Grants((*(s for document in documents for s in parse_policy(document)), *denials))
     except PolicyError:
         return DENIED
 
@@ -237,7 +241,7 @@ def read_statements(text: str, known: frozenset[str]) -> Iterator[tuple[str, Map
     `known` are the names of the fields that a statement may have.
     """
     try:
-        document = json.loads(text, object_pairs_hook=_refuse_duplicates)
+        document = json.loads(text, object_pairs_hook=refuse_duplicates)
     except (ValueError, RecursionError) as error:
         raise PolicyError(f"not JSON: {error}") from error
     fields = _fields(document, "the policy", _DOCUMENT_FIELDS)
@@ -270,26 +274,30 @@ def uses_ldap_keys(statements: Sequence[Statement]) -> bool:
     return any(condition.key in LDAP_KEYS for s in statements for condition in s.conditions)
 
 
-def check_limit_policy(document: str) -> None:
-    """Raises PolicyError unless a user may narrow a session or its own access key with this policy."""
-    statements = parse_policy(document)
-    check_cost(statements)
-    if names_roles(statements):
-        raise PolicyError("this policy cannot have a role as a Resource")
+def check_cost(statements: Sequence[Statement], *, with_lists: bool = False) -> None:
+    """Raises PolicyError if a policy that a tenant has written costs more than MAX_COST.
 
-
-def check_cost(statements: Sequence[Statement]) -> None:
-    """Raises PolicyError if a policy that a tenant has written costs more than MAX_COST."""
+    `with_lists` takes into account that a key may have many values. Policies stored by version 1.1 may exceed that.
+    """
     cost = sum(pattern.cost for s in statements for pattern in (*s.actions, *s.resources))
-    cost += sum(condition.cost for s in statements for condition in s.conditions)
+    for one in (one for s in statements for one in s.conditions):
+        cost += one.cost_for_list(_weight_of(one.key)) if with_lists else one.cost
     if cost > MAX_COST:
         raise PolicyError(
-            f"the policy is too expensive to evaluate (cost {cost}, limit {MAX_COST}): "
-            "use fewer variables, and less text and fewer question marks between two stars"
+            f"the policy is too expensive to evaluate (cost {cost}, limit {MAX_COST}): use fewer variables, "
+            "fewer wildcards for groups and claims, and less text and fewer question marks between two stars"
         )
 
 
-def _refuse_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _weight_of(key: str) -> int:
+    """A person has up to 1,000 groups and an object 10 tags. Claims are bounded by the size of a session token."""
+    if key.startswith(CLAIM):
+        return 1 if key in {f"{CLAIM}sub", f"{CLAIM}iss"} else 16
+    return {"ldap:groups": 64, "s3:requestobjecttagkeys": 4}.get(key, 1)
+
+
+def refuse_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Returns the fields of a JSON object, as an `object_pairs_hook`. Raises ValueError if a name is repeated."""
     fields = dict(pairs)
     if len(fields) != len(pairs):
         raise ValueError("a name is given twice in one object")
@@ -329,7 +337,7 @@ def _statement(
         resources=tuple(_resource(resource, where, bucket) for resource in resources),
         not_action=not_action,
         not_resource=not_resource,
-        conditions=parse_conditions(fields.get("Condition", {}), where, _is_key),
+        conditions=parse_conditions(fields.get("Condition", {}), where, is_condition_key),
         principals=_principals(fields, where, ids) if bucket else None,
         bucket=bucket,
         ids=ids,
@@ -388,7 +396,8 @@ def parse_conditions(
     return tuple(conditions)
 
 
-def _is_key(key: str) -> bool:
+def is_condition_key(key: str) -> bool:
+    """Returns whether identity policies and bucket policies support a key, which is in lower case."""
     return key in KEYS or key in LDAP_KEYS or key.startswith((REQUEST_TAG, EXISTING_TAG, CLAIM))
 
 

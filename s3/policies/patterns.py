@@ -89,6 +89,16 @@ class Pattern(msgspec.Struct, frozen=True):
             return False
         return self._fixed[0].length == sum(len(text) for _, text in self._fixed[0].literals)
 
+    @property
+    def literal(self) -> str | None:
+        """The only text that matches, folded if case is ignored, or None if there are wildcards or variables."""
+        return "".join(text for _, text in self._fixed[0].literals) if self.is_literal else None
+
+    @property
+    def variables(self) -> list[str]:
+        """The condition keys of the variables, in lower case."""
+        return [part.key for one in self._segments for part in one if isinstance(part, _Variable)]
+
     def matches(self, text: str, facts: Facts = NO_FACTS) -> bool:
         """Returns whether the whole text matches. A variable without a value or a default matches nothing."""
         if self.ignores_case:

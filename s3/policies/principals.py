@@ -19,6 +19,7 @@ IAM_ARN = "arn:aws:iam::"
 # Stands for the account root where clients insist on twelve digits. Unlike zeros, nobody uses it as a placeholder.
 ROOT_ACCOUNT_NUMBER = "000000000001"
 ACCOUNT_ID = "storectl:accountid"  # an internal fact, which policies cannot use
+WEB_IDENTITY = "oidc:"  # begins the name of a web identity, in which a slash does not mark a path
 _ACCOUNT_KEY, _ARN_KEY = "aws:principalaccount", "aws:principalarn"
 _ACCOUNT_KEYS = frozenset({_ACCOUNT_KEY, "aws:resourceaccount", "s3:resourceaccount"})
 _IAM_ARN = re.compile(r"arn:aws:iam::([^:*?$]*):(.*)", re.DOTALL)
@@ -132,7 +133,7 @@ def normalize_condition_value(key: str, text: str) -> str:
     arn = _IAM_ARN.fullmatch(text) if key == _ARN_KEY else None
     if arn is None:
         return text
-    member = _MEMBER.fullmatch(arn[2])
+    member = None if arn[2].startswith(f"user/{WEB_IDENTITY}") else _MEMBER.fullmatch(arn[2])
     name = arn[2] if member is None else f"{member[1]}/{member[2]}"
     return f"{IAM_ARN}{account_in_arn(arn[1])}:{name}"
 

@@ -34,11 +34,17 @@ from s3.policies.principals import (
 
 EXTERNAL_ID, ROLE_SESSION_NAME = "sts:externalid", "sts:rolesessionname"
 _FIELDS = frozenset({"Sid", "Effect", "Action", "Principal", "Condition"})
-_KEYS = frozenset({
-    "aws:currenttime", "aws:epochtime", "aws:principalaccount", "aws:principalarn", "aws:principaltype",
-    "aws:securetransport", "aws:sourceip", "aws:userid", "aws:username", EXTERNAL_ID, ROLE_SESSION_NAME,
-    *LDAP_KEYS,
-})  # fmt: skip
+# The keys that only the holder of an access key has.
+CALLER_KEYS = LDAP_KEYS | {
+    "aws:principalaccount",
+    "aws:principalarn",
+    "aws:userid",
+    "aws:username",
+    EXTERNAL_ID,
+}
+TRUST_KEYS = CALLER_KEYS | {
+    "aws:currenttime", "aws:epochtime", "aws:principaltype", "aws:securetransport", "aws:sourceip", ROLE_SESSION_NAME,
+}  # fmt: skip
 _ACTION = re.compile(r"sts:[A-Za-z*?]+")
 _PROVIDER = re.compile(r"arn:aws:iam::([^:*?$]*):oidc-provider/([^*?$]+)")
 
@@ -98,7 +104,9 @@ def _parse(
         raise PolicyError(f'{where}: Principal "*" can only be denied: name an account or a user')
     prefixes = (CLAIM, *(issuer.claim_prefix for issuer in issuers))
     conditions = parse_conditions(
-        fields.get("Condition", {}), where, lambda key: key in _KEYS or key.startswith(prefixes)
+        fields.get("Condition", {}),
+        where,
+        lambda key: key in TRUST_KEYS or key.startswith(prefixes),
     )
     for issuer in issuers if allow else ():
         if not any(_requires_claim(condition, issuer) for condition in conditions):

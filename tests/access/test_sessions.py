@@ -264,6 +264,7 @@ async def test_groups_add_their_policies_and_a_missing_one_denies_everything(wor
     await directory.set_group_disabled("admins", disabled=True)
     assert await allowed() == (False, False)
     await directory.attach("ann", "consoleAdmin")
+    assert await allowed() == (True, False)  # the Deny of the disabled group stays
     await directory.editor.remove(b"access/group/admins", UserGroup)  # as in a race with add_member
     assert await allowed() == (False, False)
     await directory.remove_member("admins", "ann")

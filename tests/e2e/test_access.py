@@ -271,6 +271,9 @@ def test_commands_show_what_there_is_and_say_what_is_wrong(node, root, tmp_path)
     typo = tmp_path / "typo.json"
     statement = {"Effect": "Deny", "Action": "s3:GetObjct", "Resource": "*"}
     typo.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    refused = node.storectl("policy", "set", "typo", str(typo))
+    assert (refused.returncode != exits.OK, "s3:GetObjct" in refused.stderr) == (True, True)
+    typo.write_text(typo.read_text().replace("Deny", "Allow"))
     warned = node.storectl("policy", "set", "typo", str(typo))
     assert (warned.returncode, "s3:GetObjct" in warned.stderr) == (exits.OK, True)
     for status, says, command in [

@@ -95,7 +95,7 @@ async def test_the_tags_of_an_object_decide_who_may_read_it(client):
         await client("PUT", f"/bkt/{kind}", headers={"x-amz-tagging": f"Kind={kind}"})
     text = policy(
         statement("Allow", "*", "GetObject", **TAGGED),
-        statement("Deny", "*", "GetObject", "PutObject", "PutObjectTagging", **SHUT),
+        statement("Deny", "*", "GetObject", "PutObject*", **SHUT),
     )
     await client("PUT", "/bkt", "policy", body=text)
     everything = [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]

@@ -177,7 +177,7 @@ async def set_policy_of_orders(send, *statements):
 
 ABOUT_THE_CALLER = [
     {"StringEquals": {"aws:username": "ann"}},
-    {"StringEquals": {"aws:userid": "ann"}},
+    {"StringLike": {"aws:userid": "ann*"}},
     {"StringEquals": {"aws:PrincipalType": "User"}},
     {"ArnLike": {"aws:PrincipalArn": "arn:aws:iam::root:user/*"}},
     {"StringNotEquals": {"aws:ResourceAccount": "${aws:PrincipalAccount}"}},

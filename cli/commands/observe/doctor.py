@@ -47,7 +47,7 @@ _BUNDLED: dict[str, AdminRequest[Any]] = {
 @STATE
 @JSON
 def doctor(*, bundle: Path | None, strict: bool, state: Path | None, as_json: bool) -> None:
-    """Check the clocks, limits, mounts, certificates, drives and backup of all nodes.
+    """Check the clocks, limits, mounts, certificates, drives and backup of all nodes, and the policies.
 
     The exit status is 1 if there is an error.
     """

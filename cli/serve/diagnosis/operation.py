@@ -16,6 +16,7 @@ from cli.serve.diagnosis.machine import (
     inspect_drive_directory,
 )
 from cli.serve.diagnosis.mounts import InspectedDrive, check_mounts, parse_mounts
+from cli.serve.diagnosis.policies import check_policies
 from cli.serve.records.audit import CheckAuditLog
 from cluster.admin.api.diagnosis import CheckName, CheckResult, Diagnosis, GetDiagnosis, NodeSystem
 from cluster.admin.api.status import ClusterStatus
@@ -27,6 +28,7 @@ from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import Node
 from cluster.state.config import Config, expand_drives
+from ext.site import admin_actions
 
 _DISK_SECONDS = 2.0
 _SKEW_MS = 1000
@@ -40,11 +42,17 @@ _ALL_IS_WELL: dict[CheckName, str] = {
     "drives": "the drives of each set have the same size",
     "backup": "the current secrets of the cluster have been backed up",
     "audit": "no audit log fails or has lost records",
+    "policies": "no policy is known to have a restriction without effect",
 }
 
 
-def diagnosis_operation(find_config: Callable[[], Config]) -> AdminOperation[GetDiagnosis]:
-    """Returns the operation for a node whose settings in force `find_config` returns."""
+def diagnosis_operation(
+    find_config: Callable[[], Config], s3_actions: Sequence[str]
+) -> AdminOperation[GetDiagnosis]:
+    """Returns the operation for a node whose settings in force `find_config` returns.
+
+    `s3_actions` are the IAM actions of its extensions.
+    """
 
     async def diagnose(context: AdminContext, request: GetDiagnosis) -> Diagnosis:
         node = context.node
@@ -54,6 +62,7 @@ def diagnosis_operation(find_config: Callable[[], Config]) -> AdminOperation[Get
         if context.caller.via:
             return Diagnosis(findings, systems)
         findings += [*compare_systems(systems, silent), *await _examine_cluster(node)]
+        findings += await check_policies(node, [*s3_actions, *admin_actions(context.operations)])
         ordered = []
         for check in get_args(CheckName):
             found = [finding for finding in findings if finding.check == check]

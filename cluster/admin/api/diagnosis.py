@@ -5,8 +5,8 @@ from typing import Literal, TypeAlias
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
 CheckName: TypeAlias = Literal[
-    "nodes", "health", "clocks", "limits", "mounts", "certificates", "drives", "backup", "audit"
-]
+    "nodes", "health", "clocks", "limits", "mounts", "certificates", "drives", "backup", "audit", "policies"
+]  # fmt: skip
 
 
 class CheckResult(AdminResponse, frozen=True):
@@ -40,7 +40,7 @@ class Diagnosis(AdminResponse, frozen=True):
 
 
 class GetDiagnosis(AdminRequest[Diagnosis], frozen=True):
-    """Checks the clocks, limits, mounts, certificates, drives, backup and audit log of all nodes."""
+    """Checks the clocks, limits, mounts, certificates, drives, backup and audit log of all nodes, and the policies."""
 
     route = "GET /diagnosis"
     works_without_quorum = True

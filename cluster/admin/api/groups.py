@@ -8,7 +8,7 @@ from cluster.admin.api.details import EntityDetails
 
 
 class GroupInfo(AdminResponse, frozen=True):
-    """A group. Its policies apply to its members, unless it is disabled."""
+    """A group. Its policies apply to its members. While it is disabled, only their Deny statements do."""
 
     group: str
     disabled: bool
@@ -42,7 +42,7 @@ class RemoveGroup(AdminRequest[None], frozen=True):
 
 
 class DisableGroup(AdminRequest[None], frozen=True):
-    """Suspends the policies of a group, including their Deny statements."""
+    """Suspends what the policies of a group allow. Their Deny statements stay in force."""
 
     route = "POST /group/disable"
     group: Name

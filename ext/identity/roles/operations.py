@@ -8,9 +8,9 @@ from cluster.admin.handlers.details import shown_details, stored_details
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id, role_principal
+from s3.authorization.validation import validate_trust_policy
 from s3.policies.conditions import PolicyError
 from s3.policies.principals import PrincipalName, named_principals, role_arn, with_removed_as_ids
-from s3.policies.trust import parse_trust_policy
 
 
 async def shown_trust_policy(directory: Directory, role: Role) -> str:
@@ -26,7 +26,7 @@ async def shown_trust_policy(directory: Directory, role: Role) -> str:
 async def bind_trust_policy(directory: Directory, document: str) -> BoundTrust:
     """Validates a trust policy, and looks up the principals that it names. Raises ConfigError."""
     try:
-        parse_trust_policy(check_policy_size("of trust", document))
+        validate_trust_policy(check_policy_size("of trust", document))
     except PolicyError as error:
         raise ConfigError(f"the trust policy is invalid: {error}") from None
     ids = []

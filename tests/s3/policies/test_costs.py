@@ -5,6 +5,8 @@ from functools import partial
 
 import pytest
 
+from ext.identity.ldap.searches import MAX_LDAP_GROUPS
+from s3.authorization.validation import validate_limit_policy
 from s3.buckets.cors import cors_headers, parse_cors
 from s3.buckets.lifecycle import StoredVersion, expiry, parse_lifecycle
 from s3.errors import S3Error
@@ -60,6 +62,41 @@ def test_a_policy_is_refused_before_it_becomes_expensive(operator, value):
         question = Question("s3:GetObject", "arn:aws:s3:::b/k", facts)
         decide = partial(evaluate, question, Grants(), Statements(statements), is_foreign=False)
         assert cpu_seconds(decide) < LIMIT_SECONDS
+
+
+@pytest.mark.parametrize("is_one_condition", [True, False])
+@pytest.mark.parametrize(
+    ("operator", "value"),
+    [
+        ("StringLike", "*#"),
+        ("StringLike", "*a" * 20 + "*#*"),
+        ("StringEquals", "${aws:username}"),
+        ("StringEquals", "c=b"),
+        ("StringEqualsIgnoreCase", "c=b"),
+        ("BinaryEquals", "b"),
+        ("IpAddress", "::1"),
+    ],
+)
+def test_a_policy_is_cheap_for_a_person_in_many_groups(operator, value, is_one_condition):
+    def rule(values):
+        return {
+            "Effect": "Allow",
+            "Action": "*",
+            "Resource": "*",
+            "Condition": {operator: {"ldap:groups": values}},
+        }
+
+    groups = [f"cn={'a' * 60}{number}" for number in range(MAX_LDAP_GROUPS)]
+    question = Question("s3:GetObject", "*", {"ldap:groups": groups, "aws:username": ["ann"]})
+    count, statements = 1, ()
+    with pytest.raises(PolicyError, match="too expensive"):  # noqa: PT012
+        while True:
+            text = policy(*([rule([value] * count)] if is_one_condition else [rule(value)] * count))
+            validate_limit_policy(text, ())
+            count, statements = count * 2, parse_policy(text)
+    assert statements
+    decide = partial(evaluate, question, Grants(statements), Statements(), is_foreign=False)
+    assert cpu_seconds(decide) < LIMIT_SECONDS
 
 
 def cors_rules(headers):

@@ -1,0 +1,75 @@
+"""Names the stored policies that would be refused if they were written now (ADR 82)."""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+
+import trio
+
+from cluster.access.directory import WithPolicies
+from cluster.admin.api.diagnosis import CheckResult
+from cluster.base.errors import ClusterError
+from cluster.node.running import Node
+from s3.authorization.validation import validate_policy, validate_trust_policy
+from s3.buckets.settings import settings_of
+from s3.policies.conditions import PolicyError
+from s3.policies.language import check_cost
+
+_READ_SECONDS = 10.0
+_MAX_FINDINGS = 100
+_Checks = dict[str, Callable[[], object]]  # by the description of the policy
+
+
+async def check_policies(node: Node, actions: Sequence[str]) -> list[CheckResult]:
+    """Reads all policies, and reports the first problem of each. `actions` are those that the node checks."""
+    try:
+        with trio.fail_after(_READ_SECONDS):
+            checks = await _collect(node, actions)
+    except (ClusterError, trio.TooSlowError):
+        return [CheckResult("policies", "warning", "they cannot be read now, and were not checked")]
+    problems = await node.directory.editor.runtime.offload(lambda: [*_problems(checks)])
+    if (more := len(problems) - _MAX_FINDINGS) > 0:
+        problems[_MAX_FINDINGS:] = [f"{more} more will be named when these have been corrected"]
+    return [CheckResult("policies", "warning", problem) for problem in problems]
+
+
+async def _collect(node: Node, actions: Sequence[str]) -> _Checks:
+    directory, validate = node.directory, partial(validate_policy, actions=actions)
+    checks: _Checks = {
+        f"policy {one.name}": partial(validate, one.document) for one in await directory.policies()
+    }
+    roles = await directory.roles.list()
+    holders: dict[str, Sequence[WithPolicies]] = {
+        "user": await directory.users(),
+        "group": await directory.groups(),
+        "role": roles,
+    }
+    for kind, records in holders.items():
+        for one in records:
+            for name, document in one.inline_policies:
+                checks[f"inline policy {name} of {kind} {one.name}"] = partial(validate, document)
+    for role in roles:
+        checks[f"trust policy of role {role.name}"] = partial(
+            validate_trust_policy, role.trust_policy
+        )
+    for key in await directory.access_keys.list():
+        if key.policy:
+            checks[f"policy of key {key.key_id}"] = partial(_check_key, key.policy, actions)
+    for bucket in await node.store.list_buckets():
+        if document := settings_of(bucket).policy:
+            checks[f"policy of bucket {bucket.name}"] = partial(
+                validate, document, of_bucket=bucket.name
+            )
+    return checks
+
+
+def _check_key(document: str, actions: Sequence[str]) -> None:
+    """Includes the cost, because the key's user may have written the policy."""
+    check_cost(validate_policy(document, actions), with_lists=True)
+
+
+def _problems(checks: _Checks) -> Iterator[str]:
+    for subject, check in checks.items():
+        try:
+            check()
+        except PolicyError as error:
+            yield f"{subject}: {error}"
