@@ -4,11 +4,13 @@ A service account is any access key of a user, except the one with the user's na
 so its service accounts belong to a user that is named after the root access key, and has the policy ROOT_USER_POLICY.
 """
 
+import json
 from datetime import datetime
 from typing import Any, Literal
 
 from cluster.admin.api import iam
 from cluster.admin.api.base import AdminError
+from cluster.base.ids import LDAP_USER
 from ext.minio.calls import (
     MinioBody,
     MinioCall,
@@ -17,6 +19,7 @@ from ext.minio.calls import (
     minio_expiry_ms,
     minio_time,
 )
+from ext.minio.conditions import with_minio_operators
 from ext.minio.names import MinioUserNames, user_name_for
 from ext.minio.policies import accept_policy
 from ext.minio.translation import inherits_policy
@@ -31,6 +34,7 @@ class _NewKey(MinioBody, frozen=True):
     secret_key: str = ""
     policy: dict[str, Any] | None = None
     expiration: datetime | None = None
+    status: Literal["", "on", "enabled"] = ""
 
 
 class _KeyChange(MinioBody, frozen=True):
@@ -44,7 +48,7 @@ async def _add_key(call: MinioCall) -> object:
     new = call.decode(_NewKey)
     user, expires_ms = _user_or_caller(call, new.target_user), minio_expiry_ms(new.expiration)
     request = iam.CreateAccessKey(
-        user, new.access_key, new.secret_key, expires_ms, _limit(new.policy)
+        user, new.access_key, new.secret_key, expires_ms, _limit(new.policy, user)
     )
     if new.access_key and user_name_for(new.access_key) == user:
         raise AdminError(400, "a service account cannot have the name of its user")
@@ -74,7 +78,7 @@ async def _change_key(call: MinioCall) -> None:
     if change.new_expiration is not None:
         expires_ms = minio_expiry_ms(change.new_expiration)
     if change.new_policy is not None:
-        policy = _limit(change.new_policy)
+        policy = _limit(change.new_policy, key.user)
     if (expires_ms, policy) != (key.expires_ms, key.policy or ""):
         await call.run(iam.LimitAccessKey(name, expires_ms, policy))
     if change.new_secret_key:
@@ -90,7 +94,8 @@ async def _remove_key(call: MinioCall) -> None:
 
 async def _get_key(call: MinioCall) -> object:
     key = await _find_key(call)
-    about = {"policy": key.policy or "", "userType": "Service Account", "userProvider": "builtin"}
+    policy = json.dumps(with_minio_operators(key.policy)) if key.policy else ""
+    about = {"policy": policy, "userType": "Service Account", "userProvider": "builtin"}
     # Unlike in a listing, mc takes 1970 for a real time here.
     described = _describe_key(key, await minio_user_names(call))
     return described | about | ({} if key.expires_ms else {"expiration": None})
@@ -139,8 +144,10 @@ def _user_or_caller(call: MinioCall, named: str = "") -> str:
     return name and user_name_for(name)
 
 
-def _limit(policy: dict[str, Any] | None) -> str:
-    return "" if inherits_policy(policy) else accept_policy(policy)
+def _limit(policy: dict[str, Any] | None, user: str) -> str:
+    if inherits_policy(policy):
+        return ""
+    return accept_policy(policy, for_ldap=user.startswith(LDAP_USER))
 
 
 def _describe_key(key: iam.AccessKeyInfo, names: MinioUserNames) -> dict[str, object]:

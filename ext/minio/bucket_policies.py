@@ -14,14 +14,17 @@ from typing import Any
 import attrs
 import msgspec
 
+from ext.minio.conditions import translate_condition
 from ext.minio.translation import (
     ACTIONS_OF_VERSIONS,
     MinioStatement,
     as_sorted_list,
     with_implied_actions,
+    without_idle_elements,
 )
+from s3.authorization.validation import validate_policy
 from s3.policies.conditions import PolicyError
-from s3.policies.language import ARN, parse_policy
+from s3.policies.language import ARN
 
 _Json = dict[str, Any]
 _VERSION = "2012-10-17"
@@ -87,6 +90,7 @@ class _Statement(MinioStatement, rename="pascal", forbid_unknown_fields=True):
             and not self.not_action
             and {*as_sorted_list(self.action)} <= _PLAIN_ACTIONS
             and self.keys <= _PLAIN_KEYS
+            and translate_condition(self.condition) == (self.condition or {})
         )
 
 
@@ -118,8 +122,9 @@ def translate_bucket_policy(
             text, notes=(_NO_VERSIONS, _UNCHANGED) if differs else (_UNCHANGED,)
         )
     losses: list[str] = []
+    idle: list[str] = []
     applied = [one for one in given if one.is_for_everybody]
-    statements = [kept for one in applied if (kept := _translate(one, bucket, losses))]
+    statements = [kept for one in applied if (kept := _translate(one, bucket, losses, idle))]
     statements.append(_for_unsigned({"Effect": "Deny", "Action": _ONLY_HERE, **_all_of(bucket)}))
     denied = {
         name for one in applied if one.effect == "Deny" for name in as_sorted_list(one.action)
@@ -129,11 +134,13 @@ def translate_bucket_policy(
         _NAMES_USERS: applied != given,
         _DENIES_VERSIONS: denied & _NEVER_ASKED,
     }
-    notes = tuple(note for note in applies if applies[note])
+    notes = (*(note for note in applies if applies[note]), *dict.fromkeys(idle))
     return TranslatedBucketPolicy(_document(statements), tuple(dict.fromkeys(losses)), notes)
 
 
-def _translate(statement: _Statement, bucket: str, losses: list[str]) -> _Json | None:
+def _translate(
+    statement: _Statement, bucket: str, losses: list[str], idle: list[str]
+) -> _Json | None:
     """Returns the statement as it must read here. If there is none, returns a wider Deny, or None for an Allow."""
     is_allow, is_negated = statement.effect == "Allow", bool(statement.not_action)
     named = as_sorted_list(statement.action or statement.not_action)
@@ -145,8 +152,10 @@ def _translate(statement: _Statement, bucket: str, losses: list[str]) -> _Json |
     head["Effect"] = statement.effect
     head["NotAction" if is_negated else "Action"] = with_implied_actions(named, are_exempt=False)
     resources = {"Resource": statement.resource, "NotResource": statement.not_resource}
-    wider = head | {name: as_sorted_list(given) for name, given in resources.items() if given}
-    exact = _for_unsigned(wider, statement.condition)
+    scope = head | {name: as_sorted_list(given) for name, given in resources.items() if given}
+    if (wider := without_idle_elements(scope, idle)) is None:
+        return None
+    exact = _for_unsigned(wider, translate_condition(statement.condition))
     problem = _problem_of(_document([exact]), bucket)
     if keys := statement.keys & _KEYS_OF_SIGNERS:
         problem = f"an unsigned request has no {min(keys)} here"
@@ -178,7 +187,7 @@ def _document(statements: list[_Json]) -> str:
 
 def _problem_of(text: str, bucket: str) -> str:
     try:
-        parse_policy(text, of_bucket=bucket)
+        validate_policy(text, (), of_bucket=bucket)
     except PolicyError as error:
         return str(error).removeprefix("statement 1: ")
     return ""

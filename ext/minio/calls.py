@@ -13,6 +13,10 @@ from cluster.admin.encoding import decode_admin_request
 from ext.site import S3PortSite, WebCaller
 
 _T = TypeVar("_T")
+# Fields that restrict nothing. The Java SDK sends the last two with a new user, and MinIO ignores them.
+_DESCRIPTIVE = frozenset(
+    {"comment", "description", "name", "newComment", "newDescription", "newName", "memberOf", "policyName"}
+)  # fmt: skip
 
 
 class MinioError(AdminError):
@@ -54,6 +58,14 @@ class MinioCall:
         """The configured region, which may be empty."""
         return self._site.context.region
 
+    def has_level(self, level: int) -> bool:
+        """Returns whether the cluster has reached a feature level."""
+        return self._site.context.has_level(level)
+
+    async def has_directory(self) -> bool:
+        """Returns whether an LDAP directory is connected. Raises UnavailableError."""
+        return await self._site.core.directory.ldap_grants() is not None
+
     def parameters(self, name: str) -> list[str]:
         """Returns the values of a query parameter that are not empty."""
         values = [value for known, value in self.caller.head.parameters if known == name and value]
@@ -69,11 +81,18 @@ class MinioCall:
         return values[0]
 
     def decode(self, kind: type[_T]) -> _T:
-        """Decodes the body as JSON."""
+        """Decodes the body as JSON. An unknown field of a MinioBody must be empty, since it may be a restriction."""
         try:
-            return msgspec.json.decode(self.body, type=kind)
+            decoded = msgspec.json.decode(self.body, type=kind)
+            fields = msgspec.json.decode(self.body, type=dict[str, Any])
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise AdminError(400, f"the request is invalid: {error}") from error
+        if isinstance(decoded, MinioBody):
+            known = _DESCRIPTIVE.union(one.encode_name for one in msgspec.structs.fields(decoded))
+            for name in sorted(fields.keys() - known):
+                if fields[name]:
+                    raise AdminError(400, f"the field {name[:64]!r} is not supported: leave it out")
+        return decoded
 
 
 @attrs.frozen
@@ -104,7 +123,7 @@ def minio_time(time_ms: int | None) -> datetime:
 
 def minio_expiry_ms(expiration: datetime | None) -> int | None:
     """Returns the expiry of a service account, or None if it has none. A time without a zone is in UTC."""
-    if expiration is None or expiration.year <= 1970:
+    if expiration is None or expiration.year == 1:  # the zero value of Go
         return None
     seconds = expiration.replace(tzinfo=expiration.tzinfo or UTC).timestamp()
-    return min(round(seconds * 1000), LAST_EXPIRY_MS)
+    return min(max(round(seconds * 1000), 1), LAST_EXPIRY_MS) if seconds else None

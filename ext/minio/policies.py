@@ -8,11 +8,12 @@ from typing import Any
 from cluster.admin.api import groups, iam
 from cluster.admin.api.base import AdminError, Name
 from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+from ext.minio.conditions import with_minio_operators
 from ext.minio.names import user_name_for
-from ext.minio.translation import translate_policy
+from ext.minio.translation import is_shared_policy, translate_policy
 from ext.minio.users import find_group, find_user, minio_user_names
 from s3.policies.conditions import PolicyError
-from s3.policies.language import BUILT_IN, allow_everywhere
+from s3.policies.language import BUILT_IN, LDAP_LEVEL, allow_everywhere
 
 _NO_SUCH_POLICY = "XMinioAdminNoSuchPolicy"
 # MinIO has this policy from the start. Here it is stored when it is first attached, since its name is not reserved.
@@ -26,14 +27,19 @@ class _Association(MinioBody, frozen=True):
     group: str = ""
 
 
-def accept_policy(document: object) -> str:
-    """Returns our form of a policy of MinIO. Raises AdminError (400) unless it can keep its whole meaning."""
+def accept_policy(document: object, *, for_ldap: bool, is_shared: bool = False) -> str:
+    """Returns our form of a policy of MinIO. Raises AdminError (400) unless it can keep its whole meaning.
+
+    See translate_policy for the arguments.
+    """
     try:
-        translated = translate_policy(document)
+        translated = translate_policy(document, for_ldap=for_ldap, is_shared=is_shared)
     except PolicyError as error:
         raise MinioError(
             400, "XMinioMalformedIAMPolicy", f"the policy is invalid: {error}"
         ) from error
+    if translated.idle:
+        raise MinioError(400, "XMinioMalformedIAMPolicy", " ".join(translated.idle))
     if translated.losses:
         advice = "Change the policy, or use `storectl policy set`"
         raise MinioError(400, "XMinioMalformedIAMPolicy", " ".join([*translated.losses, advice]))
@@ -46,7 +52,27 @@ async def _set_policy(call: MinioCall) -> None:
         raise AdminError(400, "the policy has no statement")
     if (name := call.parameter("name")) in BUILT_IN:
         raise AdminError(400, f"policy {name} is built in: give yours another name")
-    await call.run(iam.SetPolicy(name, accept_policy(document)))
+    # Anybody may get the policy later, also the people of a directory that is not connected yet.
+    has_directory = await call.has_directory()
+    text = accept_policy(document, for_ldap=has_directory, is_shared=call.has_level(LDAP_LEVEL))
+    if has_directory:
+        await _refuse_stale_copy(call, name, document)
+    await call.run(iam.SetPolicy(name, text))
+
+
+async def _refuse_stale_copy(call: MinioCall, name: str, document: object) -> None:
+    """A migration by version 1.1 gave people a copy of a policy that users had, too. No change would reach that."""
+    copy = f"{name}-ldap"
+    if not {name, copy} <= {one.policy for one in await call.run(iam.ListPolicies())}:
+        return
+    text = (await call.run(iam.GetPolicy(copy))).document
+    stored, wanted = json.loads(text), translate_policy(document, for_ldap=True).document
+    if "ldap:" in text and not is_shared_policy(stored) and stored != wanted:
+        raise AdminError(
+            400,
+            f"policy {copy} may be a copy of this policy for the directory, and would stay as it is: create {copy} "
+            f"again first. If it is a copy, use this file for both, and then attach {name} in its place",
+        )
 
 
 async def _remove_policy(call: MinioCall) -> None:
@@ -62,7 +88,7 @@ async def _read_policy(call: MinioCall, name: str, *, to_attach: bool = False) -
         if to_attach:
             await call.run(iam.SetPolicy(name, _DIAGNOSTICS_DOCUMENT))
         return json.loads(_DIAGNOSTICS_DOCUMENT)
-    return json.loads(found.document)
+    return with_minio_operators(found.document)
 
 
 async def _get_policy(call: MinioCall) -> object:

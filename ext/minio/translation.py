@@ -16,9 +16,12 @@ from typing import Any
 import attrs
 import msgspec
 
+from ext.minio.conditions import translate_condition
 from ext.minio.differences import describe_differences, describe_pattern, describe_scope
+from s3.authorization.defects import KnownActions, find_defects
+from s3.policies.actions import NO_ACTION
 from s3.policies.conditions import PolicyError
-from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy, uses_ldap_keys
+from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy, refuse_duplicates, uses_ldap_keys
 
 _Json = dict[str, Any]
 _VERSION = "2012-10-17"
@@ -56,12 +59,16 @@ _KEYS_OF_PEOPLE = {
     "aws:username": "ldap:username",
     "aws:groups": "ldap:groups",
 }
+_PERSON = "ldap:user"  # a condition key that exactly the people of the directory have
 _LDAP_ATTRIBUTE = re.compile(r"\$\{(ldap:(?!user\}|username\})[^}]*)", re.IGNORECASE)
 _ALL_OBJECTS = re.compile(re.escape(ARN) + r"[^/]+/\*+")
+_BUCKET_WITH_SLASH = re.compile(
+    f'("{re.escape(ARN)}[a-z0-9.-]+)/"'
+)  # MinIO takes it for the bucket
 _DENY_ALL: _Json = {"Effect": "Deny", "Action": ["*"], "Resource": ["*"]}
 DENY_EVERYTHING: _Json = {"Version": _VERSION, "Statement": [_DENY_ALL]}
 # A policy needs a statement, and this one matches no request.
-_NO_EFFECT: _Json = {"Effect": "Deny", "Action": ["s3:NoAction"], "Resource": ["*"]}
+_NO_EFFECT: _Json = {"Effect": "Deny", "Action": [NO_ACTION], "Resource": ["*"]}
 
 
 class MinioStatement(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
@@ -91,33 +98,112 @@ class TranslatedPolicy:
     document: _Json
     losses: tuple[str, ...]
     differences: tuple[str, ...]
+    idle: tuple[
+        str, ...
+    ]  # a sentence for each part of a Deny that matches nothing, and is left out
 
 
-def translate_policy(original: object, *, for_ldap: bool = False) -> TranslatedPolicy:
-    """Translates a decoded document for users, or for people of an LDAP directory. Raises PolicyError."""
+def translate_policy(
+    original: object, *, for_ldap: bool = False, is_shared: bool = False
+) -> TranslatedPolicy:
+    """Translates a decoded document for users, or for people of an LDAP directory. Raises PolicyError.
+
+    With `is_shared`, the result serves both: a statement that differs for them appears in both forms, each with a
+    condition on the kind of caller. `for_ldap` then only selects whose losses are reported.
+    """
+    translated = _translate(original, for_ldap=for_ldap)
+    if not is_shared:
+        return translated
+    forms = {
+        for_ldap: translated.document["Statement"],
+        not for_ldap: _translate(original, for_ldap=not for_ldap).document["Statement"],
+    }
+    statements = [one for one in forms[False] if one in forms[True]]
+    for is_person in (False, True):
+        own = (one for one in forms[is_person] if one not in (_NO_EFFECT, *forms[not is_person]))
+        statements += [_only_for(one, is_person=is_person) for one in own]
+    return attrs.evolve(translated, document={"Version": _VERSION, "Statement": statements})
+
+
+def is_shared_policy(document: _Json) -> bool:
+    """Returns whether a valid policy tells users from people of the directory, as translate_policy does."""
+    statements = document["Statement"]
+    return isinstance(statements, list) and any(
+        _PERSON in one.get("Condition", {}).get("Null", ()) for one in statements
+    )
+
+
+def _only_for(statement: _Json, *, is_person: bool) -> _Json:
+    condition = statement.get("Condition", {})
+    null = condition.get("Null", {}) | {_PERSON: [str(not is_person).lower()]}
+    return statement | {"Condition": condition | {"Null": null}}
+
+
+def _resolve_kind(statement: MinioStatement, *, is_person: bool) -> bool:
+    """Removes a condition on the kind of caller, and returns whether the statement applies to this kind."""
+    condition = statement.condition or {}
+    if _PERSON not in condition.get("Null", ()):
+        return True
+    given = condition["Null"].pop(_PERSON)
+    if not condition["Null"]:
+        del condition["Null"]
+    values = [str(one).lower() for one in (given if isinstance(given, list) else [given])]
+    if values not in (["true"], ["false"]):
+        raise PolicyError(f"Null needs true or false for {_PERSON}")
+    return (values == ["false"]) == is_person
+
+
+def _translate(original: object, *, for_ldap: bool) -> TranslatedPolicy:
     renamed = _KEYS_OF_PEOPLE if for_ldap else _KEYS_OF_USERS
     try:
         text = _CALLER_KEY.sub(
             lambda key: renamed.get(key[0].lower(), key[0]), json.dumps(original)
         )
-        given = msgspec.json.decode(text, type=_Policy).statement or []
-    except (msgspec.MsgspecError, RecursionError) as error:
+        if not for_ldap:
+            text = text.replace("${ldap:username}", "${aws:username}")
+        text = _BUCKET_WITH_SLASH.sub(r'\1"', text)
+        # Renaming can give two comparisons the same key, of which a decoder would keep only one.
+        decoded = json.loads(text, object_pairs_hook=refuse_duplicates)
+        given = msgspec.convert(decoded, _Policy).statement or []
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise PolicyError(str(error)) from error
     losses: list[str] = []
     statements: list[_Json] = []
     differences: list[str] = []
+    idle: list[str] = []
     for statement in given if isinstance(given, list) else [given]:
+        if not _resolve_kind(statement, is_person=for_ldap):
+            continue
         parts = [
             kept
             for part in _split(statement, losses)
-            if (kept := _make_valid(part, losses, for_ldap=for_ldap))
+            if (active := without_idle_elements(part, idle))
+            and (kept := _make_valid(active, losses, for_ldap=for_ldap))
         ]
         statements += parts
         differences += _differences(statement, parts) if parts else ()
     document = {"Version": _VERSION, "Statement": statements or [_NO_EFFECT]}
     return TranslatedPolicy(
-        document, tuple(dict.fromkeys(losses)), tuple(dict.fromkeys(differences))
+        document, *(tuple(dict.fromkeys(one)) for one in (losses, differences, idle))
     )
+
+
+def without_idle_elements(statement: _Json, notes: list[str]) -> _Json | None:
+    """Removes from a Deny the actions and resources that match nothing. Returns None if that leaves no statement."""
+    scope = {name: value for name, value in statement.items() if name != "Condition"}
+    try:
+        (parsed,) = parse_policy(json.dumps({"Version": _VERSION, "Statement": [scope]}))
+    except PolicyError:
+        return statement
+    defects = () if parsed.allow else find_defects(parsed, KnownActions(()))
+    idle = {one.element: one.reason for one in defects if one.element}
+    notes += [f"A part of a Deny has no effect ({reason})." for reason in idle.values()]
+    kept = {
+        name: [one for one in statement[name] if one not in idle]
+        for name in ("Action", "Resource")
+        if name in statement
+    }
+    return statement | kept if all(kept.values()) else None
 
 
 def inherits_policy(policy: _Json | None) -> bool:
@@ -135,7 +221,7 @@ def _split(statement: MinioStatement, losses: list[str]) -> Iterator[_Json]:
     if bool(statement.action) == bool(statement.not_action):
         raise PolicyError("a statement needs either Action or NotAction")
     head = ({"Sid": statement.sid} if statement.sid else {}) | {"Effect": statement.effect}
-    tail = {"Condition": statement.condition} if statement.condition else {}
+    tail = {"Condition": translate_condition(statement.condition)} if statement.condition else {}
     named = as_sorted_list(statement.action or statement.not_action)
     admin = [action for action in named if action.startswith(ADMIN_SERVICE)]
     if statement.action and (ours := _admin_actions(admin, statement.effect, losses)):
@@ -267,11 +353,14 @@ def _problem_of(statement: _Json, *, for_ldap: bool) -> str:
     if for_ldap and (variable := _LDAP_ATTRIBUTE.search(text)):
         return f"the variable {variable[1]} is not supported"
     try:
-        if uses_ldap_keys(parse_policy(text)) and not for_ldap:
-            return "a condition on ldap: has a value only for people of the directory here"
+        (parsed,) = parse_policy(text)
     except PolicyError as error:
         return str(error).removeprefix("statement 1: ")
-    return ""
+    if uses_ldap_keys([parsed]) and not for_ldap:
+        return "a condition on ldap: has a value only for people of the directory here"
+    if any(one.key == "aws:principaltype" for one in parsed.conditions):
+        return "aws:principaltype has other values for service accounts and sessions here"
+    return next((one.reason for one in find_defects(parsed, KnownActions(()))), "")
 
 
 def _matches(patterns: list[str], action: str) -> bool:

@@ -1,15 +1,18 @@
 """Handles `mc admin user` and `mc admin group`. A user of MinIO is a user with an access key of that name."""
 
+import json
 from contextlib import suppress
 from typing import Literal
 
 from cluster.access.records import check_given_key
-from cluster.admin.api import groups, iam
+from cluster.admin.api import groups, iam, inline_policies
 from cluster.admin.api.base import AdminError, Name
 from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
 from ext.minio.names import MinioUserNames, user_name_for
+from ext.minio.translation import DENY_EVERYTHING
 
 NO_SUCH_USER, NO_SUCH_GROUP = "XMinioAdminNoSuchUser", "XMinioAdminNoSuchGroup"
+_LOCK = "minio-disabled"  # the inline policy of a group that `mc` has disabled
 
 
 class _NewUser(MinioBody, frozen=True):
@@ -22,6 +25,7 @@ class _MemberChange(MinioBody, frozen=True):
     group: Name
     members: list[Name] | None = None
     is_remove: bool = False
+    group_status: Literal["", "enabled", "disabled"] | None = None
 
 
 async def minio_user_names(call: MinioCall) -> MinioUserNames:
@@ -134,6 +138,8 @@ async def _change_members(call: MinioCall) -> None:
         raise MinioError(404, NO_SUCH_USER, f"there is no user {missing}")
     if not change.is_remove:
         await ensure_exists(call, groups.AddGroup(name))
+        if change.group_status == "disabled":
+            await _lock_out(call, name)
         for member in sorted(members):
             await call.run(groups.AddGroupMember(name, member))
         return
@@ -149,8 +155,19 @@ async def _change_members(call: MinioCall) -> None:
 
 
 async def _switch_group(call: MinioCall) -> None:
-    kind = groups.EnableGroup if _enables(call) else groups.DisableGroup
-    await call.run(kind(call.parameter("group")), if_missing=NO_SUCH_GROUP)
+    name = call.parameter("group")
+    if not _enables(call):
+        await _lock_out(call, name)
+        return
+    await call.run(groups.EnableGroup(name), if_missing=NO_SUCH_GROUP)
+    if _LOCK in (await find_group(call, name)).inline_policies:
+        await call.run(inline_policies.RemoveInlinePolicy("group", name, _LOCK))
+
+
+async def _lock_out(call: MinioCall, group: str) -> None:
+    """MinIO refuses all requests of the members of a disabled group, while DisableGroup leaves them other policies."""
+    request = inline_policies.SetInlinePolicy("group", group, _LOCK, json.dumps(DENY_EVERYTHING))
+    await call.run(request, if_missing=NO_SUCH_GROUP)
 
 
 async def _list_groups(call: MinioCall) -> object:
@@ -162,7 +179,7 @@ async def _get_group(call: MinioCall) -> object:
     names = await minio_user_names(call)
     return {
         "name": group.group,
-        "status": "disabled" if group.disabled else "enabled",
+        "status": "disabled" if group.disabled or _LOCK in group.inline_policies else "enabled",
         "members": [names[member] for member in group.members],
         "policy": ",".join(group.policies),
     }

@@ -11,8 +11,9 @@ from cli.migrate.minio.identities import convert_export
 from cluster.base.errors import ConfigError
 from ext.minio import encryption
 from ext.minio.translation import translate_policy
+from s3.authorization.validation import validate_policy
 from s3.policies.conditions import PolicyError
-from s3.policies.language import ARN, parse_policy
+from s3.policies.language import ARN
 
 _POLICY = {
     "Version": "2012-10-17",
@@ -49,11 +50,11 @@ def translate(data):
     except (ValueError, RecursionError):
         return False
     try:
-        document = translate_policy(original).document
+        document = translate_policy(original, is_shared=True).document
     except PolicyError:
         return False
     for statement in document["Statement"]:
-        parse_policy(json.dumps(document | {"Statement": [statement]}))
+        validate_policy(json.dumps(document | {"Statement": [statement]}), ())
     return True
 
 

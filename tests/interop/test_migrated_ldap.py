@@ -1,13 +1,18 @@
 """Compares what the people of one slapd may do in a real MinIO, and in the store that was migrated from it."""
 
+import itertools
 import json
 import os
 import subprocess
 from contextlib import closing
+from functools import partial
 
 import pytest
 
-from cluster.admin.api import ldap
+from cluster.admin.api import iam, ldap
+from ext.minio.policies import accept_policy
+from tests.e2e.client import Client
+from tests.e2e.node import running_node
 from tests.identity.clients import allowing
 from tests.identity.directory import ask_sts, assume, connected_node, may_write
 from tests.identity.slapd import GROUPS, PEOPLE, READER, READER_PASSWORD, group_dn, password_of
@@ -55,6 +60,7 @@ s3.put_object("data", "home/ann/sdk", io.BytesIO(b"x"), 1)
 
 @pytest.fixture
 def servers(tmp_path, monkeypatch):
+    monkeypatch.setenv("STORECTL_NODE_EXTENSIONS", "minio")
     with connected_node(tmp_path) as world:
         variables = {
             "SERVER_ADDR": f"127.0.0.1:{world.slapd.port}",
@@ -72,6 +78,16 @@ def servers(tmp_path, monkeypatch):
             yield minio, world
 
 
+def mc(server, tmp_path, *arguments, check=True):
+    """Runs mc, in which the server has the alias `old`."""
+    host = server.endpoint.replace("://", f"://{server.access_key}:{server.secret_key}@")
+    command = [CACHE / "interop/bin/mc", "--config-dir", tmp_path / "mc", *arguments]
+    environment = os.environ | {"MC_HOST_old": host}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert not (check and done.returncode), done.stderr
+    return done
+
+
 def fill(minio, slapd, tmp_path):
     """Returns the service accounts."""
     ann, bob, eve, gone = map(slapd.add_person, ("ann", "bob", "eve", "gone"))
@@ -84,19 +100,7 @@ def fill(minio, slapd, tmp_path):
         assert (
             admin(minio, "PUT", "add-canned-policy", f"name={name}", document.encode()) is not None
         )
-    host = minio.endpoint.replace("://", f"://{minio.access_key}:{minio.secret_key}@")
-
-    def idp(*arguments):
-        command = [
-            CACHE / "interop/bin/mc",
-            "--config-dir",
-            tmp_path / "mc",
-            "idp",
-            "ldap",
-            *arguments,
-        ]
-        subprocess.run(command, env=os.environ | {"MC_HOST_old": host}, check=True)
-
+    idp = partial(mc, minio, tmp_path, "idp", "ldap")
     idp(
         "policy",
         "attach",
@@ -171,3 +175,151 @@ def test_people_and_their_service_accounts_may_do_the_same_after_a_migration(ser
     sdk = CACHE / "clients/minio/bin/python"
     subprocess.run([sdk, "-c", WITH_SDK, node.endpoint, "ann", password_of("ann")], check=True)
     assert "pass+word" not in world.audit.read_text() + node.log.read_text()
+
+
+def condition_policies():
+    """Returns policies by name, and the keys of which each is decided by one operator, quantifier and effect."""
+    compared = {
+        "ldap:groups": [group_dn("contractors")],
+        "aws:groups": [group_dn("staff"), group_dn("interns")],
+        "aws:username": ["eve"],
+        "aws:userid": [f"uid=eve,{PEOPLE}"],
+        "s3:RequestObjectTagKeys": ["team"],
+    }
+    operators = [
+        f"{quantifier}String{negation}{name}"
+        for quantifier in ("", "ForAnyValue:", "ForAllValues:")
+        for negation in ("", "Not")
+        for name in ("Equals", "Like")
+    ]
+
+    def rule(effect, key, action="s3:PutObject", **more):
+        return {"Effect": effect, "Action": [action], "Resource": [f"{DATA}/{key}"], **more}
+
+    policies = {"base": [rule("Allow", "Deny/*"), rule("Allow", "*", "s3:PutObjectTagging")]}
+    keys = []
+    for (name, values), operator, effect in itertools.product(
+        compared.items(), operators, ("Allow", "Deny")
+    ):
+        keys.append(f"{effect}/{operator}/{name}".replace(":", "-"))
+        given = [f"{one[:-1]}*" for one in values] if "Like" in operator else values
+        statement = rule(effect, keys[-1], Condition={operator: {name: given}})
+        policies.setdefault(name.replace(":", "-"), []).append(statement)
+    return {
+        name: {"Version": "2012-10-17", "Statement": one} for name, one in policies.items()
+    }, keys
+
+
+def writable(server, keys):
+    allowed = set()
+    for name, tags in (("ann", "team=a"), ("eve", "team=a&cost=b"), ("ian", "cost=b"), ("sol", "")):
+        *pair, token = assume(server, name)
+        headers = {"x-amz-security-token": token} | ({"x-amz-tagging": tags} if tags else {})
+        for key in keys:
+            with closing(Client(server.endpoint, *pair)) as client:
+                status = client.ask("PUT", f"/data/{key}", b"", "", headers)[0]
+            assert status in {200, 403}
+            allowed |= {(name, key)} if status == 200 else set()
+    return allowed
+
+
+def test_conditions_decide_the_same_after_a_migration_and_after_the_init_job(servers, tmp_path):
+    minio, world = servers
+    node, slapd, (policies, keys) = world.node, world.slapd, condition_policies()
+    ann, eve, ian, sol = map(slapd.add_person, ("ann", "eve", "ian", "sol"))
+    staff = slapd.add_group("staff", ann, eve, ian)
+    slapd.add_group("contractors", eve)
+    slapd.add_group("interns", ian)
+
+    def run_init_job(server, documents):
+        for name, document in documents.items():
+            (file := tmp_path / "policy.json").write_text(json.dumps(document))
+            mc(server, tmp_path, "admin", "policy", "create", "old", name, file)
+
+    mc(minio, tmp_path, "mb", "old/data")
+    run_init_job(minio, policies)
+    for holder in (("--group", staff), ("--user", sol)):
+        mc(minio, tmp_path, "idp", "ldap", "policy", "attach", "old", *policies, *holder)
+    (tmp_path / "iam.zip").write_bytes(admin(minio, "GET", "export-iam"))
+    done = run_to_end(
+        migration(minio, node, "--iam-export", tmp_path / "iam.zip", "--state", node.state)
+    )
+    assert done.returncode == 0, done.stdout
+    expected = writable(minio, keys)
+    assert len(expected) == 2 * len(
+        keys
+    )  # for four people, either the Allow or the Deny of a condition
+    assert writable(node, keys) == expected
+    run_init_job(node, policies)
+    assert writable(node, keys) == expected
+    run_init_job(
+        node,
+        {
+            name: json.loads(admin(node, "GET", "info-canned-policy", f"name={name}"))
+            for name in policies
+        },
+    )
+    assert writable(node, keys) == expected
+
+
+def test_a_job_is_refused_until_it_reaches_the_copy_that_people_have(servers, tmp_path):
+    world, file = servers[1], tmp_path / "policy.json"
+    world.send(iam.SetPolicy("own", POLICIES["own"]))
+    world.send(iam.SetPolicy("own-ldap", accept_policy(json.loads(POLICIES["own"]), for_ldap=True)))
+    create = partial(mc, world.node, tmp_path, "admin", "policy", "create", "old")
+    file.write_text(POLICIES["own"])
+    create("own", file)
+    file.write_text(POLICIES["not-jo"])
+    assert "create own-ldap again" in create("own", file, check=False).stderr
+    create("own-ldap", file)
+    create("own", file)
+
+
+def test_each_step_of_a_job_restricts_a_user_and_its_key_as_on_minio(tmp_path, monkeypatch):
+    fence = [
+        {"Effect": "Deny", "Action": ["s3:PutObject"], "Resource": [f"{DATA}/${{ldap:username}}"]},
+        {"Effect": "Deny", "Action": ["s3:ListBucket"], "Resource": [f"{DATA}/"]},
+    ]
+    (tmp_path / "fence.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": fence}))
+    steps = (
+        "user add old eve eve-secret",
+        "user svcacct add old eve --access-key app --secret-key app-secret",
+        "policy attach old readwrite --user eve",
+        f"policy create old fence {tmp_path}/fence.json",
+        "group add old team eve",
+        "policy attach old fence --group team",
+        "group disable old team",
+        "group add old team eve",
+        "group enable old team",
+        "user disable old eve",
+        "user enable old eve",
+        "user svcacct disable old app",
+        "group remove old team eve",
+        "user remove old eve",
+    )
+
+    def status(server, key, *request):
+        with closing(Client(server.endpoint, key, f"{key}-secret")) as client:
+            return client.ask(*request)[0]
+
+    requests = (("GET", "/data"), ("PUT", "/data/eve"), ("PUT", "/data/other"))
+    monkeypatch.setenv("STORECTL_NODE_EXTENSIONS", "minio")
+    with (
+        running_minio(tmp_path / "minio") as minio,
+        running_node(tmp_path / "node", drives=1) as node,
+    ):
+        for step in ("mb old/data", *(f"admin {one}" for one in steps)):
+            seen = []
+            for server in (minio, node):
+                mc(server, tmp_path, *step.split())
+                seen.append(
+                    [status(server, key, *one) for key in ("eve", "app") for one in requests]
+                )
+            assert seen[0] == seen[1], step
+        for quota, is_accepted in (
+            (b'{"size": 9, "rate": 0}', True),
+            (b'{"size": 9, "rate": 1}', False),
+        ):
+            assert (
+                admin(node, "PUT", "set-bucket-quota", "bucket=data", quota) is not None
+            ) == is_accepted

@@ -79,6 +79,11 @@ root.group_disable("team")
 assert not can_write("app", "second-secret")
 user = {"status": "enabled", "policyName": "readonly", "memberOf": ["team"]}
 assert json.loads(root.user_list())["app"] == user
+root.policy_set("readwrite", user="app")
+assert not can_write("app", "second-secret")
+assert json.loads(root.group_info("team"))["status"] == "disabled"
+root.group_enable("team")
+assert can_write("app", "second-secret")
 
 root.bucket_quota_set("data", 1 << 30)
 assert json.loads(root.bucket_quota_get("data"))["quota"] == 1 << 30

@@ -3,6 +3,7 @@
 import json
 import zipfile
 from base64 import b64decode
+from datetime import datetime
 
 import msgspec
 import pytest
@@ -10,9 +11,13 @@ import pytest
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.identities import convert_export
 from cli.migrate.minio.ldap import FoundEntries
+from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
+from ext.minio.calls import minio_expiry_ms
+from ext.minio.conditions import with_minio_operators
 from ext.minio.encryption import decrypt_message, encrypt_message
 from ext.minio.names import user_name_for
+from ext.minio.policies import accept_policy
 from ext.minio.translation import inherits_policy, translate_policy
 from s3.policies.conditions import PolicyError
 from s3.policies.decision import Decision, Question, evaluate
@@ -215,6 +220,46 @@ def test_a_user_whose_name_is_not_valid_keeps_its_keys_unless_the_name_matters()
     assert lost == {"user c/d", "key of-c/d", "user e/f", "key of-e/f"}
 
 
+@pytest.mark.parametrize(
+    ("theirs", "ours"),
+    [
+        ("ForAnyValue:StringNotEquals", "ForAllValues:StringNotEquals"),
+        ("ForAllValues:StringNotLike", "ForAnyValue:StringNotLike"),
+        ("ForAllValues:StringLike", "ForAllValues:StringLike"),
+        ("NumericNotEquals", "ForAnyValue:NumericNotEquals"),
+    ],
+)
+def test_a_condition_is_translated_and_survives_being_read_and_written_back(theirs, ours):
+    condition = {theirs: {"jwt:groups": ["1"]}}
+    given = policy(statement("Deny", "s3:*", "b/${aws:username}", Condition=condition))
+    document = translate_policy(given, is_shared=True).document
+    assert [[*one["Condition"]] for one in document["Statement"]] == [[ours, "Null"]] * 2
+    again = translate_policy(with_minio_operators(json.dumps(document)), is_shared=True)
+    assert (again.document, again.losses) == (document, ())
+
+
+def test_a_part_of_a_deny_that_matches_nothing_is_left_out_and_not_widened():
+    deny = statement("Deny", "s3:PutObject", "b/in/*")
+    given = policy(deny | {"Action": ["s3:DeleteBucket", "s3:PutObject"]})
+    translated = translate_policy(given)
+    assert (translated.document, translated.losses) == (policy(deny), ())
+    with pytest.raises(AdminError, match="s3:DeleteBucket applies to none"):
+        accept_policy(given, for_ldap=False)
+
+
+def test_two_comparisons_that_would_become_one_are_refused():
+    condition = {"StringNotEquals": {"aws:userid": ["ann"], "aws:username": ["bob"]}}
+    with pytest.raises(PolicyError, match="twice"):
+        translate_policy(policy(statement("Allow", "s3:*", Condition=condition)))
+
+
+@pytest.mark.parametrize(
+    ("day", "expires"), [("0001-01-01", False), ("1970-01-01", False), ("1970-01-02", True), ("1969-01-01", True)]
+)  # fmt: skip
+def test_only_the_two_zero_times_mean_that_a_key_never_expires(day, expires):
+    assert bool(minio_expiry_ms(datetime.fromisoformat(day))) == expires
+
+
 def test_another_zip_file_is_refused(tmp_path):
     zipfile.ZipFile(tmp_path / "empty.zip", "w").close()
     with pytest.raises(ConfigError, match="not a file of `mc admin cluster iam export`"):
@@ -238,7 +283,12 @@ def test_people_of_a_directory_get_their_own_form_of_a_policy_that_users_have_to
     declared = convert_export(
         msgspec.convert(export, IamExport), source_key="root", now_ms=0, entries=entries
     ).declaration
-    assert declared.ldap.groups == {"cn=a,dc=x": ("home-ldap", "not-own-mail")}
-    assert "${aws:username}" in str(declared.policies["home"])
-    assert "${ldap:username}" in str(declared.policies["home-ldap"])
+    assert declared.ldap.groups == {"cn=a,dc=x": ("home", "not-own-mail")}
+    grants = grants_of((json.dumps(declared.policies["home"]),))
+    person = {"aws:username": ["ldap:bob"], "ldap:username": ["bob"], "ldap:user": ["uid=bob"]}
+    for facts, home in (({"aws:username": ["ann"]}, "ann"), (person, "bob")):
+        for name in ("ann", "bob", "ldap:bob"):
+            question = Question("s3:GetObject", f"{ARN}b/{name}/k", facts)
+            decision = evaluate(question, grants, Statements(), is_foreign=False)
+            assert (decision is Decision.ALLOW) == (name == home)
     assert declared.policies["not-own-mail"]["Statement"][0]["Resource"] == ["*"]

@@ -7,6 +7,7 @@ person of an LDAP directory can sign in regardless, so such a policy is replaced
 import json
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
+from functools import partial
 
 import attrs
 from msgspec import UNSET, UnsetType
@@ -67,7 +68,7 @@ _READONLY = (
 )
 _IN_DISABLED_GROUP = (
     "This user is disabled here, because MinIO refuses all requests of a member of a disabled group. Here, such a "
-    "group only withholds its own policies. Use `storectl user enable` if the user should have access."
+    "group only withholds what it allows. Use `storectl user enable` if the user should have access."
 )
 _NO_PARENT = (
     "This service account belongs to an OpenID Connect identity, to a user that was left out, or to a root "
@@ -104,14 +105,15 @@ def convert_export(
         users={**conversion.users},
         ldap=ldap,
     )
-    return ImportedIdentities(declaration, conversion.secrets, conversion.findings)
+    return ImportedIdentities(
+        declaration, conversion.secrets, [*dict.fromkeys(conversion.findings)]
+    )
 
 
 class _Conversion:
     def __init__(self, export: IamExport, now_ms: int, entries: FoundEntries | None) -> None:
         self._export, self._now_ms, self._entries = export, now_ms, entries
         self._ldap_keys: dict[str, dict[str, DeclaredKey | None]] = {}  # by distinguished name
-        self._of_users: set[str] = set()  # the policies that MinIO's own users and groups have
         self._policy_names: dict[str, str] = {}  # ours by MinIO's
         self._keys: dict[str, dict[str, DeclaredKey | None]] = {}  # by MinIO's name of the user
         self.policies: dict[str, JsonObject] = {}
@@ -121,22 +123,25 @@ class _Conversion:
         self.findings: list[Finding] = []
 
     def add_policies(self) -> None:
-        """A policy is translated for people of the directory if there are any, and no user or group has it."""
+        """If there is a directory, each policy serves both its people and users. Its holders' losses are reported."""
         export = self._export
         mappings = [export.user_mappings[one] for one in export.user_mappings.keys() & export.users]
         mappings += [
             export.group_mappings[one] for one in export.group_mappings.keys() & export.groups
         ]
-        self._of_users = {name for mapping in mappings for name in mapping.names}
+        of_users = {name for mapping in mappings for name in mapping.names}
         external = (*external_users(export), *external_groups(export)) if self._entries else ()
-        held = self._of_users | {name for dn, one in external if as_dn(dn) for name in one.names}
+        of_people = {name for dn, one in external if as_dn(dn) for name in one.names}
+        held, is_shared = of_users | of_people, self._entries is not None
         for name, original in export.policies.items():
-            for_ldap = self._entries is not None and name not in self._of_users
             subject, ours = f"policy {name}", name
+            translate = partial(
+                self._translate, subject, original, is_held=name in held, is_shared=is_shared
+            )
             try:
-                document = self._translate(
-                    subject, original, is_held=name in held, for_ldap=for_ldap
-                )
+                document = translate(for_ldap=is_shared and name not in of_users)
+                if name in of_users and name in of_people:
+                    translate(for_ldap=True)
                 if name in BUILT_IN and not _is_built_in(name, document):
                     ours = f"minio-{name}"
                     if ours in self._export.policies:
@@ -231,9 +236,9 @@ class _Conversion:
         converted = {}
         for dn, theirs in names.items():
             try:
-                ours = [
-                    self._policy_for_ldap(one) for one in theirs if one in self._export.policies
-                ]
+                existing = [one for one in theirs if one in self._export.policies]
+                _require_all("policy", existing, self._policy_names)
+                ours = [self._policy_names[one] for one in existing]
                 converted[dn] = sorted_names(ours, "policies per user or group", MAX_POLICIES)
             except ConfigError as error:
                 converted[dn] = (self._add_policy(_DENIED, DENY_EVERYTHING),)
@@ -241,18 +246,6 @@ class _Conversion:
                     f"{kind} {dn}", f"This has only the policy {converted[dn][0]} here: {error}."
                 )
         return converted
-
-    def _policy_for_ldap(self, name: str) -> str:
-        """Returns our name of a policy, or that of a copy if users need another form of it. Raises ConfigError."""
-        _require_all("policy", [name], self._policy_names)
-        ours = self._policy_names[name]
-        if name not in self._of_users or ours in BUILT_IN:
-            return ours
-        original = self._export.policies[name]
-        if translate_policy(original, for_ldap=True).document == self.policies[ours]:
-            return ours
-        document = self._translate(f"policy {ours}-ldap", original, is_held=True, for_ldap=True)
-        return self._add_policy(f"{ours}-ldap", document)
 
     def _add_policy(self, name: str, document: JsonObject) -> str:
         """Adds a policy that MinIO lacks, under this name or a similar one. Raises ConfigError."""
@@ -343,11 +336,17 @@ class _Conversion:
         )
 
     def _translate(
-        self, subject: str, original: object, *, is_held: bool, for_ldap: bool
+        self,
+        subject: str,
+        original: object,
+        *,
+        is_held: bool,
+        for_ldap: bool,
+        is_shared: bool = False,
     ) -> JsonObject:
         """Returns our form of a policy, and reports what it loses. Raises ConfigError."""
         try:
-            translated = translate_policy(original, for_ldap=for_ldap)
+            translated = translate_policy(original, for_ldap=for_ldap, is_shared=is_shared)
         except PolicyError as error:
             raise ConfigError(f"the policy is invalid: {error}") from error
         if len(json.dumps(translated.document)) > MAX_DOCUMENT:
@@ -358,7 +357,7 @@ class _Conversion:
                 loss if is_held else f"{loss} No user or group has this policy.",
                 is_loss=is_held,
             )
-        for difference in translated.differences if is_held else ():
+        for difference in (*translated.differences, *translated.idle) if is_held else ():
             self._report(subject, difference, is_loss=False)
         return translated.document
 
