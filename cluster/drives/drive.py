@@ -5,7 +5,7 @@ Trio thread, so a quorum round over six drives costs one task switch instead of 
 """
 
 import enum
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol, TypeAlias
 
 import msgspec
@@ -97,6 +97,10 @@ class Backlog(msgspec.Struct, frozen=True, array_like=True):
     oldest_repair_ms: Uint63 = 0
     # That is when the upload began. None of these writes was committed before this time, which is 0 if unknown.
     oldest_commit_ms: Uint63 = 0
+    # The entries of the repair queue whose shards are moving here from another drive. The times do not include them.
+    moving: Uint63 = 0
+    # The drives for which a sample of the hints are, each with the time of the oldest write that it has missed.
+    behind: Mapping[DriveId, Uint63] = {}
 
 
 class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):

@@ -78,11 +78,16 @@ def discount_recent_writes(
             is_recent = max(backlog.oldest_repair_ms, backlog.oldest_commit_ms) > recent_ms
             was_in_service = backlog.oldest_repair_ms > in_service_since(drive.drive)
             if drive.missing_shards and is_recent and was_in_service:
-                repairs += drive.missing_shards
-                discounted = replace(discounted, missing_shards=0)
+                repairs += drive.missing_shards - backlog.moving
+                discounted = replace(discounted, missing_shards=backlog.moving)
             if drive.holds_hints and backlog.oldest_hint_ms > hints_after:
                 hints = max(hints, backlog.hints)  # all drives that have the row hold the same hint
                 discounted = replace(discounted, holds_hints=False)
-            by_id[drive.drive] = discounted
+            behind = {
+                peer: missed_ms
+                for peer, missed_ms in backlog.behind.items()
+                if missed_ms <= max(recent_ms, in_service_since(peer))
+            }
+            by_id[drive.drive] = replace(discounted, backlog=replace(backlog, behind=behind))
         catching_up += repairs + hints
     return [by_id[drive.drive] for drive in drives], catching_up

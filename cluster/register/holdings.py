@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.layout.document import SET_BITS, SYSTEM, Code, Layout, Partition, set_of
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.partitions import family_of, partition_of
 from cluster.register.records import Part
@@ -176,6 +176,11 @@ class Holdings:
         return len(partition.positions) if partition else None
 
     # -- shards
+
+    @property
+    def marks_moves(self) -> bool:
+        """Whether the repair queue tells the shards that are moving to the drive from those that are missing."""
+        return self.layout is not None and self.layout.feature_level >= THIRD_LEVEL
 
     def is_outdated(self, part: Part) -> bool:
         """Returns whether a body has another code than new ones in its set get, so that it is to be recoded."""

@@ -118,6 +118,17 @@ async def test_a_drive_that_does_not_answer_holds_up_no_other(world, core):
     assert [status.state for status in statuses].count(DriveState.MISSING) == 1
 
 
+@in_quiet_world
+async def test_a_status_names_the_drives_that_have_missed_writes(world, core):
+    world.processes[NODES[1]].die()
+    await trio.sleep(5)
+    await core.store.put(await core.store.get_bucket("sim"), b"key", put_request(bytes(5000)))
+    await trio.sleep(5)
+    statuses, _ = RecentWrites(core).discount(await core.drive_statuses())
+    behind = {drive for status in statuses for drive in status.backlog.behind}
+    assert behind == {d.drive_id for d in world.drives if world.node_of(d) == NODES[1]}
+
+
 async def write_and_watch(world, core, seconds):
     """Writes for some time. Returns whether the drives had a backlog, and what the status made of it, twice a second."""
     recent, seen = RecentWrites(core), []

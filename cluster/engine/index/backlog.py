@@ -5,26 +5,37 @@ from collections.abc import Collection
 from cluster.base.clock import Ballot
 from cluster.base.ids import DataId, data_id_hlc
 from cluster.drives.drive import Backlog
-from cluster.engine.index.rows import NOT_STAGED, ROWS_PASSED
+from cluster.engine.index.rows import MOVING, NOT_STAGED, ROWS_PASSED
 from cluster.engine.index.schema import SqlConnection
 from cluster.register.keys import AFTER_SYSTEM
 
 _HINTS = """
 SELECT count(*) OVER (), ballot FROM (SELECT row FROM hint WHERE row > ? LIMIT ?) AS hinted LEFT JOIN head USING (row)
 ORDER BY ballot NULLS LAST LIMIT 1"""
-_REPAIRS = (
-    "SELECT count(*), count(nullif(reason, ?)) FROM (SELECT reason FROM heal LIMIT ?) AS queued"
+# Late writes are at the end of the queue, behind any number of shards that are moving.
+_NEWEST = (
+    "(SELECT data_id, reason FROM heal ORDER BY data_id DESC LIMIT ?) AS queued WHERE reason <> ?"
 )
+_REPAIRS = f"SELECT count(*), count(nullif(reason, ?)) FROM {_NEWEST}"
+_OLDEST = f"SELECT DISTINCT data_id FROM {_NEWEST} ORDER BY data_id LIMIT ?"
+_MOVES = "SELECT count(*) FROM heal WHERE data_id = ? AND reason = ?"
 
 
-def read_backlog(db: SqlConnection, without: Collection[DataId]) -> Backlog:
-    """See IndexReads.backlog."""
+def read_backlog(
+    db: SqlConnection, without: Collection[DataId], queued: int, moving: int
+) -> Backlog:
+    """See IndexReads.backlog. The repair queue has `queued` entries, of which `moving` have the reason MOVING."""
     ((hints, ballot),) = db.execute(_HINTS, (AFTER_SYSTEM, ROWS_PASSED)).fetchall() or [(0, None)]
     hint_ms = Ballot.unpack(ballot).hlc if ballot is not None and hints < ROWS_PASSED else 0
-    ((repairs, is_damaged),) = db.execute(_REPAIRS, (NOT_STAGED, ROWS_PASSED)).fetchall()
-    if is_damaged or repairs == ROWS_PASSED:
-        return Backlog(hints, hint_ms, 0)
-    sql = "SELECT DISTINCT data_id FROM heal ORDER BY data_id LIMIT ?"
-    first = db.execute(sql, (len(without) + 1,)).fetchall()
-    oldest = (data_id_hlc(data_id) for (data_id,) in first if data_id not in without)
-    return Backlog(hints, hint_ms, next(oldest, 0))
+    repair_ms = _date_repairs(db, without, queued - moving) if queued > moving else 0
+    for data_id in without if moving else ():
+        moving -= db.execute(_MOVES, (data_id, MOVING)).fetchall()[0][0]
+    return Backlog(hints, hint_ms, repair_ms, moving=moving)
+
+
+def _date_repairs(db: SqlConnection, without: Collection[DataId], count: int) -> int:
+    ((seen, is_damaged),) = db.execute(_REPAIRS, (NOT_STAGED, ROWS_PASSED, MOVING)).fetchall()
+    if is_damaged or seen < count or seen == ROWS_PASSED:
+        return 0
+    first = db.execute(_OLDEST, (ROWS_PASSED, MOVING, len(without) + 1)).fetchall()
+    return next((data_id_hlc(data_id) for (data_id,) in first if data_id not in without), 0)

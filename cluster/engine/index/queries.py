@@ -9,6 +9,7 @@ from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.drives.drive import Backlog
 from cluster.engine.index.backlog import read_backlog
 from cluster.engine.index.rows import (
+    MOVING,
     ROWS_PASSED,
     CheckKind,
     HeadRow,
@@ -340,9 +341,14 @@ class SqlIndex(ABC, Generic[_Db]):
     def _count_queued_repairs(self) -> int:
         return self.count("heal")
 
+    def _count_queued_moves(self) -> int:
+        return int(self._one("SELECT count(*) FROM heal WHERE reason=?", (MOVING,))[0])
+
     def backlog(self, without: Collection[DataId]) -> Backlog:
         """See IndexReads."""
-        return read_backlog(self._db, without)
+        return read_backlog(
+            self._db, without, self._count_queued_repairs(), self._count_queued_moves()
+        )
 
     def count(self, table: str) -> int:
         """See IndexReads."""

@@ -22,6 +22,7 @@ from cluster.register.records import BodyId
 
 _BODY = struct.Struct(">16sQ")  # body id and rowid
 NOT_STAGED = "not staged at commit"  # why a shard is in the repair queue if its write was late
+MOVING = "moving"  # level 3: why it is there if the drive is taking over its position
 ROWS_PASSED = 16_384  # rows that one read may skip; bounds the delay for other reads
 
 
@@ -87,6 +88,7 @@ class Batch:
     heal: dict[tuple[DataId, int], tuple[RowKey, str] | None] = attrs.field(factory=dict)
     # Shards to queue for repair unless they are present.
     repair: dict[tuple[DataId, int], RowKey] = attrs.field(factory=dict)
+    moving: set[tuple[DataId, int]] = attrs.field(factory=set)  # those of them that get MOVING
     hints: dict[RowKey, int] = attrs.field(factory=dict)  # 0: delete
     garbage: dict[DataId, int] = attrs.field(factory=dict)
     drop_garbage: list[DataId] = attrs.field(factory=list)

@@ -20,7 +20,12 @@ from cluster.engine.index.queries import SqlIndex
 from cluster.engine.index.rows import ROWS_PASSED, Batch
 from cluster.engine.index.scans import CheckedRow, read_joined
 from cluster.engine.index.schema import INDEX_SCHEMA, SCHEMA_VERSION, IndexVersionError
-from cluster.engine.index.totals import QUEUED_REPAIRS, create_total_triggers, read_totals
+from cluster.engine.index.totals import (
+    QUEUED_MOVES,
+    QUEUED_REPAIRS,
+    create_total_triggers,
+    read_totals,
+)
 from cluster.engine.index.wal_link import keep_log, restore_log
 from cluster.engine.index.writes import create_triggers, transaction, write_batch
 from cluster.register.counts import Counts
@@ -218,6 +223,9 @@ class Index(SqlIndex[apsw.Connection]):
         if counted < ROWS_PASSED:
             return counted
         return max(counted, int(self.value(QUEUED_REPAIRS) or 0))
+
+    def _count_queued_moves(self) -> int:
+        return int(self.value(QUEUED_MOVES) or 0)
 
     def spare_bytes(self) -> int:
         """See IndexReads."""

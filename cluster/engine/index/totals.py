@@ -12,6 +12,7 @@ import apsw
 import msgspec
 
 from cluster.base.ids import BucketId
+from cluster.engine.index.rows import MOVING
 from cluster.register.counts import Counts
 from cluster.register.holdings import TAG_SHIFT
 
@@ -62,10 +63,11 @@ _ADD = (
 )
 _SUBTRACT = f"CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers BEGIN {_TO_SUBTRACT} END"
 QUEUED_REPAIRS = "queued_repairs"  # control value: the number of rows in `heal`
-_COUNT_REPAIRS = f"""
-CREATE TEMP TRIGGER count_repairs_{{event}} AFTER {{event}} ON main.heal BEGIN
-INSERT INTO ctl VALUES ('{QUEUED_REPAIRS}', CAST(max({{step}}, 0) AS BLOB))
-ON CONFLICT(name) DO UPDATE SET value = CAST(max(CAST(value AS INTEGER) + {{step}}, 0) AS BLOB);
+QUEUED_MOVES = "queued_moves"  # control value: how many of them have the reason MOVING
+_COUNT_REPAIRS = """
+CREATE TEMP TRIGGER count_{name}_{event} AFTER {event} ON main.heal WHEN {condition} BEGIN
+INSERT INTO ctl VALUES ('{name}', CAST(max({step}, 0) AS BLOB))
+ON CONFLICT(name) DO UPDATE SET value = CAST(max(CAST(value AS INTEGER) + {step}, 0) AS BLOB);
 END"""
 # One step returns all totals, because a thread has to compete for the GIL after each step.
 _READ = f"""
@@ -82,8 +84,13 @@ def create_total_triggers(db: apsw.Connection) -> None:
     db.execute("PRAGMA recursive_triggers=ON", can_cache=False)
     db.execute(_ADD, can_cache=False)
     db.execute(_SUBTRACT, can_cache=False)
-    for event, step in (("INSERT", 1), ("DELETE", -1)):
-        db.execute(_COUNT_REPAIRS.format(event=event, step=step), can_cache=False)
+    for event, row, step in ("INSERT", "new", 1), ("DELETE", "old", -1):
+        for name, condition in (
+            (QUEUED_REPAIRS, "true"),
+            (QUEUED_MOVES, f"{row}.reason = '{MOVING}'"),
+        ):
+            sql = _COUNT_REPAIRS.format(name=name, event=event, condition=condition, step=step)
+            db.execute(sql, can_cache=False)
 
 
 def pack_counts(counts: Counts) -> tuple[int, int, int, int]:

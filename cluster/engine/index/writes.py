@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 import apsw
 
 from cluster.base.ids import RowKey
-from cluster.engine.index.rows import NOT_STAGED, Batch, CheckKind, HeadRow, body_crc
+from cluster.engine.index.rows import MOVING, NOT_STAGED, Batch, CheckKind, HeadRow, body_crc
 from cluster.engine.index.totals import pack_counts
 from cluster.register.messages import CHOSEN
 
@@ -46,7 +46,7 @@ CHANGE_STATEMENTS = {
     ),
     _DROP_SHARD: "DELETE FROM shard WHERE data_id=new.a AND position=new.b",
     _PUT_MISSING: (
-        f"INSERT OR IGNORE INTO heal SELECT new.a, new.b, new.c, '{NOT_STAGED}' "
+        "INSERT OR IGNORE INTO heal SELECT new.a, new.b, new.c, new.d "
         "WHERE NOT EXISTS (SELECT 1 FROM shard WHERE data_id=new.a AND position=new.b)"
     ),
     _PUT_HEAL: "INSERT OR REPLACE INTO heal VALUES (new.a, new.b, new.c, new.d)",
@@ -201,8 +201,8 @@ def _list_shard_changes(batch: Batch) -> Iterator[_Change]:
         yield _PUT_SHARD, s.data_id, s.position, s.owner, s.payload_bytes, s.digests, s.body
     for data_id, position in batch.drop_shards:
         yield _DROP_SHARD, data_id, position
-    for (data_id, position), owner in batch.repair.items():
-        yield _PUT_MISSING, data_id, position, owner
+    for shard, owner in batch.repair.items():
+        yield _PUT_MISSING, *shard, owner, MOVING if shard in batch.moving else NOT_STAGED
     for (data_id, position), why in batch.heal.items():
         yield (
             (_DROP_HEAL, data_id, position) if why is None else (_PUT_HEAL, data_id, position, *why)

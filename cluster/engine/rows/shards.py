@@ -170,9 +170,8 @@ class ShardRows:
         no shards, and the hints of a former system set are never requested. Raises DriveError.
         """
         await self.commit_deferred()
-        return await self.read(
-            lambda index: (index.count_missing_shards(without), measure_backlog(index, without))
-        )
+        measure = partial(measure_backlog, holdings=self._registers.holdings, without=without)
+        return await self.read(lambda index: (index.count_missing_shards(without), measure(index)))
 
     async def collect(
         self,

@@ -190,6 +190,7 @@ def some_batch(rng, rowids):
         ],
         drop_shards=list(some(shards, lambda: 0)),
         repair=some(shards, lambda: rng.choice(keys)),
+        moving=set(shards[::2]),
         heal=some(shards, lambda: rng.choice([None, (rng.choice(keys), "bad")])),
         hints=some(keys, lambda: rng.randrange(3)),
         garbage=some(data, lambda: rng.randrange(9)),

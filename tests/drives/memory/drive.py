@@ -484,7 +484,7 @@ class MemoryDrive:
             reason=self.reason, usage=DriveUsage(total=1 << 40, free=1 << 39, available=1 << 39),
             missing_shards=self.disk.index.count_missing_shards(self._forgiven),
             holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
-            backlog=measure_backlog(self.disk.index, self._forgiven),
+            backlog=measure_backlog(self.disk.index, self._acceptor.holdings, self._forgiven),
         )  # fmt: skip
 
 

@@ -11,6 +11,7 @@ from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
 from cluster.drives.drive import Backlog
 from cluster.engine.index.rows import (
+    MOVING,
     NOT_STAGED,
     ROWS_PASSED,
     Batch,
@@ -105,7 +106,7 @@ class MemoryIndex:
             self.shards.pop(key, None)
         for key, owner in batch.repair.items():
             if key not in self.shards:
-                self.heal.setdefault(key, (owner, NOT_STAGED))
+                self.heal.setdefault(key, (owner, MOVING if key in batch.moving else NOT_STAGED))
         for key, why in batch.heal.items():
             if why is None:
                 self.heal.pop(key, None)
@@ -344,10 +345,12 @@ class MemoryIndex:
         """See IndexReads."""
         hinted = [row for row in self.hints if row > AFTER_SYSTEM]
         written = [self.rows[row].ballot.hlc for row in hinted if row in self.rows]
-        queued = [data_id_hlc(data_id) for data_id, _ in self.heal if data_id not in without]
-        is_damaged = any(reason != NOT_STAGED for _, reason in self.heal.values())
+        entries = [(key[0], why) for key, (_, why) in self.heal.items() if key[0] not in without]
+        queued = [data_id_hlc(data_id) for data_id, reason in entries if reason != MOVING]
+        is_damaged = any(reason not in {NOT_STAGED, MOVING} for _, reason in self.heal.values())
         repair_ms = 0 if is_damaged else min(queued, default=0)
-        return Backlog(len(hinted), min(written, default=0), repair_ms)
+        moving = len(entries) - len(queued)
+        return Backlog(len(hinted), min(written, default=0), repair_ms, moving=moving)
 
     def spare_bytes(self) -> int:
         """See IndexReads. Dictionaries keep no space of deleted rows."""

@@ -16,6 +16,9 @@ from cluster.register.holdings import Holdings
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo
 
+_SAMPLED_HINTS = 1024  # for one status
+_DATED_HINTS = 4  # for each drive, of these
+
 
 class _FoundHints(msgspec.Struct, frozen=True):
     """A page of the hints for one drive."""
@@ -100,6 +103,24 @@ class HintedHandoff:
             reply(Done())  # a hint that comes back after a crash is dropped again
 
         self._reads.submit(lambda index: index.hints_of(stored), on_read)
+
+
+def find_hinted_drives(index: IndexReads, holdings: Holdings) -> dict[DriveId, int]:
+    """Returns Backlog.behind. Blocking."""
+    hints, layout = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS)), holdings.layout
+    missed: dict[DriveId, list[RowKey]] = {}
+    for row, flags in index.flags_of(list(hints)).items():
+        holding = holdings.find(holdings.set_of(flags), row)
+        positions = layout.partition(holding.partition).positions if layout and holding else ()
+        for number, position in enumerate(positions):
+            if hints[row] >> number & 1:
+                missed.setdefault(position.drive, []).append(row)
+
+    def date(rows: Sequence[RowKey]) -> int:
+        heads = index.heads(rows[:_DATED_HINTS]).values()
+        return min((head.ballot.hlc for head in heads if head is not None), default=0)
+
+    return {drive: date(rows) for drive, rows in missed.items()}
 
 
 def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _FoundHints:

@@ -14,6 +14,7 @@ from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import CheckKind, IndexReads
 from cluster.engine.index.sets import sets_of_bodies
+from cluster.engine.rows.queues.hints import find_hinted_drives
 from cluster.layout.document import set_of
 from cluster.register.acceptor import Acceptor, all_parts
 from cluster.register.anti_entropy import (
@@ -165,9 +166,11 @@ def _read_stored(holdings: Holdings, request: ListShards, index: IndexReads) -> 
     return MissingShardPage(listed, after)
 
 
-def measure_backlog(index: IndexReads, without: Collection[DataId]) -> Backlog:
-    """Returns IndexReads.backlog with the time of the oldest commit, which for a long upload is far from its start."""
+def measure_backlog(index: IndexReads, holdings: Holdings, without: Collection[DataId]) -> Backlog:
+    """Returns IndexReads.backlog with the drives that are behind, and with the time of the oldest commit."""
     backlog, commits = index.backlog(without), list[int]()
+    if backlog.hints:
+        backlog = replace(backlog, behind=find_hinted_drives(index, holdings))
     if not backlog.oldest_repair_ms:
         return backlog
     page = index.missing_shards_after(NO_DATA_ID, _DATED_ENTRIES)
