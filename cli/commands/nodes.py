@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Literal, TypeVar
 
 import click
+from msgspec import UNSET
 
 from cli import exits
 from cli.client import call_node
@@ -158,12 +159,13 @@ def _timeout(default: float) -> Callable[[Callable[..., None]], Callable[..., No
 
 @click.command("ok-to-stop")
 @click.argument("name", metavar="[NODE]", default="")
+@click.option("--zone", metavar="ZONE", default="", help="Check all nodes of this zone together.")
 @_WAIT
 @_timeout(0)
 @STATE
 @JSON
 def node_ok_to_stop(
-    *, name: str, wait: bool, timeout: float | None, state: Path | None, as_json: bool
+    *, name: str, zone: str, wait: bool, timeout: float | None, state: Path | None, as_json: bool
 ) -> None:
     """Check that all objects stay readable and writable without a node.
 
@@ -172,8 +174,8 @@ def node_ok_to_stop(
     maintenance on`, which makes the same check.
     """
     seconds = timeout if timeout is not None else math.inf if wait else 0
-    verdict = _retry(lambda: call_node(state, api.CheckNodeStop(name)), seconds)
-    show(verdict, lambda _: paragraph(_describe(verdict)), as_json=as_json)
+    verdict = _retry(lambda: call_node(state, api.CheckNodeStop(name, zone or UNSET)), seconds)
+    show(verdict, lambda _: paragraph(_describe(verdict, zone)), as_json=as_json)
     if not verdict.ok:
         sys.exit(exits.FAILED)
 
@@ -226,8 +228,9 @@ def _retry(attempt: Callable[[], _V], seconds: float) -> _V:
         time.sleep(_RETRY_SECONDS * random.uniform(0.5, 1.5))  # noqa: TID251, S311
 
 
-def _describe(verdict: api.StopVerdict) -> str:
+def _describe(verdict: api.StopVerdict, zone: str = "") -> str:
+    subject = f"zone {zone}" if zone else f"node {verdict.name}"
     if verdict.ok:
-        return f"node {verdict.name} can be stopped"
+        return f"{subject} can be stopped"
     when = "" if verdict.is_permanent else " now"
-    return f"node {verdict.name} cannot be stopped{when} without failing requests: {verdict.reason}"
+    return f"{subject} cannot be stopped{when} without failing requests: {verdict.reason}"

@@ -3,18 +3,26 @@
 from collections.abc import Sequence
 
 from cluster.admin.api.layout_plan import CodePlan
-from cluster.admin.layout_plan import judge_store
+from cluster.admin.layout_plan import describe_outlook, describe_present, judge_plan
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, FULL
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import FULL_FRACTION
 from cluster.layout.document import Code
-from cluster.topology.changes.code import begin_code_change
+from cluster.topology.changes.code import begin_code_change, has_extra_positions
+from cluster.topology.outcome import as_repaired
 from cluster.topology.planner import forecast
 from cluster.topology.planner.assignment import assign
-from cluster.topology.planner.model import Disk, KeySpace, PlannedTolerance, ShortageError
-from cluster.topology.planning import disks_of, key_spaces, weakest_spaces, with_code
+from cluster.topology.planner.model import Disk, KeySpace, ShortageError
+from cluster.topology.planning import (
+    disks_of,
+    plan_spaces,
+    weakest_spaces,
+    with_target_code,
+)
+from cluster.topology.safe_steps import judge_target_code
+from cluster.topology.tolerance import Tolerance, tolerates, weakest
 
 _FORCE = "To accept that, repeat the request with --force."
 
@@ -24,15 +32,17 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
 
     Raises:
         ConfigError: The store has this code, or lacks drives or space for it. Or, without `force`, it survives the loss
-            of a drive, a machine or a zone now, and would not with this code or on the way to it.
+            of a drive, a machine or a zone now, and would not with this code, or it would survive fewer failures on
+            the way than both now and afterwards.
     """
     layout = inventory.with_new_drives()
     disks, refusal = disks_of(layout), f"the code cannot be changed to {target}."
     before = weakest_spaces(inventory.layout, inventory.set_bytes)
+    begun = begin_code_change(layout, target)
     try:
         # A narrower code first fills the drives of the first positions, and is spread over the others only afterwards.
-        wide = assign(disks, key_spaces(begin_code_change(layout, target), inventory.set_bytes))
-        on_the_way = [with_code(space, target) for space in wide]
+        wide = plan_spaces(begun, inventory.set_bytes)
+        on_the_way = with_target_code(begun, wide)
         after = assign(disks, on_the_way)
     except ShortageError as error:
         raise ConfigError(f"{refusal} {error}") from error
@@ -43,16 +53,19 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     )
     if lack and not is_reversal:
         raise ConfigError(f"{refusal} {lack}")
-    listed = disks_of(layout, layout.drives)
-    now = forecast.tolerance(listed, before)
-    if not force and (loss := _describe_loss(disks, on_the_way, after, now)):
+    now, then = tolerates(as_repaired(layout)), judge_plan(inventory, layout, after)
+    meanwhile = judge_plan(inventory, layout, on_the_way)
+    if has_extra_positions(begun):  # the planned moves may not be made before the recoding
+        meanwhile = weakest(meanwhile, judge_target_code(begun))
+    loss = _describe_loss(disks, after, now, then) or _describe_dip(now, meanwhile, then)
+    if loss and not force:
         raise ConfigError(f"{refusal} {loss} {_FORCE}")
     return CodePlan(
         code_before=", ".join(dict.fromkeys(f"{space.k}+{space.m}" for space in before)),
         code=str(target),
-        before=judge_store(inventory, listed, before),
-        on_the_way=judge_store(inventory, disks, on_the_way, is_repaired=True),
-        after=judge_store(inventory, disks, after, is_repaired=True),
+        before=describe_present(inventory),
+        on_the_way=describe_outlook(layout, disks, on_the_way, meanwhile),
+        after=describe_outlook(layout, disks, after, then),
         rewritten_bytes=sum(inventory.set_bytes.values()),
         new_drives=len(layout.drives) - len(inventory.layout.drives),
     )
@@ -107,25 +120,30 @@ def _count_user_bytes(inventory: Inventory, target: Code) -> float:
 
 
 def _describe_loss(
-    disks: Sequence[Disk],
-    on_the_way: Sequence[KeySpace],
-    after: Sequence[KeySpace],
-    now: PlannedTolerance,
+    disks: Sequence[Disk], after: Sequence[KeySpace], now: Tolerance, then: Tolerance
 ) -> str | None:
-    """Says which kind of failure the store survives now, and would not survive afterwards or on the way."""
-    then = forecast.tolerance(disks, after)
-    if then.read.drives < 1 <= now.read.drives:
+    """Says which kind of failure the store survives now, and would not survive afterwards."""
+    if then.read_drives < 1 <= now.read_drives:
         return "It has no parity, so the loss of any drive would lose data."
-    if then.write.drives < 1 <= now.write.drives:
+    if then.write_drives < 1 <= now.write_drives:
         return "Writes would fail after the loss of any drive."
-    if lack := forecast.shortage(disks, after, 0, now):
-        return lack.describe()
-    meanwhile = forecast.tolerance(disks, on_the_way)
-    for old, new in (now.read, meanwhile.read), (now.write, meanwhile.write):
-        loses_machines = new.machines < 1 <= old.machines
-        if loses_machines or new.zones < 1 <= old.zones:
+    lack = forecast.shortage(disks, after, 0, now)
+    return None if lack is None else lack.describe()
+
+
+def _describe_dip(now: Tolerance, meanwhile: Tolerance, then: Tolerance) -> str | None:
+    """Says which failures the store survives both now and afterwards, but not on the way."""
+    floor = weakest(now, then)
+    for domain, survived, wanted in (
+        ("machine", meanwhile.read_nodes, floor.read_nodes),
+        ("machine", meanwhile.write_nodes, floor.write_nodes),
+        ("zone", meanwhile.read_zones, floor.read_zones),
+        ("zone", meanwhile.write_zones, floor.write_zones),
+    ):
+        if survived < wanted:
+            lost = f"{survived + 1} {domain}s" if survived else f"a {domain}"
             return (
                 "Until the rewritten objects have been spread over all drives, the store would not survive the loss "
-                f"of a {'machine' if loses_machines else 'zone'}."
+                f"of {lost}."
             )
     return None

@@ -9,7 +9,7 @@ from cluster.admin.api.status import QueueReport, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.moves import list_move_warnings
-from cluster.admin.redundancy import has_parity, warn_of_redundancy
+from cluster.admin.redundancy import has_parity, warn_of_placement, warn_of_redundancy
 from cluster.admin.space_warnings import list_space_warnings
 from cluster.admin.state_disks import list_state_warnings
 from cluster.base.ids import PartitionId
@@ -47,6 +47,8 @@ def list_warnings(
         for one in sets
         if one.is_full
     ]
+    if placement := warn_of_placement(layout):
+        warnings.append(placement)
     warnings += list_move_warnings(layout, moves)
     if node.waits is None and (suspicion := core.outbound.describe_suspicion()):
         warnings.insert(0, suspicion)

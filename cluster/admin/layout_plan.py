@@ -2,51 +2,53 @@
 
 from collections.abc import Collection, Sequence
 
+from msgspec.structs import replace
+
 from cluster.admin.api import layout_plan as api
 from cluster.base.errors import ConfigError
-from cluster.base.ids import DriveId
+from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING
 from cluster.drives.shared_space import find_shared_disks
 from cluster.healing.rebalance.inventory import Inventory
+from cluster.layout.document import MAX_NODE_ID, DriveEntry, Layout, NodeEntry
 from cluster.layout.names import node_names
+from cluster.topology.outcome import expect_layout, plan_final_spaces
 from cluster.topology.planner import forecast
-from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Disk, KeySpace
-from cluster.topology.planning import disks_of, key_spaces, weakest_spaces
+from cluster.topology.planning import disks_of, key_spaces, weakest_spaces, with_target_code
+from cluster.topology.remaining import RemainingTolerance, remaining_tolerance
+from cluster.topology.tolerance import Tolerance, tolerates
 
 
 def plan_layout(
     inventory: Inventory, add: Sequence[api.ImaginedDrive], remove: Collection[DriveId]
 ) -> api.LayoutPlan:
     """Runs the planner, which takes seconds in a large store. Raises ConfigError if too few drives would be left."""
-    layout = inventory.with_new_drives()
-    names = node_names(layout.nodes)
-    sites = {
-        names[one.node]: (layout.machines[one.node].encode(), one.zone) for one in layout.nodes
-    }
-    hosts: dict[bytes, str] = {one.drive: names[one.node] for one in layout.drives}
-    disks = [disk for disk in disks_of(layout) if disk.id not in remove]
-    for number, one in enumerate(add):
-        if one.capacity <= 0:
-            raise ConfigError(f"the size of a drive of node {one.node} must be positive")
-        machine, zone = sites.setdefault(one.node, (f"new {one.node}".encode(), ""))
-        disks.append(Disk(b"new %d" % number, machine, zone, one.capacity))
-        hosts[disks[-1].id] = one.node
-    before = key_spaces(layout, inventory.set_bytes)
-    after = assign(disks, before)
-    outlook, shares = judge_store(inventory, disks, after), forecast.shares(disks, after)
+    listed = inventory.with_new_drives()
+    layout = _imagine(listed, add, remove)
+    names = {entry.node: entry.name for entry in layout.nodes} | node_names(listed.nodes)
+    hosts: dict[bytes, str] = {entry.drive: names[entry.node] for entry in layout.drives}
+    disks, before = (
+        disks_of(layout),
+        with_target_code(listed, key_spaces(listed, inventory.set_bytes)),
+    )
+    after = plan_final_spaces(layout, inventory.set_bytes)
+    down = {ref.drive for ref in inventory.refs if inventory.state_of(ref.drive) not in ANSWERING}
+    tolerance = judge_plan(inventory, layout, after, down)
+    outlook, shares = (
+        describe_outlook(layout, disks, after, tolerance),
+        forecast.shares(disks, after),
+    )
     stored, advice = inventory.user_bytes, None
     if (best := forecast.next_purchase(disks, after)) is not None:
-        host = next((name for name, site in sites.items() if site[0] == best.machine), None)
+        host = next((hosts[disk.id] for disk in disks if disk.machine == best.machine), None)
         advice = api.Advice(best.capacity, host, best.zone, best.gain_bytes)
     return api.LayoutPlan(
-        before=judge_store(
-            inventory, disks_of(layout, layout.drives), weakest_spaces(layout, inventory.set_bytes)
-        ),
+        before=describe_present(inventory),
         after=outlook,
         drives=[
             api.PlannedDrive(
-                drive=disk.id.hex() if disk.id in layout.entries else None,
+                drive=disk.id.hex() if disk.id in listed.entries else None,
                 node_name=hosts[disk.id],
                 capacity=disk.capacity,
                 stored_bytes=round(shares[disk.id] * stored),
@@ -59,33 +61,49 @@ def plan_layout(
     )
 
 
-def judge_store(
-    inventory: Inventory,
+def _imagine(
+    layout: Layout, add: Sequence[api.ImaginedDrive], remove: Collection[DriveId]
+) -> Layout:
+    """Returns the layout with these drives added and retired. An unknown name stands for a node on a new machine."""
+    nodes, ids = list(layout.nodes), {name: node for node, name in node_names(layout.nodes).items()}
+    drives = [replace(e, state="retiring") if e.drive in remove else e for e in layout.drives]
+    for number, drive in enumerate(add):
+        if drive.capacity <= 0:
+            raise ConfigError(f"the size of a drive of node {drive.node} must be positive")
+        if drive.node not in ids:
+            ids[drive.node] = NodeId(MAX_NODE_ID + 1 + number)
+            nodes.append(NodeEntry(ids[drive.node], "", name=drive.node))
+        drives.append(DriveEntry(DriveId(b"new %d" % number), ids[drive.node], drive.capacity))
+    return replace(layout, nodes=tuple(nodes), drives=tuple(drives))
+
+
+def judge_plan(
+    inventory: Inventory, layout: Layout, spaces: Sequence[KeySpace], down: Collection[DriveId] = ()
+) -> Tolerance:
+    """Returns the tolerance that the status will show once the partitions of `layout` are as in `spaces`."""
+    disks = find_shared_disks(inventory.statuses.values())
+    return tolerates(expect_layout(layout, spaces), down, disks=disks)
+
+
+def describe_present(inventory: Inventory) -> api.Outlook:
+    """Returns the present space of the store, and the tolerance that the status shows. An unknown one counts as 0."""
+    layout = inventory.with_new_drives()
+    spaces = weakest_spaces(layout, inventory.set_bytes)
+    tolerance = remaining_tolerance(layout, inventory.statuses.values())
+    return describe_outlook(layout, disks_of(layout, layout.drives), spaces, tolerance)
+
+
+def describe_outlook(
+    layout: Layout,
     disks: Sequence[Disk],
     spaces: Sequence[KeySpace],
-    *,
-    is_repaired: bool = False,
+    tolerance: Tolerance | RemainingTolerance,
 ) -> api.Outlook:
-    """Returns the space and the tolerance of an assignment.
-
-    The inventory tells which drives share a disk, and which are out of service. Those add no tolerance, unless
-    `is_repaired` says that they will have returned or been replaced by then.
-    """
-    down = {ref.drive for ref in inventory.refs if inventory.state_of(ref.drive) not in ANSWERING}
-    serving = [one for one in disks if is_repaired or one.id not in down]
-    shared = {
-        bytes(drive): b"disk %d" % disk
-        for drive, disk in find_shared_disks(inventory.statuses.values()).items()
-    }
-    losses = forecast.tolerance(serving, spaces)
-    # A shared disk is a failure domain, just as a machine is.
-    grouped = [Disk(one.id, shared.get(one.id, one.id), "", one.capacity) for one in serving]
-    by_disk = forecast.tolerance(grouped, spaces)
-    zones = max(0, min(losses.read.zones, losses.write.zones))
+    """Returns the space of an assignment, together with its tolerance."""
     return api.Outlook(
         usable_bytes=forecast.usable_bytes(disks, spaces),
-        tolerates_drives=max(0, min(losses.read.drives, losses.write.drives)),
-        tolerates_machines=max(0, min(losses.read.machines, losses.write.machines)),
-        tolerates_disks=max(0, min(by_disk.read.machines, by_disk.write.machines)),
-        tolerates_zones=None if inventory.layout.zones is None else zones,
+        tolerates_drives=max(0, tolerance.drives or 0),
+        tolerates_machines=max(0, tolerance.nodes or 0),
+        tolerates_disks=max(0, tolerance.disks or 0),
+        tolerates_zones=None if layout.zones is None else max(0, tolerance.zones or 0),
     )

@@ -10,6 +10,7 @@ from cluster.healing.rebalance.progress import MoveProgress, progress_document
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
+from cluster.topology.safe_steps import SafeSteps
 
 _READ_SECONDS = 3.0
 _OBSTACLES = {
@@ -35,11 +36,14 @@ def describe_moves(core: Core, progress: MoveProgress) -> MoveInfo | None:
         return MoveInfo(moved_bytes=None, left_bytes=None, seconds_left=None, waits_because="")
     settings, rate = core.background.switch.settings, progress.bytes_per_second
     is_paused = settings is not None and settings.is_paused
+    obstacle = "background work is paused" if is_paused else _OBSTACLES[progress.obstacle]
+    if not obstacle and core.layout.code_change and not SafeSteps(core.layout).can_move():
+        obstacle = "it would lower the fault tolerance until the change of the code has ended"
     return MoveInfo(
         moved_bytes=progress.moved_bytes,
         left_bytes=progress.left_bytes,
-        seconds_left=progress.left_bytes / rate if rate and not is_paused else None,
-        waits_because="background work is paused" if is_paused else _OBSTACLES[progress.obstacle],
+        seconds_left=progress.left_bytes / rate if rate and not obstacle else None,
+        waits_because=obstacle,
     )
 
 

@@ -2,14 +2,17 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from itertools import chain
 
 import msgspec
 
 from cluster.drives.drive import DriveStatus
 from cluster.drives.shared_space import find_shared_disks
-from cluster.layout.document import Layout
+from cluster.layout.document import Layout, Machines, Partition
 from cluster.layout.names import node_names
-from cluster.topology.tolerance import tolerates
+from cluster.topology.planner.domains import Domains
+from cluster.topology.planning import disks_of
+from cluster.topology.tolerance import find_holders, tolerates
 
 _NO_PARITY = (
     "this store has no parity, so the loss of any drive loses data. To protect it, add drives and run "
@@ -41,7 +44,8 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
     shared = find_shared_disks(one for one in drives if one.drive in hosts)
     if not shared:
         return ""
-    directories, disks = tolerates(layout).drives, tolerates(layout, disks=shared).drives
+    tolerance = tolerates(layout, disks=shared)
+    directories, disks = tolerance.drives, tolerance.disks
     if disks == directories:
         return ""
     sharers = Counter(shared.values())
@@ -61,3 +65,31 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
             f"{directories} {'directory' if directories == 1 else 'directories'}, but not of {lost}"
         )
     return f"{cause}, so the store survives the loss of {effect}. Give each drive a disk of its own"
+
+
+def warn_of_placement(layout: Layout) -> str:
+    """Names a machine or a zone that has more shards of some objects than it need have, and than they can lose."""
+    if not layout.has_moves or layout.code_change is not None or not (disks := disks_of(layout)):
+        return ""
+    domains = Domains(disks)
+    for set_id in layout.by_set:
+        code = layout.code_of(set_id)
+        rule = domains.rule(code.k, code.m)
+        for names, limit in (layout.machines, rule.per_machine), (layout.zones, rule.per_zone):
+            if names is not None and limit <= code.m:
+                count, name = _find_fullest_domain(layout, set_id, names)
+                if count > code.m:
+                    return (
+                        f"{name} holds {count} of the {code.n} shards of some objects, which are unreadable without "
+                        "it. The planned moves correct that, so keep it running until they have ended"
+                    )
+    return ""
+
+
+def _find_fullest_domain(layout: Layout, set_id: int, names: Machines) -> tuple[int, str]:
+    def count_shards(partition: Partition) -> Counter[str]:
+        domains = ({names[ref.node] for ref in find_holders(p)} for p in partition.positions)
+        return Counter(chain.from_iterable(domains))
+
+    counts = (count_shards(one) for one in layout.representatives if one.set_id == set_id)
+    return max(((n, name) for shards in counts for name, n in shards.items()), default=(0, ""))

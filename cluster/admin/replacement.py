@@ -31,7 +31,7 @@ from cluster.topology.changes.positions import (
     find_positions,
     position_at,
 )
-from cluster.topology.tolerance import set_tolerates
+from cluster.topology.tolerance import tolerates
 
 _ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that has yet to be formatted
 
@@ -100,9 +100,9 @@ async def plan_replacement(
             await node.node_drives.check_mount(directory)
     down = {one.ref.drive for one in drives if one.status.state not in ANSWERING}
     sets = {one.set_id for one in find_positions(node.layout, failed.ref.drive)} or changed.by_set
-    tolerates = min(set_tolerates(changed, one, down | {ref.drive}).drives for one in sets)
+    meanwhile = min(tolerates(changed, down | {ref.drive}, set_id=one).drives for one in sets)
     is_given_up = failed.ref.drive in node.layout.given_up
-    if renews_index and tolerates < 0 and not (accept_data_loss or is_given_up):
+    if renews_index and meanwhile < 0 and not (accept_data_loss or is_given_up):
         raise ConfigError(
             f"the index of {failed.name} would be removed, and too few other drives are in service to "
             "rebuild it. Bring others back first (`storectl drive readmit --all`; if they were rolled back, "
@@ -111,8 +111,8 @@ async def plan_replacement(
         )
     return Replacement(
         old=failed, position=at, directory=directory, unused=unused, change=change,
-        renews_index=renews_index, tolerates=tolerates,
-        tolerates_then=min(set_tolerates(node.layout, one, down - {failed.ref.drive}).drives for one in sets),
+        renews_index=renews_index, tolerates=meanwhile,
+        tolerates_then=min(tolerates(node.layout, down - {failed.ref.drive}, set_id=one).drives for one in sets),
     )  # fmt: skip
 
 

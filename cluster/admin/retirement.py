@@ -13,21 +13,22 @@ from cluster.admin.api.nodes import DegradedSet, NodeRetirement
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.healing.rebalance.removal import find_shortage
-from cluster.layout.document import SYSTEM
+from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import name_of
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
 from cluster.topology.changes.members import is_in_use
-from cluster.topology.tolerance import set_tolerates
+from cluster.topology.tolerance import tolerates
 
 
 async def check_retirement(
     node: Node, drives: Collection[DriveId], what: str, *, force: bool = False
-) -> None:
+) -> Layout:
     """Checks that the store can do without these drives, in addition to those that are being retired already.
 
-    `what` names them. With `force`, the store may survive fewer failures afterwards.
+    `what` names them. With `force`, the store may survive fewer failures afterwards. Returns the layout that was
+    checked, for `as_checked`.
 
     Raises:
         ConfigError: The other drives lack space or failure domains, or the feature level is too low.
@@ -49,6 +50,7 @@ async def check_retirement(
             else ""
         )
         raise ConfigError(f"{what} cannot be retired. {shortage.describe()}{later}")
+    return inventory.layout
 
 
 def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
@@ -70,8 +72,8 @@ def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
         degraded_sets=[
             DegradedSet(
                 set_id=set_id,
-                tolerates=set_tolerates(layout, set_id, down).drives,
-                tolerates_then=set_tolerates(layout, set_id, down - failed).drives,
+                tolerates=tolerates(layout, down, set_id=set_id).drives,
+                tolerates_then=tolerates(layout, down - failed, set_id=set_id).drives,
             )
             for set_id in sorted(degraded)
         ],

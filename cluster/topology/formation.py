@@ -21,8 +21,7 @@ from cluster.layout.document import (
     machines_of,
 )
 from cluster.layout.levels import SECOND_LEVEL
-from cluster.topology.planner.assignment import assign
-from cluster.topology.planning import as_planned, disks_of, key_spaces
+from cluster.topology.planning import as_planned, plan_spaces
 
 _CHOICES_NAMED = 3  # the number of other codes that a refusal suggests
 
@@ -65,8 +64,7 @@ def first_layout(
     if layout.feature_level < SECOND_LEVEL or len(refs) == profile.n:
         return layout
     listed = replace(layout, drives=tuple(DriveEntry(ref.drive, ref.node, 1 << 40) for ref in refs))
-    spaces = assign(disks_of(listed), key_spaces(listed, {}))
-    return replace(layout, partitions=as_planned(listed, spaces))
+    return replace(layout, partitions=as_planned(listed, plan_spaces(listed, {})))
 
 
 def interleave(

@@ -1,49 +1,52 @@
-"""Plans a system set that spans more machines and zones as the cluster grows."""
+"""Chooses the size of the system set, so that it spans as many machines and zones as the cluster allows."""
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from cluster.base.ids import DriveId
 from cluster.layout.document import DriveRef, Layout, system_sizes
-from cluster.layout.quorum import Quorum
+from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.refusals import NotInLayoutError
 from cluster.topology.changes.system_set import choose_system_drives
-from cluster.topology.tolerance import Threshold, machines_to_lose
+from cluster.topology.tolerance import placement_tolerates
 
 # The system set grows no further unless the code has more parity. More drives would slow down all of its writes.
 _LARGEST_SIZE = 5
 
 
-def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | None:
+def is_system_set_leaving(layout: Layout) -> bool:
+    """Returns whether a system drive is being retired, or has been marked as failed."""
+    usable = {entry.drive for entry in usable_drives(layout)}
+    return any(ref.drive not in usable for ref in layout.system_drives)
+
+
+def find_system_size(
+    layout: Layout, down: Collection[DriveId] = (), *, must_move: bool = False
+) -> int | None:
     """Returns a size at which the system set would survive more failures than now, or None.
 
-    Drives in `down` are not eligible. After a forced recovery, any regular system set is preferred to the forced one,
-    and several drives are preferred to one, even on a single machine.
+    Drives in `down` are not eligible. With `must_move`, the best size is returned even if it is no improvement. The
+    same applies after a forced recovery, when several drives are also preferred to one on a single machine.
     """
     # From level 2 on, it should also survive as many drives as the code does, and be readable without one of two
     # machines, which takes an even size.
     parity = max(layout.target_code(one).m for one in layout.by_set) if layout.drives else 0
-    zones = layout.zones
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, ...]:
-        quorum = Quorum(len(system))
-        # One zone goes before a second machine, but not before the drives that the code survives.
-        survives_a_zone = (
-            zones is not None
-            and len(system) - quorum.accept >= parity
-            and machines_to_lose(Threshold(system, quorum.accept), zones) > 0
-        )
+        survives = placement_tolerates(layout, system)
         return (
-            survives_a_zone,
-            machines_to_lose(Threshold(system, quorum.accept), layout.machines),
-            min(len(system) - quorum.accept, parity),
-            min(machines_to_lose(Threshold(system, quorum.read), layout.machines), parity, 1),
+            # One zone goes before a second machine, but not before the drives that the code survives.
+            survives.write_zones > 0 and survives.write_drives >= parity,
+            survives.write_nodes,
+            min(survives.write_drives, parity),
+            min(survives.read_nodes, parity, 1),
             layout.recovery is None or len(system) > 1,
         )
 
-    best, found = (-1,) if layout.system_forced else rate(layout.system_drives), None
+    best, found = (-1,) if must_move or layout.system_forced else rate(layout.system_drives), None
     largest = max(_LARGEST_SIZE, 2 * parity + 1)
-    for size in (size for size in system_sizes(layout) if size <= largest):
+    sizes = [size for size in system_sizes(layout) if size <= largest]
+    for size in [len(layout.system_drives), *sizes] if must_move else sizes:
         with suppress(NotInLayoutError):
             survives = rate(choose_system_drives(layout, size, down))
             if survives > best:

@@ -10,6 +10,7 @@ from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.changes.resize import widened
+from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Disk, KeySpace
 
 # Each set is planned for what it holds, plus an equal part of this fraction of the capacity.
@@ -57,16 +58,28 @@ def key_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> list[KeySpace]:
     ]
 
 
+def plan_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> tuple[KeySpace, ...]:
+    """Runs the planner on `key_spaces` and the usable drives. A large store takes seconds. Raises ShortageError."""
+    usable = set(usable_drives(layout))
+    leaving = disks_of(layout, [entry for entry in layout.drives if entry not in usable])
+    return assign(disks_of(layout), key_spaces(layout, set_bytes), leaving)
+
+
 def weakest_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> list[KeySpace]:
     """Like `key_spaces`, but while the code changes, each set has the stored code with the least parity."""
     codes = (layout.stored_codes(partitions[0]) for partitions in layout.by_set.values())
     return [
-        with_code(space, min(stored, key=lambda code: (code.m, -code.k)))
+        _with_code(space, min(stored, key=lambda code: (code.m, -code.k)))
         for space, stored in zip(key_spaces(layout, set_bytes), codes, strict=True)
     ]
 
 
-def with_code(space: KeySpace, code: Code) -> KeySpace:
+def with_target_code(layout: Layout, spaces: Sequence[KeySpace]) -> tuple[KeySpace, ...]:
+    """Returns where in `spaces` the bodies are once they have the code to which the store is changing, if any."""
+    return tuple(map(_with_code, spaces, map(layout.target_code, layout.by_set)))
+
+
+def _with_code(space: KeySpace, code: Code) -> KeySpace:
     """Returns where the bodies with a code are, which is at the first positions of each partition."""
     return KeySpace(code.k, code.m, space.weight, tuple(row[: code.n] for row in space.partitions))
 
@@ -118,21 +131,17 @@ def with_more_positions(
 
 def as_planned(layout: Layout, spaces: Sequence[KeySpace]) -> tuple[Partition, ...]:
     """Returns the partitions as they are once a plan is carried out. A new store can begin with them."""
-    refs = {one.drive: one.ref for one in layout.drives}
-    planned = (
-        _planned(old, index, space, refs)
-        for old, space in zip(layout.by_set.values(), spaces, strict=True)
-        for index in range(len(space.partitions))
-    )
-    return tuple(
-        replace(
-            one,
-            positions=tuple(
-                Position(ref.drive, ref.node) for ref in (p.learner or p for p in one.positions)
-            ),
-        )
-        for one in planned
-    )
+    positions: dict[bytes, Position] = {
+        drive: Position(drive, ref.node) for drive, ref in layout.named_drives.items()
+    }
+    partitions = []
+    for set_id, space in zip(layout.by_set, spaces, strict=True):
+        bits = len(space.partitions).bit_length() - 1
+        code = None if (space.k, space.m) == (layout.k, layout.m) else Code(space.k, space.m)
+        for index in range(len(space.partitions)):
+            row = tuple(positions[drive] for drive in space.partitions[_reverse(index, bits)])
+            partitions.append(Partition(set_id, row, code, index=index, bits=bits))
+    return tuple(partitions)
 
 
 def _planned(

@@ -1,122 +1,108 @@
 """Computes how many more failures the cluster tolerates, based on the status that its drives report.
 
 A drive with missing shards may lack the shard of any object, so it does not count as complete. The result may therefore
-be too low. It is too high only if shards are corrupt or missing and no read has detected that yet, or if one drive has
-yet to learn what it missed while another is down.
+be too low. It is too high only if shards are corrupt or missing and the drives have no record of that yet.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence, Set as AbstractSet
+from functools import partial
 
 import msgspec
-from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
 from cluster.drives.drive import FULL, VOTING, DriveStatus
-from cluster.layout.document import Layout, Partition
-from cluster.topology.tolerance import Tolerance, set_tolerates, tolerates
+from cluster.drives.shared_space import find_shared_disks
+from cluster.layout.document import Layout
+from cluster.topology.tolerance import tolerates
 
 
-class RemainingTolerance(msgspec.Struct, frozen=True, kw_only=True):
-    """The number of drives or nodes that may fail while requests still succeed.
+class RemainingTolerance(msgspec.Struct, frozen=True):
+    """The number of drives, disks, machines or zones that may fail while requests still succeed.
 
-    -1 means that requests already fail, and None that the number is unknown.
+    -1 means that requests already fail, and None that the number is unknown or that the store has no zones. The fields
+    without a prefix apply to both reads and writes, or to reads alone if writes already fail.
     """
 
+    drives: int | None
     read_drives: int | None
-    read_nodes: int | None
     write_drives: int
+    disks: int | None
+    read_disks: int | None
+    write_disks: int
+    nodes: int | None
+    read_nodes: int | None
     write_nodes: int
-
-    @property
-    def drives(self) -> int | None:
-        """The number of drive failures that both reads and writes tolerate."""
-        return _fewest(self.read_drives, self.write_drives)
-
-    @property
-    def nodes(self) -> int | None:
-        """The number of node failures that both reads and writes tolerate."""
-        return _fewest(self.read_nodes, self.write_nodes)
+    zones: int | None
+    read_zones: int | None
+    write_zones: int | None
 
 
 def remaining_tolerance(
     layout: Layout,
-    drives: Sequence[DriveStatus],
+    drives: Collection[DriveStatus],
     *,
-    can_read: bool,
-    can_write: bool,
+    can_read: bool = True,
+    can_write: bool | None = None,
     set_id: int | None = None,
-    disks: Mapping[DriveId, int] | None = None,
 ) -> RemainingTolerance:
     """Returns the remaining tolerance of one set, or of the whole cluster if `set_id` is None.
 
-    `can_write` says whether a PUT succeeds now. Drives that have the same value in `disks` count as one.
+    `can_write` says whether a PUT succeeds now. By default, that is concluded from the states of the drives. A drive
+    without a status counts as out of service.
     """
-
-    def count(known: Layout, lost: Collection[DriveId]) -> Tolerance:
-        if set_id is None:
-            return tolerates(known, lost, disks)
-        return set_tolerates(known, set_id, lost, disks)
-
-    if set_id is None:
-        placed = {ref.drive for ref in layout.all_drives()}
-    else:
-        placed = {
-            p.drive for one in layout.representatives if one.set_id == set_id for p in one.positions
-        }
+    placed = {ref.drive for ref in layout.all_drives()}
     drives = [drive for drive in drives if drive.drive in placed]
     down = placed - {drive.drive for drive in drives if drive.state in VOTING}
     full = {drive.drive for drive in drives if drive.state in FULL}
-    known = _as_proven(layout.representatives, drives, down)
-    best = count(layout, down)
-    is_proven = known == tuple(layout.representatives)
-    proven = best if is_proven else count(replace(layout, partitions=known), down)
-    writes = count(layout, down | full) if full else best
+    lacking = _find_lacking(layout, drives, down) - down
+    count = partial(tolerates, layout, disks=find_shared_disks(drives), set_id=set_id)
+    best = count(down)
+    reads = count(down, lacking=lacking) if lacking else best
+    writes = count(down | full) if full else best
+    # Enough drives respond, but too many lack shards, possibly of the same object.
+    is_unknown = reads.read_drives < 0 <= best.read_drives
+    if can_write is None:
+        can_write = writes.write_drives >= 0
+
+    def combine(of_reads: int, of_writes: int) -> tuple[int | None, int | None, int]:
+        read = -1 if not can_read else None if is_unknown else of_reads
+        write = max(0, of_writes) if can_write else -1
+        return read if read is None or write < 0 else min(read, write), read, write
+
     return RemainingTolerance(
-        read_drives=_known_or_none(proven.read_drives, best.read_drives) if can_read else -1,
-        read_nodes=_known_or_none(proven.read_nodes, best.read_nodes) if can_read else -1,
-        write_drives=max(0, writes.write_drives) if can_write else -1,
-        write_nodes=max(0, writes.write_nodes) if can_write else -1,
+        *combine(reads.read_drives, writes.write_drives),
+        *combine(reads.read_disks, writes.write_disks),
+        *combine(reads.read_nodes, writes.write_nodes),
+        *(combine(reads.read_zones, writes.write_zones) if layout.zones else (None, None, None)),
     )
 
 
-def _as_proven(
-    sets: Sequence[Partition], drives: Sequence[DriveStatus], down: Collection[DriveId]
-) -> tuple[Partition, ...]:
-    """Returns the sets with only those drives marked as complete that are known to have all their shards."""
-    # The repair queue of a drive that is receiving a position lists the shards that the previous drive still has.
+def count_missing_shards(layout: Layout, drives: Sequence[DriveStatus]) -> list[int | None]:
+    """Returns the length of each repair queue, without the shards that are moving there from another drive."""
     receiving = {
-        p.receiver for one in sets for p in one.positions if p.handover or p.was_handed_over
+        position.receiver
+        for partition in layout.representatives
+        for position in partition.positions
+        if position.handover or position.was_handed_over
     }
-    lacking = {one.drive for one in drives if one.missing_shards != 0} - receiving
+    return [
+        max(0, drive.missing_shards - drive.backlog.moving)
+        if drive.missing_shards and drive.drive in receiving
+        else drive.missing_shards
+        for drive in drives
+    ]
+
+
+def _find_lacking(
+    layout: Layout, drives: Sequence[DriveStatus], down: AbstractSet[DriveId]
+) -> set[DriveId]:
+    """Returns the drives that are not known to have all their shards."""
+    counts = zip(drives, count_missing_shards(layout, drives), strict=True)
+    lacking = {drive.drive for drive, missing in counts if missing != 0}
+    # A hint means that some drive missed rows, and may lack shards without knowing it. A status names the drives of
+    # only a sample of the hints. The others may be for any peer, unless a peer that is down explains them.
     with_hints = {drive.drive for drive in drives if drive.holds_hints}
-    # A hint means that some drive missed rows, and may lack shards without knowing it. A status does not say which. If
-    # the holder shares any partition with a drive that is down, its hints are attributed to that drive.
-    for partition in sets:
-        members = {position.drive for position in partition.positions}
-        if not members.isdisjoint(down):
-            with_hints -= members
-
-    def known(partition: Partition) -> Partition:
-        is_behind = any(position.drive in with_hints for position in partition.positions)
-        return replace(
-            partition,
-            positions=tuple(
-                replace(
-                    position,
-                    data_complete=position.data_complete
-                    and not (is_behind or position.drive in lacking),
-                )
-                for position in partition.positions
-            ),
-        )
-
-    return tuple(known(partition) for partition in sets)
-
-
-def _known_or_none(proven: int, best: int) -> int | None:
-    """Returns `proven`, or None if enough drives respond but too many lack shards, possibly of the same object."""
-    return None if proven < 0 <= best else proven
-
-
-def _fewest(reads: int | None, writes: int) -> int | None:
-    return reads if reads is None or writes < 0 else min(reads, writes)
+    lacking.update(*(drive.backlog.behind for drive in drives if drive.holds_hints))
+    groups = [{p.drive for p in partition.positions} for partition in layout.representatives]
+    unexplained = with_hints.difference(*(group for group in groups if group & down))
+    return lacking.union(*(group for group in groups if group & unexplained))

@@ -47,8 +47,8 @@ def describe_shortfall(
             failing = {"reads": left.read_drives, "writes": left.write_drives}
             what = " and ".join(name for name, spare in failing.items() if spare < 0)
             return f"{describe_partition(layout, partition)} would have too few drives for {what}"
-    system = voters_of(layout, SYSTEM)
-    if system.bitmap(stopping) and system.electorate.cannot_accept(system.bitmap(gone)):
+    holds_system = voters_of(layout, SYSTEM).bitmap(stopping)
+    if holds_system and partition_tolerates(layout, SYSTEM, gone).drives < 0:
         return f"{describe_partition(layout, SYSTEM)} would lose its quorum"
     for partition in partitions_with(layout, stopping) if full else ():
         now, then = (partition_tolerates(layout, partition, some | full) for some in (down, gone))

@@ -1,25 +1,28 @@
-"""Computes how many drive and machine failures a layout tolerates.
+"""Computes how many drives, disks, machines and zones a layout can lose.
 
-Requests succeed while all of their thresholds are met. A threshold requires at least t of the drives M, so it takes |M|
-- t + 1 drive failures to break it. Machine failures reach that number soonest if the machines with the most drives of M
-fail first. The weakest threshold determines the result, which is therefore exact.
+This is the only such computation. The status, the metrics, the stop gate, the plans and the rebalancer all use it, on
+the present layout or on one that they expect (ADR 78).
 
-Drives count one by one, unless the caller says which of them share a disk. Those then fail together, and count as one.
+Requests succeed while all of their thresholds are met. A threshold requires at least t of the drives M, so it takes
+|M| - t + 1 drive failures to break it. The failures of larger domains reach that number soonest if the domains with the
+most drives of M fail first. The weakest threshold determines the result, which is therefore exact.
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from itertools import product
 
 import attrs
 import msgspec
+from msgspec.structs import astuple
 
 from cluster.base.ids import DriveId, PartitionId
-from cluster.layout.document import SYSTEM, Code, DriveRef, Layout, Machines, Partition, Position
-from cluster.layout.quorum import Quorum, adaptive_data_shards
-from cluster.layout.votes import voters_of
+from cluster.layout.document import SYSTEM, Code, DriveRef, Layout, Partition, Position
+from cluster.layout.quorum import adaptive_data_shards, all_vote
+from cluster.layout.votes import Voters, voters_of
 
 
-class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
+class Tolerance(msgspec.Struct, frozen=True):
     """The number of failures after which new requests still succeed, in the worst case.
 
     -1 means that they already fail, for example because too many drives are rebuilding.
@@ -27,163 +30,170 @@ class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
 
     read_drives: int
     write_drives: int
-    read_nodes: int  # the nodes of one machine fail together, and count as one
+    read_disks: int  # the drives that share a disk count as one
+    write_disks: int
+    read_nodes: int  # the nodes of one machine count as one
     write_nodes: int
+    read_zones: int  # a store without zones is a single zone
+    write_zones: int
 
     @property
     def drives(self) -> int:
         """The number of drive failures that both reads and writes tolerate."""
         return min(self.read_drives, self.write_drives)
 
+    @property
+    def disks(self) -> int:
+        """The same for disks."""
+        return min(self.read_disks, self.write_disks)
 
-class Threshold(msgspec.Struct, frozen=True):
-    """A condition for requests: at least `needed` of these drives must be left."""
+    @property
+    def nodes(self) -> int:
+        """The same for machines."""
+        return min(self.read_nodes, self.write_nodes)
 
-    refs: Sequence[DriveRef]
-    needed: int
+    @property
+    def zones(self) -> int:
+        """The same for zones."""
+        return min(self.read_zones, self.write_zones)
+
+    def falls_below(self, *others: "Tolerance") -> bool:
+        """Returns whether any of its numbers is lower than that number is in all of the others."""
+        return weakest(self, *others) != weakest(*others)
+
+
+def weakest(*tolerances: Tolerance) -> Tolerance:
+    """Returns the lowest value of each number."""
+    return Tolerance(*map(min, zip(*map(astuple, tolerances), strict=True)))
 
 
 def tolerates(
-    layout: Layout, down: Collection[DriveId] = (), disks: Mapping[DriveId, int] | None = None
+    layout: Layout,
+    down: Collection[DriveId] = (),
+    *,
+    lacking: Collection[DriveId] = (),
+    disks: Mapping[DriveId, int] | None = None,
+    set_id: int | None = None,
 ) -> Tolerance:
-    """Returns the tolerance of the weakest partition, including the system set, beyond the drives that are `down`."""
-    needs = _needs_of_the_system_set(layout, down)
+    """Returns the tolerance of the weakest partition, or that of the system set if it is weaker.
+
+    Args:
+        layout: Where the shards and the rows are.
+        down: The drives that have failed already.
+        lacking: The drives that vote, but may lack the shard of any object.
+        disks: The disks of the drives that share one.
+        set_id: The erasure set whose partitions count, by default all.
+    """
+    needs = _Needs(layout, down, lacking)
+    if set_id is None or layout.system_set == SYSTEM:
+        needs.add_votes(voters_of(layout, SYSTEM))
     for partition in layout.representatives:
-        needs.add(_needs_of_a_partition(layout, partition, down))
-    return needs.tolerance(layout.machines, disks)
+        if set_id in {None, partition.set_id}:
+            needs.add_partition(partition)
+    return needs.count(disks)
 
 
 def partition_tolerates(
     layout: Layout, partition: PartitionId, down: Collection[DriveId] = ()
 ) -> Tolerance:
-    """Returns the tolerance of one partition. Raises KeyError if it is unknown."""
-    return _needs_of_a_partition(layout, layout.partition(partition), down).tolerance(
-        layout.machines
-    )
+    """Returns the tolerance of one partition, or of the system set for SYSTEM. Raises KeyError if it is unknown."""
+    needs = _Needs(layout, down)
+    if partition == SYSTEM:
+        needs.add_votes(voters_of(layout, SYSTEM))
+    else:
+        needs.add_partition(layout.partition(partition))
+    return needs.count()
 
 
-def set_tolerates(
-    layout: Layout,
-    set_id: int,
-    down: Collection[DriveId] = (),
-    disks: Mapping[DriveId, int] | None = None,
+def placement_tolerates(
+    layout: Layout, refs: Sequence[DriveRef], code: Code | None = None
 ) -> Tolerance:
-    """Returns the tolerance of a set's weakest partition."""
-    needs = _Needs()
-    for partition in layout.representatives:
-        if partition.set_id == set_id:
-            needs.add(_needs_of_a_partition(layout, partition, down))
-    return needs.tolerance(layout.machines, disks)
-
-
-def group_by_zone(layout: Layout) -> dict[DriveId, int]:
-    """Returns the `disks` with which the drives of each zone count as one. It is empty in a store without zones."""
-    if (zones := layout.zones) is None:
-        return {}
-    numbers: dict[str, int] = {}
-    return {
-        ref.drive: numbers.setdefault(zones[ref.node], len(numbers)) for ref in layout.all_drives()
-    }
-
-
-@attrs.define
-class _Needs:
-    """The thresholds of reads and of writes."""
-
-    reads: list[Threshold] = attrs.field(factory=list)
-    writes: list[Threshold] = attrs.field(factory=list)
-
-    def add(self, other: "_Needs") -> None:
-        self.reads += other.reads
-        self.writes += other.writes
-
-    def tolerance(
-        self, machines: Machines, disks: Mapping[DriveId, int] | None = None
-    ) -> Tolerance:
-        return Tolerance(
-            read_drives=_drives_to_lose(self.reads, disks),
-            write_drives=_drives_to_lose(self.writes, disks),
-            read_nodes=min(machines_to_lose(needs, machines) for needs in self.reads),
-            write_nodes=min(machines_to_lose(needs, machines) for needs in self.writes),
-        )
-
-
-def _needs_of_a_partition(
-    layout: Layout, partition: Partition, down: Collection[DriveId]
-) -> _Needs:
-    def find_up(code: Code) -> list[Position]:
-        return [p for p in partition.positions[: code.n] if p.drive not in down]
-
-    def is_complete(p: Position) -> bool:
-        """During a move, the shards of a position are divided between two drives."""
-        has_former = p.was_handed_over and p.previous is not None and p.previous.drive not in down
-        return p.data_complete or has_former
-
-    # While the code changes, the weakest one that a body may have decides.
-    shards = [
-        Threshold([p.ref for p in find_up(code) if is_complete(p)], code.k)
-        for code in layout.stored_codes(partition)
-    ]
-    code = layout.code_of(partition.set_id)
-    voters = voters_of(layout, partition.id)
-    read, *accepts = (
-        _threshold(voters.members_of(group), group.needed, down)
-        for group in (voters.electorate.read, *voters.electorate.accept)
-    )
-    fewest = fewest_live_for_a_put(code.k, code.m, partition.count_lost(code))
-    return _Needs(
-        reads=[read, *shards],
-        writes=[*accepts, Threshold([p.ref for p in find_up(code)], fewest)],
-    )
+    """Returns the tolerance of rows that are on these drives, and of bodies with `code` on the first of them."""
+    needs = _Needs(layout)
+    needs.add_votes(Voters(tuple(refs), all_vote(len(refs))))
+    if code is not None:
+        needs.add_read(refs[: code.n], code.k)
+        needs.add_write(refs[: code.n], fewest_live_for_a_put(code.k, code.m))
+    return needs.count()
 
 
 def fewest_live_for_a_put(k: int, m: int, lost: int = 0) -> int:
     """Returns the minimum number of live drives with which the adaptive rule still accepts a PUT."""
-    n = k + m
-    return min(
-        live for live in range(1, n + 1) if adaptive_data_shards(k, m, live, lost) is not None
-    )
+    counts = range(1, k + m + 1)
+    return next(live for live in counts if adaptive_data_shards(k, m, live, lost) is not None)
 
 
-def _needs_of_the_system_set(layout: Layout, down: Collection[DriveId]) -> _Needs:
-    """Returns the thresholds of system drives that are listed separately. Bucket lookups depend on them."""
-    groups = (layout.system_next, layout.system_previous)  # an ACCEPT needs a majority of each
-    accepts = [_threshold(refs, Quorum(len(refs)).accept, down) for refs in groups if refs]
-    reads: list[Threshold] = []
-    if layout.system_set == SYSTEM:
-        quorum = Quorum(len(layout.system))
-        reads.append(
-            _threshold(layout.system, voters_of(layout, SYSTEM).electorate.read.needed, down)
+@attrs.define
+class _Needs:
+    """The thresholds of reads and of writes: for groups of drives in service, how many of them must be left."""
+
+    _layout: Layout
+    _down: Collection[DriveId] = ()
+    _lacking: Collection[DriveId] = ()
+    _reads: dict[frozenset[DriveRef], int] = attrs.field(init=False, factory=dict)
+    _writes: dict[frozenset[DriveRef], int] = attrs.field(init=False, factory=dict)
+
+    def add_read(self, refs: Iterable[DriveRef], needed: int) -> None:
+        left = frozenset(ref for ref in refs if ref.drive not in self._down)
+        self._reads[left] = max(needed, self._reads.get(left, 0))
+
+    def add_write(self, refs: Iterable[DriveRef], needed: int) -> None:
+        left = frozenset(ref for ref in refs if ref.drive not in self._down)
+        self._writes[left] = max(needed, self._writes.get(left, 0))
+
+    def add_votes(self, voters: Voters) -> None:
+        self.add_read(voters.members_of(voters.electorate.read), voters.electorate.read.needed)
+        for group in voters.electorate.accept:
+            self.add_write(voters.members_of(group), group.needed)
+
+    def add_partition(self, partition: Partition) -> None:
+        self.add_votes(voters_of(self._layout, partition.id))
+        for code in self._layout.stored_codes(partition):
+            # At most one position of a partition has two holders.
+            holders = filter(None, map(find_holders, partition.positions[: code.n]))
+            for refs in product(*holders):
+                self.add_read((ref for ref in refs if ref.drive not in self._lacking), code.k)
+        code = self._layout.code_of(partition.set_id)
+        fewest = fewest_live_for_a_put(code.k, code.m, partition.count_lost(code))
+        self.add_write((position.ref for position in partition.positions[: code.n]), fewest)
+
+    def count(self, disks: Mapping[DriveId, int] | None = None) -> Tolerance:
+        machines, zones = self._layout.machines, self._layout.zones
+        drives = [
+            max(-1, min(len(refs) - needed for refs, needed in thresholds.items()))
+            for thresholds in (self._reads, self._writes)
+        ]
+        no_zone = [min(0, count) for count in drives]
+        return Tolerance(
+            *drives,
+            *(self._count_by(lambda ref: disks.get(ref.drive, ref)) if disks else drives),
+            *self._count_by(lambda ref: machines[ref.node]),
+            *(self._count_by(lambda ref: zones[ref.node]) if zones else no_zone),
         )
-        accepts.append(_threshold(layout.system, quorum.accept, down))
-    return _Needs(reads=reads, writes=accepts)
+
+    def _count_by(self, domain_of: Callable[[DriveRef], Hashable]) -> list[int]:
+        return [
+            min(_count_losses(map(domain_of, refs), needed) for refs, needed in thresholds.items())
+            for thresholds in (self._reads, self._writes)
+        ]
 
 
-def _threshold(refs: Sequence[DriveRef], needed: int, down: Collection[DriveId]) -> Threshold:
-    return Threshold([ref for ref in refs if ref.drive not in down], needed)
+def find_holders(position: Position) -> tuple[DriveRef, ...]:
+    """Returns the drives that together have all shards of a position, or none during its rebuild.
+
+    Until a move has ended, an object may have its shard only on the old drive, or only on the new one.
+    """
+    if position.data_complete:
+        return (position.ref,)
+    if position.was_handed_over and position.previous is not None:
+        return position.ref, position.previous
+    return ()
 
 
-def _drives_to_lose(thresholds: Sequence[Threshold], disks: Mapping[DriveId, int] | None) -> int:
-    if disks:
-        return min(
-            groups_to_lose([disks.get(ref.drive, ref.drive) for ref in t.refs], t.needed)
-            for t in thresholds
-        )
-    return max(-1, min(len(t.refs) - t.needed for t in thresholds))
-
-
-def machines_to_lose(threshold: Threshold, machines: Machines) -> int:
-    """Returns how many machines may fail in the worst case, or -1 if the threshold is already broken."""
-    return groups_to_lose([machines[ref.node] for ref in threshold.refs], threshold.needed)
-
-
-def groups_to_lose(groups: Sequence[object], needed: int) -> int:
-    """Returns how many groups of drives may fail in the worst case. `groups` names the group of each drive."""
-    left = len(groups)
-    if left < needed:
-        return -1
-    for gone, (_, drives) in enumerate(Counter(groups).most_common()):
-        left -= drives
-        if left < needed:
-            return gone
-    raise AssertionError("a threshold needs at least one drive")
+def _count_losses(domains: Iterable[Hashable], needed: int) -> int:
+    """Returns how many domains may fail in the worst case, or -1. `domains` names the domain of each drive."""
+    sizes = sorted(Counter(domains).values())
+    losses, left = -1, sum(sizes)
+    while left >= needed:
+        losses, left = losses + 1, left - sizes.pop()
+    return losses

@@ -46,7 +46,9 @@ class QuietRecoding(QuietMoves):
             await trio.sleep(0.2)  # until the node of a new drive has given it the layout
             await self.core.peers.refresh_drives()
             entries = (await self.core.rebalancer.take_inventory()).entries()
-        await self.core.rebalancer.change_code(Code(k, m), entries)
+        await self.core.rebalancer.change_code(
+            Code(k, m), await self.core.rebalancer.take_inventory()
+        )
 
     async def until_step(self, step):
         await self.until(lambda: getattr(self.follow().code_change, "step", None) == step)

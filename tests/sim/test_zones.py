@@ -5,7 +5,6 @@ from functools import partial
 import pytest
 import trio
 
-from cluster.admin.handlers.status import _measure_tolerance
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.document import NodeEntry
@@ -13,6 +12,7 @@ from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.commit import TableSettings
 from cluster.topology.changes.members import add_node, change_node
 from cluster.topology.planner import assignment
+from cluster.topology.remaining import remaining_tolerance
 from tests.objects.local_store import read_all
 from tests.sim.cluster import NODES
 from tests.sim.content import content, put_request
@@ -38,7 +38,7 @@ async def propose(core, change):
 
 async def count_tolerated_zones(core):
     drives = await core.drive_statuses()
-    return _measure_tolerance(core.layout, drives, can_read=True, can_write=True).zones
+    return remaining_tolerance(core.layout, drives, can_read=True, can_write=True).zones
 
 
 async def grow(world, *, names_zones_last):

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.drives.drive import DriveState, DriveStatus
+from cluster.drives.drive import Backlog, DriveState, DriveStatus
 from cluster.topology.remaining import remaining_tolerance
 from tests.topology.layouts import make_layout
 
@@ -73,6 +73,11 @@ def test_hints_for_an_absent_drive_do_not_count_against_other_partitions(down, w
     ]
     layout = replace(LAYOUT, partitions=halves)
     assert remaining_tolerance(layout, statuses, can_read=True, can_write=True).read_drives == reads
+
+
+def test_a_drive_that_is_behind_counts_while_another_is_down():
+    hinting = replace(status(0, hints=True), backlog=Backlog(behind={status(2).drive: 1}))
+    assert remaining_tolerance(LAYOUT, drives(d0=hinting, d1=status(1, MISSING))).read_drives == 0
 
 
 def test_a_full_set_counts_for_reads_and_its_writes_fail():

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from cluster.admin.redundancy import warn_of_redundancy
 from cluster.drives.drive import DriveUsage
-from cluster.drives.shared_space import find_shared_disks
 from cluster.rpc.messages import pack_status, unpack_status
 from cluster.topology.remaining import remaining_tolerance
 from tests.topology.test_remaining import LAYOUT, MISSING, status
@@ -22,8 +21,7 @@ def drives_on(disks):
 
 
 def disks_to_lose(drives):
-    shared = find_shared_disks(drives)
-    return remaining_tolerance(LAYOUT, drives, can_read=True, can_write=True, disks=shared).drives
+    return remaining_tolerance(LAYOUT, drives, can_read=True, can_write=True).disks
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, Layout, Partition, Position
 from cluster.layout.quorum import adaptive_data_shards
-from cluster.topology.tolerance import Tolerance, set_tolerates, tolerates
+from cluster.topology.tolerance import Tolerance, tolerates
 from tests.topology.layouts import CLUSTER, drive, drive_ref, make_layout
 
 
@@ -108,11 +108,15 @@ def test_the_computed_tolerance_is_the_brute_force_one(layout, data):
     assert tolerates(layout, down) == Tolerance(
         read_drives=losing(drives, can_read),
         write_drives=losing(drives, can_write),
+        read_disks=losing(drives, can_read),
+        write_disks=losing(drives, can_write),
+        read_zones=can_read(layout, down) - 1,
+        write_zones=can_write(layout, down) - 1,
         read_nodes=nodes(can_read),
         write_nodes=nodes(can_write),
     )
     if len(layout.partitions) == 1 and layout.system_set == 0 and not layout.system_next:
-        assert set_tolerates(layout, 0, down) == tolerates(layout, down)
+        assert tolerates(layout, down, set_id=0) == tolerates(layout, down)
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,8 @@
 
 from typing import Literal
 
+from msgspec import UNSET, UnsetType
+
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 
 
@@ -140,13 +142,14 @@ class MaintenanceState(StopVerdict, frozen=True):
 
 
 class CheckNodeStop(AdminRequest[StopVerdict], frozen=True):
-    """Checks whether a node, or all nodes of a machine, can stop. It takes up to 25 seconds.
+    """Checks whether a node, or all nodes of a machine or of a zone, can stop. It takes up to 25 seconds.
 
     The default is the node that receives the request.
     """
 
     route = "GET /node/ok-to-stop"
     node: str = ""
+    zone: str | UnsetType = UNSET
 
 
 class SetMaintenance(AdminRequest[MaintenanceState], frozen=True):

@@ -24,6 +24,7 @@ from cluster.drive_lifecycle.readmission import readmit_running
 from cluster.drives.drive import ANSWERING
 from cluster.layout.names import name_of
 from cluster.node.running import Node
+from cluster.topology.changes.checked import as_checked, rechecking
 from cluster.topology.changes.drive_list import set_drive_state
 
 
@@ -161,6 +162,7 @@ async def _add(
     return new
 
 
+@rechecking
 async def _retire(
     context: AdminContext, request: api.PlanDriveRetirement | api.RetireDrive
 ) -> api.DriveRetirement:
@@ -169,7 +171,7 @@ async def _retire(
     listed, described = node.layout.entries.get(old.ref.drive), describe_drive(node.layout, old)
     has_begun = listed is not None and listed.state == "retiring"
     if not has_begun:
-        await check_retirement(node, [old.ref.drive], old.name, force=request.force)
+        checked = await check_retirement(node, [old.ref.drive], old.name, force=request.force)
         if not request.force:
             leaving = {old.ref, *(one.ref for one in node.layout.drives if one.state == "retiring")}
             staying = [one.status for one in drives if one.ref not in leaving]
@@ -177,7 +179,7 @@ async def _retire(
         if request.is_change():
             await node.core.rebalancer.list_drives()
             change = partial(set_drive_state, drives=[old.ref.drive], state="retiring")
-            await node.core.agreement.propose(node.table, change)
+            await node.core.agreement.propose(node.table, as_checked(checked, change))
     return api.DriveRetirement(
         old=described, moves=len(node.layout.positions_of(old.ref.drive)), has_begun=has_begun
     )

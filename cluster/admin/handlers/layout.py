@@ -3,6 +3,7 @@
 from collections import defaultdict
 from functools import partial
 
+import attrs
 from msgspec.structs import replace
 
 from cluster.admin.api import layout as api
@@ -13,9 +14,12 @@ from cluster.admin.layout_plan import plan_layout
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.state_disks import check_code, find_shared_state_disks, warn_of_state_disk
 from cluster.erasure.profile import parse_profile
+from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.document import Code, DriveRef, Layout, Position
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import NodeNames, node_names
+from cluster.node.running import Node
+from cluster.topology.changes.checked import rechecking
 
 
 async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout) -> api.LayoutInfo:
@@ -64,13 +68,20 @@ def _describe_set(layout: Layout, set_id: int, names: NodeNames) -> api.SetInfo:
     )
 
 
+async def _take_inventory(node: Node) -> Inventory:
+    """Measures the drives. As in the status, a drive that is only catching up on recent writes counts as complete."""
+    inventory = await node.core.rebalancer.take_inventory()
+    statuses, _ = node.recent_writes.discount(list(inventory.statuses.values()))
+    return attrs.evolve(inventory, statuses={status.drive: status for status in statuses})
+
+
 async def _plan(context: AdminContext, request: PlanLayout) -> LayoutPlan:
     core = context.node.core
     require_level(core.layout.feature_level, SECOND_LEVEL, "planning the layout")
     await core.peers.refresh_drives()
     drives = await known_drives(context.node)
     remove = {find_known_drive(drives, name, core.me).ref.drive for name in request.remove}
-    inventory = await core.rebalancer.take_inventory()
+    inventory = await _take_inventory(context.node)
     return await core.runtime.offload(partial(plan_layout, inventory, request.add, remove))
 
 
@@ -82,11 +93,12 @@ async def _apply(context: AdminContext, request: api.ApplyLayout) -> api.LayoutI
     return await _get_layout(context, request)
 
 
+@rechecking
 async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> CodePlan:
     core, profile = context.node.core, parse_profile(request.code)
     require_level(core.layout.feature_level, SECOND_LEVEL, "changing the erasure code")
     await core.peers.refresh_drives()
-    inventory, target = await core.rebalancer.take_inventory(), Code(profile.k, profile.m)
+    inventory, target = await _take_inventory(context.node), Code(profile.k, profile.m)
     plan = await core.runtime.offload(partial(plan_code, inventory, target, force=request.force))
     drives = [(one.ref.node, one.status) for one in await known_drives(context.node)]
     shared = list(find_shared_state_disks(context.node, drives))
@@ -94,7 +106,7 @@ async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> C
         for one in shared:
             check_code(one, target)
     if isinstance(request, ChangeCode):
-        await core.rebalancer.change_code(target, inventory.entries())
+        await core.rebalancer.change_code(target, inventory)
     return replace(plan, warnings=tuple(warn_of_state_disk(one, target) for one in shared))
 
 

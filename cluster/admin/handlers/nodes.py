@@ -11,9 +11,9 @@ from cluster.admin.retirement import (
     describe_node_retirement,
 )
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import ConfigError
+from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
-from cluster.layout.document import NodeEntry
+from cluster.layout.document import Layout, NodeEntry
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import find_node, name_of, node_names, with_node_names
 from cluster.node.join.own_entry import record_maintenance
@@ -21,6 +21,8 @@ from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import MAX_USES
 from cluster.node.running import Node
 from cluster.node.stop_gate import Obstacle
+from cluster.topology.changes.checked import as_checked, rechecking
+from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.members import remove_node, set_node_state
 from cluster.transport.base import Traffic
 
@@ -116,6 +118,7 @@ async def _remove(context: AdminContext, request: api.RemoveNode) -> api.Removed
     return api.RemovedNode(target.node, target.name, layout.epoch)
 
 
+@rechecking
 async def _retire(
     context: AdminContext, request: api.PlanNodeRetirement | api.RetireNode
 ) -> api.NodeRetirement:
@@ -129,14 +132,18 @@ async def _retire(
     if isinstance(request, api.PlanNodeRetirement) and request.whole_machine:
         machines = node.layout.machines
         targets = [other for other, machine in machines.items() if machine == machines[target]]
-    if not progress.is_empty or len(targets) > 1:
+    checked = node.layout
+    # Another change may count on the drives of a node that is still empty.
+    is_changing = checked.code_change or len(usable_drives(checked)) < len(checked.drives)
+    has_drives = any(entry.node == target for entry in usable_drives(checked))
+    if not progress.is_empty or len(targets) > 1 or (is_changing and has_drives):
         drives = [ref.drive for ref in node.core.rebalancer.known_drives() if ref.node in targets]
         names = ", ".join(name_of(node.layout, one) for one in targets)
-        await check_retirement(node, drives, f"node {names}", force=request.force)
+        checked = await check_retirement(node, drives, f"node {names}", force=request.force)
     if request.is_change():
         await node.core.rebalancer.list_drives()
         change = partial(set_node_state, node=target, state="draining")
-        await node.core.agreement.propose(node.table, change)
+        await node.core.agreement.propose(node.table, as_checked(checked, change))
     return describe_node_retirement(node, target)
 
 
@@ -151,9 +158,21 @@ async def _cancel_retirement(
 
 async def _check_stop(context: AdminContext, request: api.CheckNodeStop) -> api.StopVerdict:
     node, targets = context.node, [context.node.core.me]
-    if request.node:
+    if request.zone:
+        if request.node:
+            raise ConfigError("name either a node or a zone")
+        targets = _find_zone(node.layout, request.zone)
+    elif request.node:
         targets = [entry.node for entry in find_node(node.layout, request.node)]
     return _describe_stop(node, targets[0], await node.core.stop_gate.check(targets))
+
+
+def _find_zone(layout: Layout, zone: str) -> list[NodeId]:
+    """Returns all nodes of the machines in a zone. Raises NotFoundError."""
+    machines = {layout.machines[entry.node] for entry in layout.nodes if entry.zone == zone}
+    if not machines:
+        raise NotFoundError("zone", f"{zone} (`storectl node list` shows the zones)")
+    return [node for node, machine in layout.machines.items() if machine in machines]
 
 
 async def _set_maintenance(

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from functools import partial
 
 from msgspec.structs import asdict, astuple, replace
 
@@ -23,7 +22,7 @@ from cluster.base.errors import NotFoundError, StorageFullError, UnavailableErro
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
-from cluster.drives.shared_space import divide_shared_space, find_shared_disks
+from cluster.drives.shared_space import divide_shared_space
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import Code, Layout, Partition
 from cluster.layout.placement import home_set
@@ -34,8 +33,7 @@ from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.tier_format import copy_name
 from cluster.register.keys import object_row
 from cluster.register.records import Part, decode_parts
-from cluster.topology.remaining import remaining_tolerance
-from cluster.topology.tolerance import group_by_zone
+from cluster.topology.remaining import RemainingTolerance, count_missing_shards, remaining_tolerance
 
 _SEARCH_SECONDS = 3.0  # for unreadable objects; GetRepairStatus searches longer
 
@@ -50,17 +48,17 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     statuses, catching_up = node.recent_writes.discount(await node.core.drive_statuses())
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)
-    receiving, in_use = _find_receiving(layout), {ref.drive for ref in layout.all_drives()}
+    # A failed drive that has been rebuilt on the others lacks nothing.
+    in_use = {ref.drive for ref in layout.all_drives()}
     missing = [
-        None if status.holds_hints else 0 if status.drive in receiving else status.missing_shards
-        for status in statuses
-        if status.drive
-        in in_use  # a failed drive that has been rebuilt on the others lacks nothing
+        None if status.holds_hints else count
+        for status, count in zip(statuses, count_missing_shards(layout, statuses), strict=True)
+        if status.drive in in_use
     ]
     placed = {ref.drive for ref in layout.holders}
     shares = divide_shared_space([status for status in statuses if status.drive in placed])
     sets = [_describe_set(node, layout, set_id, statuses, shares) for set_id in layout.by_set]
-    remaining = _measure_tolerance(
+    remaining = remaining_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
     unreadable, queues, tiers, moves = await _read_registers(node, statuses, remaining)
@@ -74,7 +72,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         ready=is_ready,
         reason=reason,
         has_quorum=not node.core.describe_lost_quorum(),
-        tolerates=remaining,
+        tolerates=api.FaultTolerance(**asdict(remaining)),
         unreadable=unreadable,
         nodes=describe_nodes(node),
         sets=sets,
@@ -95,17 +93,8 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     )
 
 
-def _find_receiving(layout: Layout) -> set[DriveId]:
-    """Returns the drives whose repair queues list shards that are moving to them, and that other drives still have."""
-    positions = [position for one in layout.representatives for position in one.positions]
-    copying = {one.receiver for one in positions if one.handover == "copying"}
-    incomplete = [one for one in positions if not one.data_complete]
-    rebuilding = {one.drive for one in incomplete if not one.was_handed_over}
-    return (copying | {one.drive for one in incomplete}) - rebuilding
-
-
 async def _read_registers(
-    node: Node, statuses: Sequence[DriveStatus], remaining: api.FaultTolerance
+    node: Node, statuses: Sequence[DriveStatus], remaining: RemainingTolerance
 ) -> tuple[api.UnreadableCount, api.QueueReport | None, list[TierScrub] | None, MoveProgress]:
     """Finds the parts of the status that need a quorum. They run concurrently, and each has its own time limit."""
     unreadable, queues, tiers = api.UnreadableCount(0, may_be_more=True), None, None
@@ -131,39 +120,11 @@ async def _read_registers(
     return unreadable, queues, tiers, moves
 
 
-async def _count_unreadable(node: Node, remaining: api.FaultTolerance) -> api.UnreadableCount:
+async def _count_unreadable(node: Node, remaining: RemainingTolerance) -> api.UnreadableCount:
     if remaining.read_drives is not None:  # enough drives are complete, or too few answer at all
         return api.UnreadableCount(0, may_be_more=remaining.read_drives < 0)
     found, is_complete = await find_unreadable(node.core, _SEARCH_SECONDS)
     return api.UnreadableCount(len(found), may_be_more=not is_complete)
-
-
-def _measure_tolerance(
-    layout: Layout,
-    drives: Sequence[DriveStatus],
-    *,
-    can_read: bool,
-    can_write: bool,
-    set_id: int | None = None,
-) -> api.FaultTolerance:
-    count = partial(
-        remaining_tolerance, layout, drives, can_read=can_read, can_write=can_write, set_id=set_id
-    )
-    counts, shared = count(), find_shared_disks(drives)
-    by_disk = count(disks=shared) if shared else counts
-    zones = group_by_zone(layout)
-    by_zone = count(disks=zones) if zones else None
-    return api.FaultTolerance(
-        drives=counts.drives,
-        nodes=counts.nodes,
-        disks=by_disk.drives,
-        read_disks=by_disk.read_drives,
-        write_disks=by_disk.write_drives,
-        zones=None if by_zone is None else by_zone.drives,
-        read_zones=None if by_zone is None else by_zone.read_drives,
-        write_zones=None if by_zone is None else by_zone.write_drives,
-        **asdict(counts),
-    )
 
 
 def _describe_set(
@@ -179,7 +140,7 @@ def _describe_set(
     members = {position.drive for one in partitions for position in one.positions}
     refusals = (_find_refusal(node, one.id) for one in partitions)
     refusal, is_full = next((found for found in refusals if found[0]), ("", False))
-    counts = _measure_tolerance(
+    counts = remaining_tolerance(
         layout, drives, set_id=set_id, can_read=node.waits is None, can_write=not refusal
     )
     sizes = [
@@ -199,7 +160,7 @@ def _describe_set(
         total_bytes=code.k * min(filter(None, sizes), default=0) or None,
         free_bytes=min(_find_room(code, one, divided, loads) for one in partitions),
         refusal=refusal,
-        tolerates=counts,
+        tolerates=api.FaultTolerance(**asdict(counts)),
     )
 
 

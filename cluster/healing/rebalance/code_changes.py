@@ -29,9 +29,9 @@ from cluster.topology.changes.code import (
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.growth import find_system_size
-from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import KeySpace
-from cluster.topology.planning import disks_of, key_spaces, with_more_positions, with_plan
+from cluster.topology.planning import plan_spaces, with_more_positions, with_plan
+from cluster.topology.safe_steps import SafeSteps
 
 States = Mapping[DriveId, DriveState]
 _COMMIT_SECONDS = 1.0  # for the bodies that were complete when the code changed
@@ -112,7 +112,9 @@ class CodeChanger:
         if change.step == "widening":
             if any(len(one.positions) < change.target.n for one in layout.representatives):
                 return None if is_paused else await self._widen(layout, states)
-            return begin_recoding(layout) if _is_system_set_ready(layout, states) else None
+            must_move = await self._runtime.offload(SafeSteps(layout).must_move_before_recoding)
+            is_ready = _is_system_set_ready(layout, states) and not must_move
+            return begin_recoding(layout) if is_ready else None
         reports = await self._ask_drives(layout)
         if change.step == "narrowing":
             narrower = None if is_paused else plan_narrowing(layout, states, reports)
@@ -134,7 +136,7 @@ class CodeChanger:
             return None
         if self._planned[0] != layout.epoch:
             set_bytes = (await self._take_inventory()).set_bytes if len(layout.by_set) > 1 else {}
-            plan = partial(assign, disks_of(layout), key_spaces(layout, set_bytes))
+            plan = partial(plan_spaces, layout, set_bytes)
             self._planned = layout.epoch, await self._runtime.offload(plan)
         spaces = self._planned[1]
         if sum(len(space.partitions) for space in spaces) > len(layout.partitions):

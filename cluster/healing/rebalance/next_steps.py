@@ -1,7 +1,8 @@
 """Chooses the next steps of the moves that the layout has planned. Pure.
 
 A dead drive's positions are all rebuilt at once. The others move in waves: a drive begins to receive further positions
-only when it has completed those of its last wave, and a partition moves one position at a time.
+only when it has completed those of its last wave, and a partition moves one position at a time, in an order that keeps
+its fault tolerance.
 """
 
 from collections import Counter
@@ -26,10 +27,14 @@ from cluster.topology.changes.positions import (
 )
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.changes.system_set import (
+    begin_system_change,
     cancel_system_change,
-    leave_system_set,
+    choose_system_drives,
     list_system_drives,
 )
+from cluster.topology.growth import find_system_size, is_system_set_leaving
+from cluster.topology.safe_steps import SafeSteps
+from cluster.topology.tolerance import partition_tolerates, placement_tolerates
 
 # The fraction of its size that a drive must have left after a wave, beyond its reserve.
 _MARGIN = 0.02
@@ -80,20 +85,17 @@ def find_movable(
     """Returns the positions, with their learners, whose handover could begin as far as the layout and the states tell."""
     busy = {p.receiver for _, p in list_moving(layout) if not p.is_settled}
     usable, found = {one.drive for one in usable_drives(layout)}, dict[PositionRef, DriveRef]()
+    free = {drive for drive in usable - busy if states[drive] is DriveState.ACTIVE}
+    steps = SafeSteps(layout)
     for partition in layout.partitions if layout.has_moves else ():
-        if not is_whole(partition, states) or _awaits_resize(layout, partition):
-            continue
-        holders = {one.drive for one in partition.positions}
-        for number, position in enumerate(partition.positions):
-            learner = position.learner
-            is_free = learner is not None and learner.drive not in busy | holders
-            if (
-                learner
-                and is_free
-                and learner.drive in usable
-                and states[learner.drive] is DriveState.ACTIVE
-            ):
-                found[PositionRef(partition.id, number)] = learner
+        learners = {
+            number: position.learner
+            for number, position in enumerate(partition.positions)
+            if position.learner is not None and position.learner.drive in free
+        }
+        if learners and is_whole(partition, states) and not _awaits_resize(layout, partition):
+            safe = (number for number in steps.list_moves(partition) if number in learners)
+            found |= {PositionRef(partition.id, number): learners[number] for number in safe}
     return found
 
 
@@ -155,19 +157,27 @@ def plan_system_change(
         return cancel_system_change  # it would wait for that drive
     if layout.system_next or layout.system_previous:
         return None
-    usable = {one.drive for one in usable_drives(layout)}
     avoid = {drive for drive, state in states.items() if state not in VOTING}
     if layout.system_set == SYSTEM:
-        is_leaving = any(ref.drive not in usable for ref in layout.system)
-        # A drive that is only restarting must not make the system set smaller.
-        is_leaving &= len(usable - avoid) >= min(len(layout.system), len(usable))
-        return partial(leave_system_set, avoid=avoid) if is_leaving and usable - avoid else None
+        return _move_system_set(layout, avoid, dead) if is_system_set_leaving(layout) else None
     positions = layout.partition(layout.system_set).positions
     is_moving = any(one.learner and one.drive not in avoid for one in positions)
     if not all(one.voting for one in positions) or not (is_moving or layout.code_change):
         return None
-    return (
-        list_system_drives
-        if len(positions) <= MAX_SYSTEM_DRIVES
-        else partial(leave_system_set, avoid=avoid)
-    )
+    if len(positions) <= MAX_SYSTEM_DRIVES:
+        return list_system_drives
+    return _move_system_set(layout, avoid, dead)
+
+
+def _move_system_set(
+    layout: Layout, avoid: Collection[DriveId], dead: Collection[DriveId]
+) -> Callable[[Layout], Layout] | None:
+    """Returns None while a drive that may only be restarting would make the new system set weaker (I34)."""
+    size, ideal_size = (find_system_size(layout, down, must_move=True) for down in (avoid, ()))
+    if size is None or ideal_size is None:
+        return None
+    new = placement_tolerates(layout, choose_system_drives(layout, size, avoid))
+    ideal = placement_tolerates(layout, choose_system_drives(layout, ideal_size))
+    if new.falls_below(partition_tolerates(layout, SYSTEM, dead), ideal):
+        return None
+    return partial(begin_system_change, size=size, avoid=avoid)

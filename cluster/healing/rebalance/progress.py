@@ -25,6 +25,7 @@ from cluster.layout.document import Position
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
 from cluster.topology.changes.code import list_witnesses
+from cluster.topology.safe_steps import SafeSteps
 
 _PERIOD_SECONDS = 5.0
 _RATE_SAMPLES = 120  # the rate is that of the last ten minutes
@@ -122,7 +123,7 @@ def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obs
         return "drives" if receivers.isdisjoint(inventory.reports) else ""
     states = {ref.drive: inventory.state_of(ref.drive) for ref in inventory.refs}
     if not (movable := find_movable(inventory.layout, states)):
-        return "drives"
+        return "drives" if SafeSteps(inventory.layout).can_move() else ""
     is_cleaning = any(one.stale or one.has_old_tags for one in inventory.reports.values())
     is_tied = inventory.layout.system_set in {target.partition for target in movable}
     return "" if is_cleaning or is_tied or plan_wave(inventory, movable) else "space"

@@ -37,6 +37,7 @@ from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes.checked import as_checked
 from cluster.topology.changes.code import begin_code_change
 from cluster.topology.changes.drive_list import list_drives, set_drive_state, usable_drives
 from cluster.topology.changes.handover import finished
@@ -48,9 +49,8 @@ from cluster.topology.changes.positions import (
 )
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
-from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import ShortageError
-from cluster.topology.planning import disks_of, key_spaces, with_plan
+from cluster.topology.planning import disks_of, plan_spaces, with_plan
 
 _CHECK_SECONDS = 2.0
 _MEASURE_SECONDS = 300.0  # between two measurements of the drives' sizes
@@ -149,15 +149,18 @@ class Rebalancer:
         """Lists all new drives now, even those that wait for an operator. Raises ClusterError."""
         await self._list((await self.take_inventory()).entries())
 
-    async def change_code(self, target: Code, entries: Collection[DriveEntry]) -> None:
-        """Begins a change of the code, and lists these drives in the same epoch. Raises ClusterError."""
+    async def change_code(self, target: Code, inventory: Inventory) -> None:
+        """Begins a change of the code that was checked for this inventory, and lists its new drives in the same epoch.
+
+        Raises OutdatedCheckError, or another ClusterError.
+        """
 
         def change(layout: Layout) -> Layout:
             with suppress(WrongStepError):  # they are listed already
-                layout = replace(list_drives(layout, entries), epoch=layout.epoch)
+                layout = replace(list_drives(layout, inventory.entries()), epoch=layout.epoch)
             return begin_code_change(layout, target)
 
-        await self._agreement.propose(self._table, change)
+        await self._agreement.propose(self._table, as_checked(inventory.with_new_drives(), change))
 
     async def _step(self, layout: Layout) -> None:
         """Makes at most one change, so that each decision is based on the current layout."""
@@ -279,9 +282,7 @@ class Rebalancer:
             return
         set_bytes = (await self.take_inventory()).set_bytes if len(layout.by_set) > 1 else {}
         try:
-            spaces = await self._runtime.offload(
-                partial(assign, disks, key_spaces(layout, set_bytes))
-            )
+            spaces = await self._runtime.offload(partial(plan_spaces, layout, set_bytes))
             planned = with_plan(layout, spaces)
         except (ShortageError, WrongStepError):
             self._planned_for = situation
@@ -315,7 +316,9 @@ class Rebalancer:
             with suppress(ConfigError):
                 await self._agreement.propose(self._table, change)
                 return
-        if not self.is_paused and (movable := find_movable(layout, states)):
+        if self.is_paused or not layout.has_moves:
+            return
+        if movable := await self._runtime.offload(partial(find_movable, layout, states)):
             inventory = await self.take_inventory()
             if inventory.layout is layout:
                 await self._take_steps(plan_wave(inventory, movable))

@@ -6,10 +6,12 @@ from contextlib import suppress
 from cluster.base.ids import DriveId
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.document import DriveEntry
+from cluster.topology.outcome import as_repaired, expect_layout, plan_final_spaces
 from cluster.topology.planner.assignment import assign
-from cluster.topology.planner.forecast import shortage, tolerance, usable_bytes
+from cluster.topology.planner.forecast import shortage, usable_bytes
 from cluster.topology.planner.model import Shortage, ShortageError
-from cluster.topology.planning import disks_of, key_spaces
+from cluster.topology.planning import disks_of, key_spaces, with_target_code
+from cluster.topology.tolerance import Tolerance, tolerates, weakest
 
 FULL_FRACTION = 0.95  # the fraction of the usable space that the data may fill afterwards
 _LEAST_KEPT = (
@@ -22,17 +24,29 @@ def find_shortage(
 ) -> Shortage | None:
     """Returns what the other usable drives lack to take over from `leaving`, or None. A large store takes seconds.
 
-    They must hold the data, and survive the loss of a machine or a zone if the usable drives do so now.
+    They must hold the data, and survive the loss of a machine or a zone if the store does so now. While the code
+    changes, the new code counts.
     """
-    layout = inventory.layout
-    disks, spaces = disks_of(layout), key_spaces(layout, inventory.set_bytes)
-    rest = [disk for disk in disks if disk.id not in leaving]
-    present = tolerance(disks_of(layout, layout.drives), spaces) if keeps_tolerance else None
-    with suppress(
-        ShortageError
-    ):  # `shortage` also tells whether the missing drives need new machines
+    layout, set_bytes, keep = inventory.layout, inventory.set_bytes, None
+    if keeps_tolerance:
+        with suppress(ShortageError):  # it has too few drives for its new code already
+            keep = _find_tolerance_to_keep(inventory)
+    rest = [disk for disk in disks_of(layout) if disk.id not in leaving]
+    spaces = key_spaces(layout, set_bytes)
+    # `shortage` also tells whether the missing drives need new machines.
+    with suppress(ShortageError):
         spaces = list(assign(rest, spaces))
-    return shortage(rest, spaces, round(inventory.user_bytes / FULL_FRACTION), present)
+    of_domains = shortage(rest, with_target_code(layout, spaces), 0, keep)
+    return of_domains or shortage(rest, spaces, round(inventory.user_bytes / FULL_FRACTION), None)
+
+
+def _find_tolerance_to_keep(inventory: Inventory) -> Tolerance:
+    layout = inventory.layout
+    now = tolerates(as_repaired(layout))
+    if layout.code_change is None:
+        return now
+    expected = expect_layout(layout, plan_final_spaces(layout, inventory.set_bytes))
+    return weakest(now, tolerates(expected))
 
 
 def would_shrink(inventory: Inventory, new: Collection[DriveEntry]) -> bool:

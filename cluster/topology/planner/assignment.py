@@ -24,7 +24,9 @@ LOAD_UNIT = 2**60  # the load of all user data; it is so large that rounding to 
 PASSES = 8  # a bound on replanning; the second pass nearly always finds nothing to do
 
 
-def assign(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> tuple[KeySpace, ...]:
+def assign(
+    disks: Sequence[Disk], spaces: Sequence[KeySpace], leaving: Sequence[Disk] = ()
+) -> tuple[KeySpace, ...]:
     """Returns the key spaces, in the same order, with their partitions on these disks.
 
     The aims are, in this order: the failure-domain rule (`Domains.rule`), the most usable space, the present spread
@@ -38,6 +40,7 @@ def assign(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> tuple[KeySpace,
     Args:
         disks: All drives that may hold shards, in any order.
         spaces: The present assignment.
+        leaving: The other drives of that assignment. Their shards count in their machines and zones until they move.
 
     Raises:
         ShortageError: A code has more shards than there are disks.
@@ -54,7 +57,8 @@ def assign(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> tuple[KeySpace,
         before, groups = groups, _place_all(quotas, groups)
         if groups == before:
             break
-    return tuple(_seat_all(domains, *pair) for pair in zip(spaces, groups, strict=True))
+    sites = Domains([*disks, *leaving])
+    return tuple(_seat_all(domains, sites, *pair) for pair in zip(spaces, groups, strict=True))
 
 
 def _group(domains: Domains, row: Sequence[bytes]) -> DiskGroup:
@@ -134,9 +138,15 @@ def _place_all(
     return placed
 
 
-def _seat_all(domains: Domains, space: KeySpace, groups: Sequence[DiskGroup]) -> KeySpace:
+def _seat_all(
+    domains: Domains, sites: Domains, space: KeySpace, groups: Sequence[DiskGroup]
+) -> KeySpace:
+    """The groups are numbered by `domains`. `sites` also has the disks that are leaving."""
     factor = len(groups) // len(space.partitions)
-    rows = (_seat(domains, space.partitions[i // factor], group) for i, group in enumerate(groups))
+    renumbered = (_group(sites, [domains.disks[disk].id for disk in group]) for group in groups)
+    rows = (
+        _seat(sites, space.partitions[i // factor], group) for i, group in enumerate(renumbered)
+    )
     return attrs.evolve(space, partitions=tuple(rows))
 
 

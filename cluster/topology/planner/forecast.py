@@ -1,4 +1,4 @@
-"""Forecasts for an assignment: its space, its tolerance, the data that moves, and what to buy.
+"""Forecasts for an assignment: its space, the data that moves, what it lacks, and what to buy.
 
 The functions judge the key spaces as they are given. To judge a change, pass them the result of `assign`.
 """
@@ -13,16 +13,9 @@ import attrs
 
 from cluster.layout.quorum import Quorum
 from cluster.topology.planner.domains import Domains, too_few_drives
-from cluster.topology.planner.model import (
-    Disk,
-    KeySpace,
-    Losses,
-    PlannedTolerance,
-    Purchase,
-    Shortage,
-)
+from cluster.topology.planner.model import Disk, KeySpace, Purchase, Shortage
 from cluster.topology.planner.water_filling import shard_bytes, usable_bound
-from cluster.topology.tolerance import fewest_live_for_a_put, groups_to_lose
+from cluster.topology.tolerance import Tolerance, fewest_live_for_a_put
 
 LITTLE_STRANDED = 0.05  # the part of the raw capacity that is not worth a purchase
 SITES_TRIED = 3  # a purchase is tried in this many zones, and in this many machines of each
@@ -59,49 +52,17 @@ def _split(space: KeySpace, count: int) -> Iterator[tuple[bytes, ...]]:
     return (row for row in space.partitions for _ in range(count // len(space.partitions)))
 
 
-def tolerance(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> PlannedTolerance:
-    """Returns the failures that every partition survives, beyond the drives that have left.
-
-    A store without zones is a single zone, and so survives the loss of none.
-    """
-    domains = Domains(disks)
-    reads, writes = [], []
-    for space in spaces:
-        for_reads, for_writes = drives_needed(space)
-        for row in set(space.partitions):
-            left = [domains.index[drive] for drive in row if drive in domains.index]
-            reads.append(_losses(domains, left, for_reads))
-            writes.append(_losses(domains, left, for_writes))
-    return PlannedTolerance(read=_weakest(reads), write=_weakest(writes))
-
-
 def drives_needed(space: KeySpace) -> tuple[int, int]:
     """Returns how many drives of a partition a read needs, and how many a write needs, for data and metadata."""
     quorum = Quorum(space.n)
     return max(space.k, quorum.read), max(fewest_live_for_a_put(space.k, space.m), quorum.accept)
 
 
-def _losses(domains: Domains, disks: Sequence[int], needed: int) -> Losses:
-    return Losses(
-        drives=max(-1, len(disks) - needed),
-        machines=groups_to_lose([domains.machine_of[disk] for disk in disks], needed),
-        zones=groups_to_lose([domains.zone_of[disk] for disk in disks], needed),
-    )
-
-
-def _weakest(losses: Sequence[Losses]) -> Losses:
-    return Losses(
-        drives=min(one.drives for one in losses),
-        machines=min(one.machines for one in losses),
-        zones=min(one.zones for one in losses),
-    )
-
-
 def shortage(
     disks: Sequence[Disk],
     spaces: Sequence[KeySpace],
     user_bytes: int,
-    tolerance_to_keep: PlannedTolerance | None,
+    tolerance_to_keep: Tolerance | None,
 ) -> Shortage | None:
     """Returns the first thing that the store lacks: machines, zones, drives for its code, or space. None if nothing.
 
@@ -119,11 +80,16 @@ def shortage(
     return Shortage(unit="bytes", missing=missing, purpose="hold its data") if missing > 0 else None
 
 
-def _too_few_domains(domains: Domains, space: KeySpace, keep: PlannedTolerance) -> Shortage | None:
+def _too_few_domains(domains: Domains, space: KeySpace, keep: Tolerance) -> Shortage | None:
     n = space.n
-    needs = list(zip((keep.read, keep.write), drives_needed(space), strict=True))
-    per_machine = min((n - needed for losses, needed in needs if losses.machines > 0), default=n)
-    per_zone = min((n - needed for losses, needed in needs if losses.zones > 0), default=n)
+
+    def limit(*losses: int) -> int:
+        """Returns the most shards in a domain with which reads and writes survive its loss, if they are to."""
+        needs = zip(losses, drives_needed(space), strict=True)
+        return min((n - needed for count, needed in needs if count > 0), default=n)
+
+    per_machine = limit(keep.read_nodes, keep.write_nodes)
+    per_zone = limit(keep.read_zones, keep.write_zones)
     assert min(per_machine, per_zone) > 0, "this code cannot have had the tolerance to keep"
     on_machines = sum(min(per_machine, len(disks)) for disks in domains.machines)
     if per_machine < n and on_machines < n:

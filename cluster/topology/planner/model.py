@@ -44,23 +44,6 @@ class KeySpace:
 
 
 @attrs.frozen(kw_only=True)
-class Losses:
-    """How many drives, or machines, or zones may fail in the worst case. -1 means that requests already fail."""
-
-    drives: int
-    machines: int
-    zones: int
-
-
-@attrs.frozen(kw_only=True)
-class PlannedTolerance:
-    """The failures that reads survive, and those that writes survive."""
-
-    read: Losses
-    write: Losses
-
-
-@attrs.frozen(kw_only=True)
 class Purchase:
     """A drive that would make stranded space usable."""
 

@@ -4,8 +4,11 @@ from collections import Counter
 
 import attrs
 
+from cluster.layout.document import Layout, NodeEntry, Partition, Position
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Disk, KeySpace
+from cluster.topology.tolerance import tolerates
+from tests.topology.layouts import CLUSTER
 
 TB = 10**12
 
@@ -61,3 +64,18 @@ def partly_moved(before, after, random):
 def most_in_a_domain(disks, space, kind):
     domain = {disk.id: getattr(disk, kind) for disk in disks}
     return max(max(Counter(domain[drive] for drive in row).values()) for row in space.partitions)
+
+
+def tolerance(disks, spaces):
+    """Returns the tolerance of key spaces with one code. The drives that are not among the disks are down."""
+    hosts = {disk.id: node for node, disk in enumerate(disks)}
+    nodes = tuple(
+        NodeEntry(hosts[d.id], "", machine=d.machine.decode(), zone=d.zone) for d in disks
+    )
+    rows = {row for space in spaces for row in space.partitions}
+    partitions = tuple(
+        Partition(number, tuple(Position(drive, hosts.get(drive, 0)) for drive in row))
+        for number, row in enumerate(rows)
+    )
+    layout = Layout(1, CLUSTER, nodes, partitions, 0, spaces[0].k, spaces[0].m, "codec")
+    return tolerates(layout, set().union(*rows) - hosts.keys())

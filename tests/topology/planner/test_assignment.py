@@ -10,7 +10,7 @@ from hypothesis import given, settings, strategies as st
 
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.domains import Domains
-from cluster.topology.planner.forecast import moved_share, shares, tolerance, usable_bytes
+from cluster.topology.planner.forecast import moved_share, shares, usable_bytes
 from cluster.topology.planner.model import ShortageError
 from cluster.topology.planner.water_filling import usable_bound
 from tests.topology.planner.stores import (
@@ -21,6 +21,7 @@ from tests.topology.planner.stores import (
     partly_moved,
     planned,
     split_like,
+    tolerance,
     unplaced,
 )
 
@@ -110,8 +111,8 @@ def test_naming_zones_makes_the_store_survive_one():
     disks = machines(*sizes, zones="aabbcc")
     before = [erasure_set(disks[:6]), erasure_set(disks[6:])]
     assert assign(machines(*sizes), before) == tuple(before)
-    assert tolerance(disks, before).write.zones == 0
-    assert tolerance(disks, assign(disks, before)).write.zones == 1
+    assert tolerance(disks, before).write_zones == 0
+    assert tolerance(disks, assign(disks, before)).write_zones == 1
 
 
 @pytest.mark.parametrize(
@@ -123,14 +124,14 @@ def test_adding_and_removing_a_machine_keeps_a_tolerance_of_several(count, drive
     spaces = planned(more[:-drives], *code)
     for disks in more[:-drives], more, more[drives:]:
         before, spaces = spaces, assign(disks, spaces)
-        assert tolerance(disks, spaces).read.machines == survived
+        assert tolerance(disks, spaces).read_nodes == survived
         assert usable_bytes(disks, spaces) > 0.96 * usable_bound(Domains(disks), spaces)
         assert moved_share(before, spaces) <= 1.1 * least_moved(disks, before, spaces)
 
 
 def test_a_further_zone_keeps_a_tolerance_of_several():
     disks = machines(*[[4, 4]] * 14, zones="aabbccddeeffgg")
-    assert tolerance(disks, assign(disks, planned(disks[:-4]))).read.zones == 2
+    assert tolerance(disks, assign(disks, planned(disks[:-4]))).read_zones == 2
 
 
 def test_an_empty_disk_gets_data_even_without_a_gain():
@@ -264,7 +265,7 @@ def test_a_hundred_machines_are_planned_in_seconds():
         assert time.process_time() - start < 10
         assert usable_bytes(step, spaces) > 0.97 * len(step) * 8 * TB / 1.5
         assert moved_share(before, spaces) < 1.1 * least_moved(step, before, spaces)
-        assert tolerance(step, spaces).read.machines == 2
+        assert tolerance(step, spaces).read_nodes == 2
         # There are 200 at first. The new machine may hold one shard of a partition, so each of its 480 makes another.
         assert len(groups(spaces)) < 750
         assert all(shares(step, spaces).values())

@@ -1,6 +1,5 @@
 """Forecasts of space, tolerance and moves, and the advice on what is lacking."""
 
-import attrs
 import pytest
 
 from cluster.topology.planner.assignment import assign
@@ -9,11 +8,10 @@ from cluster.topology.planner.forecast import (
     next_purchase,
     shares,
     shortage,
-    tolerance,
     usable_bytes,
 )
 from cluster.topology.planner.model import Disk, KeySpace, Purchase
-from tests.topology.planner.stores import TB, erasure_set, machines, planned
+from tests.topology.planner.stores import TB, erasure_set, machines, planned, tolerance
 
 THREE = machines(*[[4, 4]] * 3)
 
@@ -53,7 +51,8 @@ def test_a_split_moves_nothing():
 )
 def test_tolerance(disks, code, gone, read, write):
     found = tolerance(disks[gone:], [erasure_set(disks, *code)])
-    assert attrs.astuple(found) == (read, write)
+    assert (found.read_drives, found.read_nodes, found.read_zones) == read
+    assert (found.write_drives, found.write_nodes, found.write_zones) == write
 
 
 @pytest.mark.parametrize(

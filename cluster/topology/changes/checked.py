@@ -1,0 +1,46 @@
+"""Ties a retirement or a change of the code to the layout for which it was checked.
+
+Two such commands may each be harmless, and together cost the store a failure domain. The check takes too long to run
+inside the compare-and-set on the layout, so the change only verifies that its result still applies.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import wraps
+from typing import ParamSpec, TypeVar
+
+from cluster.layout.document import Layout
+from cluster.topology.changes.drive_list import usable_drives
+from cluster.topology.changes.refusals import LayoutRefusedError
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+
+
+class OutdatedCheckError(LayoutRefusedError):
+    """The store has lost a usable drive or chosen another code since a change was checked."""
+
+
+def as_checked(checked: Layout, change: Callable[[Layout], Layout]) -> Callable[[Layout], Layout]:
+    """Returns a change that raises OutdatedCheckError if what was found for the layout `checked` may not hold."""
+
+    def guarded(now: Layout) -> Layout:
+        before, left = ({entry.drive for entry in usable_drives(one)} for one in (checked, now))
+        codes = {one.target_code(one.partitions[0].id) for one in (checked, now)}
+        if (before - left) & now.entries.keys() or len(codes) > 1:
+            raise OutdatedCheckError("another change of the store has begun meanwhile")
+        return change(now)
+
+    return guarded
+
+
+def rechecking(operation: Callable[_P, Awaitable[_R]]) -> Callable[_P, Awaitable[_R]]:
+    """Repeats an operation after each OutdatedCheckError, which means that another operation has succeeded."""
+
+    @wraps(operation)
+    async def repeat(*args: _P.args, **options: _P.kwargs) -> _R:
+        while True:
+            with suppress(OutdatedCheckError):
+                return await operation(*args, **options)
+
+    return repeat

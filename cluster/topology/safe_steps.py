@@ -1,0 +1,122 @@
+"""Decides which steps of a change keep the store's fault tolerance (I34). Pure.
+
+The planner only judges where the partitions end up. This module judges the states in between, so that none of them
+survives fewer failures than both the state before and the state after. Drives that are down are not considered.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
+
+import attrs
+
+from cluster.layout.document import Code, DriveRef, Layout, Partition, Position
+from cluster.topology.tolerance import Tolerance, placement_tolerates, weakest
+
+
+@attrs.frozen(slots=False)
+class SafeSteps:
+    """The judgments for one layout. The first takes time in proportion to its distinct groups of drives."""
+
+    _layout: Layout
+    _moves: dict[tuple[int, tuple[Position, ...]], list[int]] = attrs.field(
+        init=False, factory=dict
+    )
+
+    def list_moves(self, partition: Partition) -> list[int]:
+        """Returns the positions of a settled partition whose planned moves may be next, the most urgent first.
+
+        While the code changes, the bodies with the narrower code are at the first positions only, which the planner
+        does not spread. A move that would harm them waits until the change has ended. At any other time, a partition
+        with planned moves has one that may be next.
+        """
+        key = partition.set_id, partition.positions
+        if key not in self._moves:
+            self._moves[key] = self._find_moves(partition)
+        return self._moves[key]
+
+    def can_move(self) -> bool:
+        """Returns whether a move has begun, or a planned one may be next."""
+        partitions = self._layout.representatives
+        return any(not one.is_settled or self.list_moves(one) for one in partitions)
+
+    def must_move_before_recoding(self) -> bool:
+        """Returns whether bodies with the target code would be the store's weakest until some moves have been made.
+
+        All partitions must have the positions of that code.
+        """
+        layout = self._layout
+        if not layout.has_moves:
+            return False
+        now, then = judge_target_code(layout), judge_target_code(layout, is_moved=True)
+        return now.falls_below(self._floor, then) and self.can_move()
+
+    @cached_property
+    def _floor(self) -> Tolerance:
+        """The tolerance down to which a move may take a partition."""
+        layout = self._layout
+        drives = _planned_drives if layout.code_change is None else _present_drives
+        return _judge(layout, drives, layout.stored_codes)
+
+    def _find_moves(self, partition: Partition) -> list[int]:
+        layout, refs = self._layout, [position.ref for position in partition.positions]
+        codes = dict.fromkeys((*layout.stored_codes(partition), layout.target_code(partition.id)))
+
+        def judge(drives: Sequence[DriveRef]) -> list[Tolerance]:
+            return [placement_tolerates(layout, drives, c) for c in codes if c.n <= len(drives)]
+
+        results = {
+            number: judge([*refs[:number], position.learner, *refs[number + 1 :]])
+            for number, position in enumerate(partition.positions)
+            if position.learner is not None and position.learner not in refs
+        }
+        before = judge(refs) if results else []
+
+        def is_safe(number: int) -> bool:
+            pairs = zip(results[number], before, strict=True)
+            return not any(new != old and new.falls_below(old, self._floor) for new, old in pairs)
+
+        def strength(number: int) -> tuple[int, ...]:
+            after = weakest(*results[number])
+            return after.read_nodes, after.read_zones, after.write_nodes, after.write_zones
+
+        ranked = sorted(results, key=strength, reverse=True)
+        safe = list(filter(is_safe, ranked))
+        # Machines alone or zones alone always allow a safe order: first the moves that even out the shards, and then
+        # the others. If the two contradict each other, the least harmful move is made.
+        return safe if safe or layout.code_change is not None else ranked[:1]
+
+
+def judge_target_code(layout: Layout, *, is_moved: bool = False) -> Tolerance:
+    """Returns the tolerance that bodies with the target code would have now, or after the planned moves.
+
+    Only the partitions that have the positions of that code count, and there must be one.
+    """
+    drives = _planned_drives if is_moved else _present_drives
+    return _judge(layout, drives, lambda partition: [layout.target_code(partition.id)])
+
+
+def _judge(
+    layout: Layout,
+    drives_of: Callable[[Partition], Iterator[list[DriveRef]]],
+    codes_of: Callable[[Partition], Sequence[Code]],
+) -> Tolerance:
+    found = {
+        placement_tolerates(layout, refs, code)
+        for partition in layout.representatives
+        for refs in drives_of(partition)
+        for code in codes_of(partition)
+        if code.n <= len(refs)
+    }
+    return weakest(*found)
+
+
+def _present_drives(partition: Partition) -> Iterator[list[DriveRef]]:
+    """Yields the drives of a partition, or in a handover those before it and those after it."""
+    positions = partition.positions
+    yield [(p.previous if p.was_handed_over else None) or p.ref for p in positions]
+    if not partition.is_settled:
+        yield [(p.learner if p.handover == "copying" else None) or p.ref for p in positions]
+
+
+def _planned_drives(partition: Partition) -> Iterator[list[DriveRef]]:
+    yield [position.learner or position.ref for position in partition.positions]
