@@ -74,6 +74,7 @@ _NODE_COMMANDS = {
     "ok-to-stop": ("cli.commands.nodes", "node_ok_to_stop"),
     "remove": ("cli.commands.nodes", "node_remove"),
     "retire": ("cli.commands.nodes", "node_retire"),
+    "revoke": ("cli.commands.nodes", "node_revoke"),
     "start": ("cli.commands.start", "node_start"),
     "temporary": ("cli.commands.start", "node_temporary"),
     "token": ("cli.commands.nodes", "node_token"),

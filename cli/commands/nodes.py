@@ -92,6 +92,34 @@ def node_remove(*, name: str, yes: bool, state: Path | None, as_json: bool) -> N
     show(done, lambda _: paragraph(f"node {name} is no longer a member"), as_json=as_json)
 
 
+@click.command("revoke")
+@click.argument("name", metavar="NODE")
+@YES
+@click.option("--force", is_flag=True, help="Do not check whether objects would be lost.")
+@STATE
+@JSON
+def node_revoke(*, name: str, yes: bool, force: bool, state: Path | None, as_json: bool) -> None:
+    """Shut a stolen node out at once, and rebuild its data later.
+
+    The node may be running. It can never return, and rotations no longer wait for it. The command is refused if the
+    other nodes would have no quorum. NODE is a name from `node list`, a peer address, an id, or the name of a machine.
+    """
+    plan = call_node(state, api.PlanNodeRevocation(name, force))
+    listed = ", ".join(plan.names)
+    if not as_json:
+        paragraph(f"This shuts {listed} out permanently. To join again, a node needs empty drives.")
+        if plan.holds_data:
+            paragraph("The store survives fewer failures, or none, until that data is rebuilt.")
+        if plan.has_cluster_secret:
+            paragraph("The present cluster secret will no longer admit new nodes.")
+    confirm(yes=yes)
+    text = (
+        f"The cluster now refuses {listed}. Next, replace the secrets with `storectl key rotate --root` and "
+        "`storectl cluster rotate master-key authority --backup FILE`."
+    )
+    show(call_node(state, api.RevokeNode(name, force)), lambda _: paragraph(text), as_json=as_json)
+
+
 @click.command("retire")
 @click.argument("name", metavar="NODE")
 @YES

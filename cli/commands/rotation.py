@@ -64,7 +64,7 @@ def rotate(
 ) -> None:
     """Replace secrets of the cluster while it serves. Without a name, continue the rotation that is in progress.
 
-    The secrets are the master key and the certificate authority. After a theft, name both.
+    The secrets are the master key and the certificate authority. After a theft, run `node revoke`, and then name both.
 
     Every member has to take part, so the command waits for those that are down. The new secrets are used only once a
     backup holds them. Object data is not rewritten. The command can be interrupted, and run again on any node.
@@ -147,7 +147,8 @@ def _describe(rotation: api.RotationStatus) -> list[str]:
     for node in rotation.waiting_for:
         if not node.is_up:
             lines.append(
-                f"Waiting for node {node.node_name}, which is down: start it, or retire and remove it."
+                f"Waiting for node {node.node_name}, which is down: start it, or retire and remove it. "
+                f"If it was stolen, run `storectl node revoke {node.node_name}`."
             )
         elif node.problem:
             lines.append(f"Waiting for node {node.node_name}: {node.problem}")

@@ -40,6 +40,8 @@ def names_machines(rows: Sequence[NodeInfo | DriveInfo]) -> bool:
 
 
 def _node_state(row: NodeInfo) -> str:
+    if row.is_revoked:
+        return "revoked"
     if not row.is_up:
         return "excluded" if row.is_excluded else "DOWN"
     return "maintenance" if row.in_maintenance else "up"

@@ -44,6 +44,7 @@ class Rotation(msgspec.Struct, frozen=True, array_like=True):
     is_confirmed: bool = False
     new_authority: bytes = b""
     old_authority: bytes = b""
+    revocations: int = 0  # level 3: the length of Layout.revoked before the new secrets were made
 
     def waits_for(self, members: Collection[NodeId]) -> list[NodeId]:
         """Returns the members that have yet to do this step."""
@@ -80,6 +81,9 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
     authority_rotated_ms: int = 0
     # The master keys that a key server has wrapped, by their ids. No node stores these in any other form.
     wrapped_keys: tuple[tuple[bytes, bytes], ...] = ()
+    # Level 3: `revocations` of the last rotation of each secret that has ended.
+    key_revocations: int = 0
+    authority_revocations: int = 0
 
     @property
     def position(self) -> tuple[object, ...]:
@@ -98,6 +102,10 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         """Whether a rotation has put a new master key into the state directories. That key decrypts the old one."""
         now = self.rotation
         return now is not None and now.new_key not in {b"", *dict(self.wrapped_keys)}
+    def list_exposed(self, revocations: int) -> list[str]:
+        """Returns the names of the valid secrets that a revoked node may know, given the length of Layout.revoked."""
+        counts = {"master-key": self.key_revocations, "authority": self.authority_revocations}
+        return [name for name, count in counts.items() if count < revocations]
 
     def advanced(self, now_ms: int) -> "RotationRecord":
         """Returns the record at the next step."""
@@ -115,7 +123,15 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
             case "confirm":
                 return replace(self, rotation=replace(fresh, step="drop", sealed_old_key=b""))
             case "drop":
-                return replace(self, rotation=None)
+                return self._ended(fresh)
+
+    def _ended(self, rotation: Rotation) -> "RotationRecord":
+        record = replace(self, rotation=None)
+        if rotation.new_key:
+            record = replace(record, key_revocations=rotation.revocations)
+        if rotation.new_authority:
+            record = replace(record, authority_revocations=rotation.revocations)
+        return record
 
     def _activated(self, rotation: Rotation, now_ms: int) -> "RotationRecord":
         record = self

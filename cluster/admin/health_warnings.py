@@ -10,6 +10,7 @@ from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.moves import list_move_warnings
 from cluster.admin.redundancy import has_parity, warn_of_placement, warn_of_redundancy
+from cluster.admin.revocation import list_revocation_warnings
 from cluster.admin.space_warnings import list_space_warnings
 from cluster.admin.state_disks import list_state_warnings
 from cluster.base.ids import PartitionId
@@ -85,6 +86,13 @@ def list_warnings(
 def _warn_of_secrets(node: Node) -> Iterator[str]:
     if node.waits is None and (problem := node.keyring.master_key.server_problem):
         yield f"the key server fails, so do not restart this node: {problem}"
+    record = node.rotation.record if node.rotation.has_read else None
+    yield from list_revocation_warnings(node.layout, record)
+    if node.member is not None and node.member.cluster_secret_id in node.layout.revoked_secrets:
+        yield (
+            "the cluster secret of this node admits no new node, because a revoked node knows it: join with "
+            "`storectl node token`, and give all nodes a new secret at their next restart"
+        )
     if node.rotation.record.rotation is not None:
         yield "a rotation of the cluster's secrets has not ended: `storectl cluster secrets` shows what it waits for"
 

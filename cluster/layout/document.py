@@ -46,8 +46,8 @@ SYSTEM = PartitionId(-1)
 # The end of the message with which a node refuses a peer that it does not know.
 NOT_A_MEMBER = "is not in the layout"
 REMOVED = (
-    "the node was removed from the cluster (`storectl node remove`). Stop it. It can only join again as a new node, "
-    "with empty drives and a new state directory"
+    "the node was removed from the cluster (`storectl node remove` or `revoke`). Stop it. It can only join again as "
+    "a new node, with empty drives and a new state directory"
 )
 # The message for a node that a forced recovery has excluded. It must fit into the reply to a greeting.
 EXCLUDED = (
@@ -346,6 +346,9 @@ class Layout(_Document, frozen=True, dict=True):
     floor_ms: int = 0
     code_change: CodeChange | None = None  # level 2
     code_since: int = 1  # level 2: the epoch from which new bodies get the present code
+    # Level 3 (ADR 81). The nodes whose membership an operator has ended at once. The list never shrinks.
+    revoked: tuple[NodeId, ...] = ()
+    revoked_secrets: tuple[bytes, ...] = ()  # the ids of the cluster secrets that they know
 
     @property
     def origin(self) -> ClusterId:
@@ -359,7 +362,12 @@ class Layout(_Document, frozen=True, dict=True):
 
     @property
     def excluded(self) -> tuple[NodeId, ...]:
-        """The nodes that a forced recovery has excluded. They stay in `nodes` until they are removed."""
+        """The nodes that were given up or revoked. They stay in `nodes` until they are removed."""
+        return self.given_up_nodes + self.revoked
+
+    @property
+    def given_up_nodes(self) -> tuple[NodeId, ...]:
+        """The nodes that a forced recovery has excluded."""
         return self.recovery.excluded if self.recovery is not None else ()
 
     @property

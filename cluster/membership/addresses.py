@@ -36,12 +36,12 @@ class AddressBook:
         self._reported: dict[NodeId, dict[NodeId, str]] = {}
 
     def is_member(self, node: NodeId) -> bool:
-        """Returns whether the node is in the layout and has not been excluded by a forced recovery."""
+        """Returns whether the node is in the layout and has been neither excluded nor revoked."""
         return self._in_layout(node) is not None and node not in self.layout().excluded
 
     def why_refused(self, node: NodeId) -> str:
         """Returns the reason why the node may not connect, or an empty string if it is a member."""
-        if node in self.layout().excluded:
+        if node in self.layout().given_up_nodes:
             return EXCLUDED
         return "" if self.is_member(node) else f"node {node} {NOT_A_MEMBER}"
 

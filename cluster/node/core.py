@@ -142,7 +142,7 @@ class Core(Coordinator):
             runtime=runtime,
             is_member=self.addresses.is_member,
             on_newer=self.gossip.fetch_layout,
-            is_excluded=lambda peer: peer in self.layout.excluded,
+            is_excluded=lambda peer: peer in self.layout.given_up_nodes,
             on_ping=self._on_ping,
             on_stop=self.stop_gate.answer,
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,

@@ -67,7 +67,7 @@ def list_remaining_steps(layout: Layout) -> list[str]:
             f"{count} {'drive was' if count == 1 else 'drives were'} given up in a forced recovery: put in "
             "empty disks, and run `storectl drive replace` on their nodes"
         )
-    for node in (entry.node for entry in layout.nodes if entry.node in excluded):
+    for node in (entry.node for entry in layout.nodes if entry.node in layout.given_up_nodes):
         name = names[node]
         todo = f"run `storectl node remove {name}`"
         if node in used:

@@ -76,6 +76,7 @@ class SecretRotation:
         self._on_change = on_change
         self._document = rotation_document(core.table)
         self.record = RotationRecord()  # as last read
+        self.has_read = False  # whether `record` is from the register
         self._done: tuple[object, ...] | None = None  # the position whose step this node has done
         self._problem, self._check_at = "", 0.0
         self._working = trio.Lock()
@@ -106,7 +107,7 @@ class SecretRotation:
             _refuse_second(before)
             await core.directory.access_keys.check_master_key()
             rotation, wrapped_keys = (
-                Rotation("prepare", core.runtime.wall_ms()),
+                Rotation("prepare", core.runtime.wall_ms(), revocations=len(core.layout.revoked)),
                 before.wrapped_keys,
             )
             try:
@@ -183,6 +184,7 @@ class SecretRotation:
 
     async def _take_turn(self) -> None:
         record = self.record = await self.read()
+        self.has_read = True
         rotation, problem = record.rotation, ""
         try:
             await self._do_step(record)

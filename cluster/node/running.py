@@ -95,12 +95,13 @@ class Node:
 
     @property
     def is_removed(self) -> bool:
-        """Whether `storectl node remove` has ended this node's membership.
+        """Whether `storectl node remove` or `revoke` has ended this node's membership.
 
         A node that was down during its removal never receives the new layout. It infers the removal when no peer is up
         and a majority refuses it as a non-member. A minority that does so may merely have an outdated layout.
         """
-        if all(entry.node != self.plan.node for entry in self.layout.nodes):
+        me, layout = self.plan.node, self.layout
+        if me in layout.revoked or all(entry.node != me for entry in layout.nodes):
             return True
         peers = self.core.peers.known()
         refusals = sum(NOT_A_MEMBER in peer.refusal for peer in peers)

@@ -304,6 +304,12 @@ class RemoteNode:
         finally:
             self._nursery = None
 
+    def dismiss(self) -> None:
+        """Marks a former member as down, and fails the operations that wait for it. `run` must not be running."""
+        self.monitor.mark_down(f"node {self.name} is no longer a member")
+        for stream in self._streams.values():
+            stream.fail(self.reason)
+
     # -- pings
 
     async def _ping(self) -> None:

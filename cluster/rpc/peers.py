@@ -29,6 +29,8 @@ class Peers:
         known = self._nodes.get(node)
         if known is None:
             known = self._nodes[node] = self._make(node)
+            if node in self._layout().revoked:
+                known.dismiss()
         return known
 
     def known(self) -> Collection[RemoteNode]:
@@ -81,3 +83,4 @@ class Peers:
     async def _run_client(node: RemoteNode, scope: trio.CancelScope) -> None:
         with scope:
             await node.run()
+        node.dismiss()  # requests in flight, and cached drives, still refer to this client

@@ -97,6 +97,10 @@ class RegisterStream:
             self._operations.add(drive, request, reply, trio.current_time())
         self._submitted.wake()
 
+    def fail(self, reason: str) -> None:
+        """Answers all operations with Failed. They may nevertheless have taken effect."""
+        self._operations.fail(reason)
+
     def expire(self, before: float) -> None:
         """Forgets the operations from before this time, and ends the RPC if it has been idle since the last call."""
         self._operations.forget(before)

@@ -44,6 +44,11 @@ def _peer_certificate_expiry(node: Node) -> float | None:
     return certificate.not_valid_after_utc.timestamp()
 
 
+def _count_exposed_secrets(node: Node) -> int | None:
+    exposed = node.rotation.record.list_exposed(len(node.layout.revoked))
+    return len(exposed) if node.rotation.has_read or not exposed else None
+
+
 def _is_paused(node: Node) -> bool | None:
     settings = node.core.background.switch.settings
     return None if settings is None else settings.is_paused
@@ -72,6 +77,9 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
     GaugeMeter(
         "cluster_supported_feature_level", "The highest feature level that all nodes support."
     ): lambda status: status.supported_level,
+    GaugeMeter(
+        "cluster_revoked_nodes", "How many nodes were revoked, and have not been removed yet."
+    ): lambda status: sum(one.is_revoked for one in status.nodes),
     GaugeMeter(
         "cluster_tolerated_drive_failures",
         "How many more drives may fail. It is -1 if requests fail already, and absent while it is unknown.",
@@ -220,6 +228,10 @@ _OF_PEER: Measures[NodeInfo] = {
     ): lambda peer: _seconds(peer.clock_ahead_ms),
 }
 _OF_NODE: Measures[Node] = {
+    GaugeMeter(
+        "cluster_exposed_secrets",
+        "How many of the master key and the certificate authority have not been rotated since a node was revoked.",
+    ): _count_exposed_secrets,
     GaugeMeter(
         "node_clock_trusted",
         "Whether this node trusts its wall clock. Nothing expires while it does not.",

@@ -16,7 +16,7 @@ class NodeInfo(AdminResponse, frozen=True):
     machine: str
     drives: int
     is_asked: bool  # it is the node that answers
-    is_excluded: bool  # by a forced recovery
+    is_excluded: bool  # by a forced recovery, or by a revocation
     is_up: bool
     in_maintenance: bool
     is_retiring: bool  # its data is moving to other nodes, or has moved
@@ -26,6 +26,7 @@ class NodeInfo(AdminResponse, frozen=True):
     version: str  # of the storectl that it runs, or last ran
     supported_level: int  # the highest feature level of that version
     zone: str = ""  # empty if it names none, and below feature level 2
+    is_revoked: bool = False
 
 
 class ListNodes(AdminRequest[list[NodeInfo]], frozen=True):
@@ -80,6 +81,33 @@ class RemoveNode(AdminRequest[RemovedNode], frozen=True):
 
     route = "POST /node/remove"
     node: Name
+
+
+class NodeRevocation(AdminResponse, frozen=True):
+    """The nodes that a revocation shuts out."""
+
+    names: list[str]
+    holds_data: bool  # the store has less redundancy until that data is rebuilt
+    has_cluster_secret: bool  # the cluster secret is revoked, too
+
+
+class PlanNodeRevocation(AdminRequest[NodeRevocation], frozen=True):
+    """Checks that RevokeNode would accept a node or a machine. It takes up to 25 seconds."""
+
+    route = "GET /node/revoke"
+    node: Name
+    force: bool = False
+
+
+class RevokeNode(AdminRequest[NodeRevocation], frozen=True):
+    """Ends the membership of a node, or of all nodes of a machine, at once and permanently. Its data is rebuilt later.
+
+    It is refused if the other nodes would have no quorum.
+    """
+
+    route = "POST /node/revoke"
+    node: Name
+    force: bool = False  # accept that objects may be lost
 
 
 class DegradedSet(AdminResponse, frozen=True):

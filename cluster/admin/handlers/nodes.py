@@ -1,4 +1,4 @@
-"""Handles the operations on nodes: joining, maintenance, retirement and removal."""
+"""Handles the operations on nodes: joining, maintenance, retirement, revocation and removal."""
 
 from functools import partial
 
@@ -10,6 +10,7 @@ from cluster.admin.retirement import (
     check_retirement,
     describe_node_retirement,
 )
+from cluster.admin.revocation import revoke
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
@@ -50,6 +51,7 @@ def _describe_node(node: Node, entry: NodeEntry, name: str) -> api.NodeInfo:
         drives=len(node.drives if peer is None else peer.drives),
         is_asked=peer is None,
         is_excluded=entry.node in node.layout.excluded,
+        is_revoked=entry.node in node.layout.revoked,
         is_up=peer is None or peer.is_up,
         in_maintenance=notices.is_in_maintenance(entry.node, trio.current_time()),
         is_retiring=entry.state == "draining",
@@ -116,6 +118,14 @@ async def _remove(context: AdminContext, request: api.RemoveNode) -> api.Removed
     change = partial(remove_node, node=NodeId(target.node))
     layout = await core.agreement.propose(core.table, change)
     return api.RemovedNode(target.node, target.name, layout.epoch)
+
+
+async def _revoke(
+    context: AdminContext, request: api.PlanNodeRevocation | api.RevokeNode
+) -> api.NodeRevocation:
+    return await revoke(
+        context.node, request.node, force=request.force, is_plan=not request.is_change()
+    )
 
 
 @rechecking
@@ -214,6 +224,8 @@ NODE_OPERATIONS = (
     AdminOperation(api.FindNodes, _find_nodes),
     AdminOperation(api.PlanNodeRemoval, _plan_removal),
     AdminOperation(api.RemoveNode, _remove),
+    AdminOperation(api.PlanNodeRevocation, _revoke),
+    AdminOperation(api.RevokeNode, _revoke),
     AdminOperation(api.PlanNodeRetirement, _retire),
     AdminOperation(api.RetireNode, _retire),
     AdminOperation(api.CancelNodeRetirement, _cancel_retirement),

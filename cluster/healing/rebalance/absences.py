@@ -48,6 +48,8 @@ def find_overdue(
     given_up = layout.given_up
 
     def is_overdue(entry: DriveEntry) -> bool:
+        if entry.node in layout.revoked:
+            return True
         is_absent = entry.node in absent_nodes
         limit = settings.rebuild_node_seconds if is_absent else settings.rebuild_drive_seconds
         return entry.node not in spared_nodes and absences.get(entry.drive, -1) >= limit
@@ -60,7 +62,8 @@ def find_dead(
 ) -> set[DriveId]:
     """Returns the drives whose positions are rebuilt, instead of being handed over."""
     usable = {one.drive for one in usable_drives(layout)}
-    return {*dropped, *layout.given_up} | {
+    revoked = {one.drive for one in layout.drives if one.node in layout.revoked} - usable
+    return {*dropped, *layout.given_up, *revoked} | {
         drive
         for drive, seconds in absences.items()
         if drive not in usable and seconds >= _LEAVING_SECONDS

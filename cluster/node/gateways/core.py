@@ -61,7 +61,7 @@ class GatewayCore(Coordinator):
             cluster=self.layout.cluster, node=self.me, epoch=lambda: self.layout.epoch, drives=dict,
             find_drive=lambda drive: OwnNodeDrive(self.peers.node(self.me), drive, files),
             clock=self.clock, runtime=runtime, is_member=self.addresses.is_member,
-            is_excluded=lambda peer: peer in self.layout.excluded,
+            is_excluded=lambda peer: peer in self.layout.given_up_nodes,
             on_newer=self.gossip.fetch_layout, settings=settings.server,
         )  # fmt: skip
 

@@ -64,7 +64,7 @@ class AuthorityKeeper:
         if unpinned := [name_of(core.layout, one.node) for one in peers if not one.pinned_key(old)]:
             raise UnavailableError(
                 f"these nodes have not run with the current certificate authority yet: {', '.join(unpinned)}. Start "
-                "them, or retire and remove them"
+                "them, or retire and remove them, or revoke them"
             )
         new = make_authority(core.layout.cluster, core.runtime.wall_ms())
         await core.runtime.offload(partial(write_next_authority, self._state, new))

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cluster.base.errors import ConfigError
 from cluster.node.join.messages import JoinError
 from cluster.node.join.tokens import TokenError, decode_token
+from cluster.state.secrets import identify_key
 
 QUERY_PREFIX: Final = b"storectl-seed/1"
 _NONCE_BYTES = 12
@@ -48,7 +49,9 @@ class ClusterSecret:
                 "admits a node to all data. Make one with `openssl rand -hex 32`"
             )
         derivation = HKDF(algorithm=hashes.SHA256(), length=32, salt=None, info=QUERY_PREFIX)
-        self._cipher = AESGCM(derivation.derive(text.encode(errors="surrogateescape")))
+        key = derivation.derive(text.encode(errors="surrogateescape"))
+        self._cipher = AESGCM(key)
+        self.id = identify_key(key)  # the name by which the layout revokes the secret
 
     def make_query(self, rng: Random) -> bytes:
         """Returns a query that differs from all earlier ones."""
@@ -64,7 +67,10 @@ class ClusterSecret:
         """Verifies and decodes the reply to `query`. Raises JoinError."""
         plain = self._decrypt(reply_untrusted, query)
         if plain is None:
-            raise JoinError("it has another cluster secret, or none: give all nodes the same one")
+            raise JoinError(
+                "it has another cluster secret, or none, or `storectl node revoke` has revoked it: give all nodes the "
+                "same valid one"
+            )
         try:
             state = _STATE.decode(plain)
             if state.stage != "new":

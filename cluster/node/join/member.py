@@ -77,6 +77,11 @@ class ClusterMember:
         self._opened = trio.Event()
         self._replaced = trio.Event()  # set and replaced by `replace_identity`
 
+    @property
+    def cluster_secret_id(self) -> bytes:
+        """The id of the cluster secret with which this node was started, or b""."""
+        return b"" if self._secret is None else self._secret.id
+
     def open(self, master_key: bytes, *, is_wrapped: bool = False) -> None:
         """Enables the join server with this master key. Called after startup, and whenever the key is replaced."""
         secrets = ClusterSecrets(
@@ -92,6 +97,7 @@ class ClusterMember:
                 self._admit,
                 lambda: self._core.layout.token_salt,
                 shared=self._secret,
+                is_revoked=lambda secret: secret.id in self._core.layout.revoked_secrets,
             )
             self._opened.set()
         self.join_server.secrets = secrets

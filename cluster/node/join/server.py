@@ -95,17 +95,19 @@ class JoinServer:
         token_salt: Callable[[], bytes] = bytes,
         *,
         shared: ClusterSecret | None = None,
+        is_revoked: Callable[[ClusterSecret], bool] = lambda _: False,
         forming: bytes = b"",
     ) -> None:
         """Creates the server.
 
         `admit` returns a layout that contains the joining node, or raises JoinPendingError, JoinError, TokenError or
         ClusterError. `token_salt` returns the salt of the current layout. A node that has the secret `shared` gets a
-        token when it asks. `forming` is the digest of the seeds while the cluster is being formed.
+        token when it asks, unless that secret `is_revoked`. `forming` is the digest of the seeds while the cluster is
+        being formed.
         """
         self.secrets, self.admit = secrets, admit
         self._runtime, self._token_salt = runtime, token_salt
-        self._shared, self._forming = shared, forming
+        self._shared, self._is_revoked, self._forming = shared, is_revoked, forming
 
     def make_token(self, *, uses: int, seconds: float) -> str:
         """Creates a token that admits `uses` nodes within `seconds`."""
@@ -136,7 +138,7 @@ class JoinServer:
         await channel.send(encode_join_message(reply))
 
     def _answer_query(self, query_untrusted: bytes) -> bytes:
-        if self._shared is None:
+        if self._shared is None or self._is_revoked(self._shared):
             return b""
         state = SeedState(
             stage="forming" if self._forming else "member",

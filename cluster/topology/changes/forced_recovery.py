@@ -89,7 +89,10 @@ def plan_recovery(
     epoch = max(layout.epoch + _EPOCH_GAP, now_ms)
     lost = [node for node in layout.members if node not in survivors.nodes]
     recovery = Recovery(
-        epoch, now_ms, (*layout.excluded, *lost), rolled_back=tuple(sorted(survivors.rolled_back))
+        epoch,
+        now_ms,
+        (*layout.given_up_nodes, *lost),
+        rolled_back=tuple(sorted(survivors.rolled_back)),
     )
     forced = replace(
         _force_system_set(layout, survivors),

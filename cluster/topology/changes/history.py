@@ -60,7 +60,9 @@ def _describe_recovery(old: Layout, new: Layout) -> Iterator[str]:
     if new.recovery is not None and new.recovery.epoch > old.epoch:
         yield "forced recovery"
         names = node_names(new.nodes)
-        yield from (f"node {names[n]} was excluded" for n in new.excluded if n not in old.excluded)
+        yield from (
+            f"node {names[n]} was excluded" for n in new.given_up_nodes if n not in old.excluded
+        )
     elif old.is_gc_paused and not new.is_gc_paused:
         yield "garbage collection was resumed"
 
@@ -74,6 +76,8 @@ def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
             yield f"node {names[node]} joined"
         elif entry != before[node]:
             yield f"node {old_names[node]} {' and '.join(_describe_node(before[node], entry))}"
+    revoked = set(new.revoked) - set(old.revoked)
+    yield from (f"node {names[node]} was revoked" for node in after if node in revoked)
     yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
     if new.feature_level != old.feature_level:
         yield f"the feature level was raised to {new.feature_level}"

@@ -6,7 +6,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import EXCLUDED, Layout, NodeEntry
+from cluster.layout.document import EXCLUDED, REMOVED, Layout, NodeEntry
 from cluster.layout.levels import FeatureLevelError
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
@@ -42,7 +42,7 @@ def add_node(layout: Layout, node: NodeEntry) -> Layout:
             f"{node.supported_level}: install the version that the other nodes run"
         )
     if node.node in layout.excluded:
-        raise DriveInUseError(EXCLUDED)
+        raise DriveInUseError(REMOVED if node.node in layout.revoked else EXCLUDED)
     if any(node.node == known.node for known in layout.nodes):
         raise DriveInUseError(f"node {node.node} is a member already: remove it first")
     return next_epoch(layout, nodes=(*layout.nodes, node))
@@ -92,7 +92,7 @@ def remove_node(layout: Layout, node: NodeId) -> Layout:
     if is_in_use(layout, node):
         raise StillInUseError(
             f"node {name} still holds data: move it to other nodes with `storectl node retire {name}`, and wait "
-            "until that is complete"
+            f"until that is complete. If it was stolen, `storectl node revoke {name}` shuts it out at once"
         )
     return next_epoch(
         layout,

@@ -38,6 +38,7 @@ export function driveState(drive, nodes) {
 
 /** Returns the `tone` and the `label` of a node's state. */
 export function nodeState(node) {
+  if (node.is_revoked) return { tone: "warning", label: "Revoked" };
   if (node.is_excluded) return { tone: "neutral", label: "Excluded" };
   if (!node.is_up) return { tone: "danger", label: "Down" };
   if (node.in_maintenance) return { tone: "warning", label: "Maintenance" };
@@ -83,7 +84,10 @@ function isNodeUp(drive, nodes) {
 function describeFaults(status) {
   const down = status.nodes.filter((node) => !node.is_up && !node.is_excluded);
   const failed = failedDrives(status).length;
+  const holdsData = (node) => status.drives.some((d) => d.node === node.node && d.set !== null);
+  const revoked = status.nodes.filter((node) => node.is_revoked && holdsData(node));
   const faults = [
+    ...revoked.map((node) => `node ${node.name} was revoked`),
     down.length === 1 && `node ${down[0].name} is down`,
     down.length > 1 && `${down.length} of ${status.nodes.length} nodes are down`,
     failed > 0 && `${plural(failed, "drive has", "drives have")} failed`,

@@ -1,4 +1,4 @@
-// What an operator can do with nodes: add, retire and remove them, and prepare them for a stop.
+// What an operator can do with nodes: add, retire, revoke and remove them, and prepare them for a stop.
 
 import { api, ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
@@ -28,6 +28,9 @@ export function nodeActions(node) {
       node.in_maintenance &&
       item("admin:SetMaintenance", "End maintenance", "play", endMaintenance),
     item("admin:RetireNode", node.is_retiring ? "Retirement…" : "Retire…", "signOut", retireNode),
+    !node.is_asked &&
+      !node.is_excluded &&
+      item("admin:RevokeNode", "Revoke…", "lock", revokeNode, "danger"),
     !node.is_asked && item("admin:RemoveNode", "Remove…", "trash", removeNode, "danger"),
   ];
 }
@@ -138,6 +141,29 @@ function showRetirement(node, { positions, is_empty: isEmpty }) {
         { node: String(node.node) },
         `Node ${node.name} keeps its remaining drives.`,
       ),
+  });
+}
+
+function revokeNode(node) {
+  const target = { node: String(node.node) };
+  return planDialog({
+    title: `Revoke node ${node.name}`,
+    async plan() {
+      const plan = await api.get("/node/revoke", target);
+      return [
+        h(
+          "p",
+          "This shuts a stolen node out at once and permanently. Afterwards, rotate the root key pair, the master key and the certificate authority.",
+        ),
+        plan.holds_data &&
+          banner("danger", "The store survives fewer failures, or none, until its data is rebuilt."),
+        plan.has_cluster_secret &&
+          h("p", "The present cluster secret will no longer admit new nodes."),
+      ];
+    },
+    submit: "Revoke the node",
+    danger: true,
+    action: () => change("/node/revoke", target, `Node ${node.name} was revoked.`),
   });
 }
 

@@ -1,0 +1,77 @@
+"""Revokes stolen nodes, and says what is left to do afterwards (ADR 81)."""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from cluster.access.rotation import RotationRecord
+from cluster.admin.api.nodes import NodeRevocation
+from cluster.base.errors import ConfigError
+from cluster.base.ids import NodeId
+from cluster.layout.document import Layout
+from cluster.layout.names import find_node, name_of
+from cluster.node.core import Core
+from cluster.node.running import Node
+from cluster.topology.changes.members import is_in_use
+from cluster.topology.changes.revocation import revoke_nodes
+from cluster.topology.stopping import describe_shortfall, drives_on
+
+
+async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRevocation:
+    """Revokes the named node or all nodes of the named machine. With `is_plan`, it only checks that it could.
+
+    `force` accepts that objects may be lost, but never the loss of a quorum. Raises NotFoundError, ConfigError and
+    UnavailableError.
+    """
+    core = node.core
+    targets = [entry.node for entry in find_node(core.layout, name)]
+    if core.me in targets:
+        raise ConfigError("a node cannot revoke itself: run the command on another machine")
+    secret = node.member.cluster_secret_id if node.member is not None else b""
+    change = partial(revoke_nodes, nodes=targets, cluster_secret=secret)
+    change(core.layout, down=core.layout_drives.find_down())
+    if not force and (risk := await _describe_risk(core, targets)):
+        raise ConfigError(
+            f"nothing was revoked, because {risk}. A revocation cannot be undone. Correct that first, or accept the "
+            "loss of objects with --force"
+        )
+    if not is_plan:
+        await core.agreement.propose(
+            core.table, lambda layout: change(layout, down=core.layout_drives.find_down())
+        )
+    return NodeRevocation(
+        names=[name_of(core.layout, one) for one in targets],
+        holds_data=any(is_in_use(core.layout, one) for one in targets),
+        has_cluster_secret=bool(secret),
+    )
+
+
+async def _describe_risk(core: Core, targets: Sequence[NodeId]) -> str:
+    """Returns why objects may depend on these nodes, or "". It takes up to 25 seconds if one of them is up."""
+    leaving, down = drives_on(core.layout, targets), core.layout_drives.find_down()
+    shortfall = describe_shortfall(core.layout, leaving, down - leaving)
+    if shortfall or leaving <= down:
+        return shortfall
+    obstacle = await core.stop_gate.check(targets)
+    return "" if obstacle is None else obstacle.reason
+
+
+def list_revocation_warnings(layout: Layout, record: RotationRecord | None) -> Iterator[str]:
+    """Yields the steps that remain after a revocation. `record` is None if it has not been read yet. Pure."""
+    if record is not None and (exposed := record.list_exposed(len(layout.revoked))):
+        rotation, command = record.rotation, f"storectl cluster rotate {' '.join(exposed)}"
+        advice = f"run `{command} --backup FILE`"
+        if rotation is not None and rotation.revocations < len(layout.revoked):
+            advice = f"it may also have those of the rotation in progress, so end that, and then {advice}"
+        elif rotation is not None:
+            advice = "finish the rotation"
+        yield f"a revoked node still knows secrets of the cluster: {advice}"
+    for entry in layout.nodes:
+        if entry.node in layout.revoked:
+            name = name_of(layout, entry.node)
+            if is_in_use(layout, entry.node):
+                yield (
+                    f"node {name} was revoked, and the store lacks its shards until they are rebuilt. That is "
+                    "automatic if the other machines have enough drives and space; otherwise, let a new node join"
+                )
+            else:
+                yield f"node {name} was revoked, and is no longer needed: run `storectl node remove {name}`"

@@ -1,0 +1,59 @@
+"""The layout change that ends the membership of nodes at once, while their drives still hold positions (ADR 81).
+
+No voter and no quorum changes. To the protocol, a revoked node is one that is down and never returns.
+"""
+
+from collections.abc import Collection, Set as AbstractSet
+
+from cluster.base.ids import DriveId, NodeId
+from cluster.layout.document import SYSTEM, Layout, describe_partition
+from cluster.layout.levels import THIRD_LEVEL, require_level
+from cluster.layout.votes import voters_of
+from cluster.topology.changes.positions import next_epoch
+from cluster.topology.changes.refusals import StillInUseError, WrongStepError
+from cluster.topology.changes.stalls import find_stalled_partitions
+from cluster.topology.stopping import drives_on
+
+
+def revoke_nodes(
+    layout: Layout,
+    nodes: Collection[NodeId],
+    down: AbstractSet[DriveId],
+    cluster_secret: bytes = b"",
+) -> Layout:
+    """Revokes those of `nodes` that are members, and the cluster secret with this id, if one is given.
+
+    The drives in `down` are out of service.
+
+    Raises:
+        FeatureLevelError: The feature level is too low.
+        WrongStepError: None of the nodes is a member.
+        StillInUseError: The other drives would have no quorum, or could not end a change that has begun.
+    """
+    require_level(layout.feature_level, THIRD_LEVEL, "revoking a node")
+    revoked = [node for node in layout.members if node in nodes]
+    if not revoked:
+        raise WrongStepError("the cluster refuses that node already: there is nothing to do")
+    leaving = drives_on(layout, revoked)
+    absent = (drives_on(layout, layout.excluded) | down) - leaving
+    if loss := _describe_loss(layout, leaving, absent):
+        raise StillInUseError(
+            f"nothing was revoked, because {loss}. Bring all other nodes and drives into service. If that is not "
+            "enough, cut the node off with a firewall, and exclude it with `storectl cluster recover`"
+        )
+    secrets = dict.fromkeys(filter(None, (*layout.revoked_secrets, cluster_secret)))
+    return next_epoch(layout, revoked=(*layout.revoked, *revoked), revoked_secrets=tuple(secrets))
+
+
+def _describe_loss(layout: Layout, leaving: set[DriveId], absent: set[DriveId]) -> str:
+    for partition in (SYSTEM, *(one.id for one in layout.representatives)):
+        voters = voters_of(layout, partition)
+        gone, electorate = voters.bitmap(leaving | absent), voters.electorate
+        is_lost = electorate.cannot_accept(gone) or electorate.read.is_lost(gone)
+        if is_lost and voters.bitmap(leaving):
+            return f"{describe_partition(layout, partition)} would have no quorum"
+    answering = {ref.drive for ref in layout.all_drives()} - absent
+    stalled = set(find_stalled_partitions(layout, answering - leaving, ()))
+    if stalled.difference(find_stalled_partitions(layout, answering, ())):
+        return "a rebuild that is in progress could never end"
+    return ""
