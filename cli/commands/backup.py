@@ -92,16 +92,22 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
     """Restore a node's state directory from the backup in FILE.
 
     Run it for each node that has lost its state directory, then start the node with its drives. A node that is running,
-    and waits for the master key, continues by itself. No existing file is replaced.
+    and waits for the master key, continues by itself. No existing file is replaced. Use the newest backup, because one
+    from before a rotation lacks the current secrets.
     """
-    from cluster.state.backup import note_backup, restore_backup  # noqa: PLC0415 - slow to load
+    from cluster.state import backup as backups  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
     with _exit_on_error():
         found = read_backup(file, passphrase_file)
-        written = restore_backup(found, directory)
+        written = backups.restore_backup(found, directory)
+        mismatch = backups.describe_other_authority(found, directory)
+    if mismatch and not written:
+        fail(f"nothing was changed: {mismatch}", exits.CONFIG)
+    if mismatch:
+        warn(mismatch)
     if written:
-        note_backup(found, directory)
+        backups.note_backup(found, directory)
     name = f"cluster {found.cluster.hex()[:8]}"
     if written:
         print(f"Restored {' and '.join(map(str, written))} of {name}.")

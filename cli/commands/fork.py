@@ -103,6 +103,8 @@ def fork(
                 paragraph(f"These drives belong to {_name(chosen)} already: nothing was changed.")
                 return
             _refuse_originals(node, chosen, same_paths=same_paths)
+            if warning := node.check_key(keys):
+                print_warning(warning)
             _confirm_fork(node, chosen, confirmation)
             node.fork(chosen, keys, write_identity)
     except (ConfigError, SealedError) as error:

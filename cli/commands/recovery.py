@@ -11,7 +11,7 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, STATE
 from cli.exits import fail
-from cli.output.console import paragraph, short_id, show, table
+from cli.output.console import paragraph, print_warning, short_id, show, table
 from cli.output.text import escaped
 from cluster.admin.api import recovery as api
 
@@ -138,6 +138,8 @@ def _show_plan(plan: api.RecoveryPlan, undecodable: Iterator[api.UndecodableVers
     )
     risks = {one.may_undo for one in plan.sets}
     paragraph(next(_VERDICTS[risk] for risk in reversed(_VERDICTS) if risk in risks))
+    if plan.warning:
+        print_warning(plan.warning)
     if not all(one.surviving for one in plan.sets):
         paragraph(
             "Some keys have lost all their drives, and cannot be listed. Requests for them, and listings of their "

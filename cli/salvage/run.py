@@ -10,7 +10,7 @@ from cli.salvage.plaintext import describe_object, read_plaintext
 from cluster.base.errors import ConfigError, CorruptError, SealedError
 from cluster.base.ids import ClusterId
 from cluster.offline.drives import open_offline_drives
-from cluster.offline.keys import find_data_secrets
+from cluster.offline.keys import find_data_secrets, read_key_evidence
 from cluster.offline.store import OfflineObject, OfflineStore
 from cluster.state.backup import Backup
 from cluster.state.directory import StateDirectory
@@ -66,6 +66,10 @@ def salvage(
             raise ConfigError(f"these drives hold no bucket named {', '.join(unknown)}")
         summary = Summary(cluster=found.cluster.hex())
         keys = _given_keys(found.cluster, backup, state, summary.warnings)
+        evidence = read_key_evidence(store.layout, found.drives)
+        if keys[0] and (mismatch := evidence.describe_mismatch(keys[0])):
+            source = "the state directory" if backup is None else "the backup"
+            summary.warnings.append(f"{source} {mismatch}, so its key decrypts no object")
         secrets = find_data_secrets(store, found, *keys)
         with open_output(target, drives) as output:
             for one in _directories_first(filter(selection.includes, store.objects())):

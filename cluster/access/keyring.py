@@ -15,7 +15,7 @@ import trio
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
 from cluster.access.key_server import KeyServer
-from cluster.access.master_key import AskPeers, MasterKeyKeeper, ask_no_peers
+from cluster.access.master_key import AskPeers, MasterKeyKeeper, RetiredKeyError, ask_no_peers
 from cluster.access.records import ROOT
 from cluster.access.rotation import RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
@@ -120,7 +120,8 @@ class ClusterKeys:
     async def replace_key(self) -> KeyPair | None:
         """Replaces a lost master key, and returns the new root key pair. Returns None if the key is not lost.
 
-        The secrets of access keys remain encrypted with the lost key until `AccessKeys.rotate` replaces them.
+        The secrets of access keys remain encrypted with the lost key until `AccessKeys.rotate` replaces them. Raises
+        ConfigError if the node was restored from an outdated backup, because a newer one has the key.
         """
         known = await self._table.read_document(ROOT)
         if known is None:
@@ -128,6 +129,8 @@ class ClusterKeys:
         record = await rotation_document(self._table).read()
         try:
             await self.master_key.load(record, known[0])
+        except RetiredKeyError as error:
+            raise ConfigError(f"nothing was replaced, because {error}") from error
         except SealedError:
             key = self._runtime.rng.randbytes(KEY_BYTES)
             pair = self.given or draw_key_pair(self._runtime.rng)

@@ -22,8 +22,8 @@ from cluster.base.meters import GaugeMeter
 from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
 from cluster.register.mutations import DeleteVersion, HeadIs
-from cluster.state.backup import note_key_server
-from cluster.state.directory import KEY_BYTES, KEY_SERVER_FILE, StateDirectory
+from cluster.state.backup import RESTORE_NEWEST, note_key_server
+from cluster.state.directory import KEY_BYTES, KEY_FILE, KEY_SERVER_FILE, StateDirectory
 from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import MasterKeys, Vault, identify_key, seal_key, unseal_key
 
@@ -41,6 +41,10 @@ _SERVER_UP = GaugeMeter(
 )
 
 AskPeers = Callable[[], Awaitable[Sequence[bytes]]]  # returns the master keys of other members
+
+
+class RetiredKeyError(SealedError):
+    """The state directory has only a master key that a rotation has replaced."""
 
 
 class KeyServerFails(msgspec.Struct, frozen=True):
@@ -135,10 +139,24 @@ class MasterKeyKeeper:
                     if not is_own:
                         self._runtime.emit(MasterKeyRecovered(str(self._directory.key_path)))
                     return keys
+        held = await self._runtime.offload(self._directory.list_keys)
+        # A node that has missed a step of a rotation has the old key, too.
+        is_outdated = record.rotation is None and record.has_retired(held)
         if record.wrapped_keys and self.server_problem:
+            outdated = (
+                " The backup that was restored here is older than the last rotation."
+                if is_outdated
+                else ""
+            )
             raise KeyServerError(
-                f"a key server has the master key, but {self.server_problem}. If it is lost for good, restore the "
-                f"backup: storectl cluster restore FILE --state {self._directory.path}"
+                f"a key server has the master key, but {self.server_problem}.{outdated} If the server is lost for good, "
+                f"restore the backup: storectl cluster restore FILE --state {self._directory.path}"
+            )
+        if is_outdated:
+            raise RetiredKeyError(
+                f"the master key in {self._directory.path} has been replaced: it is from a backup that is older than "
+                f"the last rotation. {RESTORE_NEWEST}. Only if there is none, move the files {KEY_FILE}* away, and "
+                "give up all that is encrypted with `storectl cluster replace-key`"
             )
         state, problem = (
             self._directory.path,

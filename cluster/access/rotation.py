@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from cluster.base.ids import NodeId
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
+from cluster.state.secrets import identify_key
 
 ROTATION_DOCUMENT = b"rotation"
 
@@ -102,6 +103,11 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         """Whether a rotation has put a new master key into the state directories. That key decrypts the old one."""
         now = self.rotation
         return now is not None and now.new_key not in {b"", *dict(self.wrapped_keys)}
+
+    def has_retired(self, keys: Collection[bytes]) -> bool:
+        """Returns whether there are master keys, and rotations have replaced all of them."""
+        return bool(keys) and all(identify_key(key) in self.retired_keys for key in keys)
+
     def list_exposed(self, revocations: int) -> list[str]:
         """Returns the names of the valid secrets that a revoked node may know, given the length of Layout.revoked."""
         counts = {"master-key": self.key_revocations, "authority": self.authority_revocations}

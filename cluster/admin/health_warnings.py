@@ -53,6 +53,8 @@ def list_warnings(
     warnings += list_move_warnings(layout, moves)
     if node.waits is None and (suspicion := core.outbound.describe_suspicion()):
         warnings.insert(0, suspicion)
+    if outdated := node.describe_outdated_secrets():
+        warnings.insert(0, outdated)
     if layout.turned_off:
         warnings.append(
             f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "

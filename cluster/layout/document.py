@@ -349,6 +349,8 @@ class Layout(_Document, frozen=True, dict=True):
     # Level 3 (ADR 81). The nodes whose membership an operator has ended at once. The list never shrinks.
     revoked: tuple[NodeId, ...] = ()
     revoked_secrets: tuple[bytes, ...] = ()  # the ids of the cluster secrets that they know
+    # Level 3. The fingerprints of the certificate authorities from which a node has moved on to another.
+    former_authorities: tuple[bytes, ...] = ()
 
     @property
     def origin(self) -> ClusterId:

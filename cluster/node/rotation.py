@@ -21,6 +21,7 @@ from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.core import Core
 from cluster.node.join.authority import AuthorityKeeper
 from cluster.node.join.member import ClusterMember
+from cluster.node.join.outdated_authority import describe_rollback
 from cluster.rpc import messages as rpc
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
@@ -77,6 +78,9 @@ class SecretRotation:
         self._document = rotation_document(core.table)
         self.record = RotationRecord()  # as last read
         self.has_read = False  # whether `record` is from the register
+        self.rollback = (
+            ""  # the warning that this node's authority is from before the last rotation
+        )
         self._done: tuple[object, ...] | None = None  # the position whose step this node has done
         self._problem, self._check_at = "", 0.0
         self._working = trio.Lock()
@@ -199,12 +203,14 @@ class SecretRotation:
             await self._report(record, rotation, problem)
 
     async def _do_step(self, record: RotationRecord) -> None:
-        position = (*record.position, len(record.retired_keys))
+        position = (*record.position, len(record.retired_keys), record.authority)
         if position == self._done:
             return
         if record != RotationRecord():
             await self._keyring.follow_rotation(record)
         await self.authority.follow(record)
+        held = await self.authority.read()
+        self.rollback = "" if held is None else describe_rollback(record, held)
         self._on_change()
         if None in await self._core.gateways.sync():
             raise UnavailableError("a gateway of this node does not answer")

@@ -10,6 +10,7 @@ from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
 from cluster.access.key_server import KeyServerError
 from cluster.access.keyring import ClusterKeys
+from cluster.access.master_key import RetiredKeyError
 from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import Plan
@@ -22,6 +23,7 @@ from cluster.node.drives import NodeDrives
 from cluster.node.join.copy_refusal import find_refusal
 from cluster.node.join.key_copies import copy_node_key
 from cluster.node.join.member import ClusterMember
+from cluster.node.join.outdated_authority import describe_doubt
 from cluster.node.recent_writes import RecentWrites
 from cluster.node.rotation import SecretRotation
 from cluster.node.state_disk import StateDisk
@@ -65,6 +67,7 @@ class Node:
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
+        self._has_retired_key = False
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
         slots.is_given_up = lambda one: one in core.layout.given_up
 
@@ -161,10 +164,19 @@ class Node:
                 what = "the first node"
             case _:
                 what = "the operator"
+        self._has_retired_key = isinstance(error, RetiredKeyError)
         waits = NodeWaits(what, str(error))
         if waits != self.waits:
             self.waits = waits
             self._emit(waits)
+
+    def describe_outdated_secrets(self) -> str:
+        """Returns what shows that this node was restored from an outdated backup, and the way out, or ""."""
+        if self.waits is None:
+            return self.rotation.rollback
+        if self.member is not None and self.core.describe_lost_quorum():
+            return describe_doubt(self.layout, self.core.me, self.member.identity.authority)
+        return self.waits.reason if self._has_retired_key else ""
 
     def describe_refusal(self) -> str:
         """Returns why all requests get 503, for the log, or an empty string if they are served."""

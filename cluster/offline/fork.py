@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import attrs
+import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
@@ -23,7 +24,9 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
 from cluster.engine.local.whereabouts import WHEREABOUTS_FILE, read_whereabouts
 from cluster.layout.document import Layout
+from cluster.offline.drives import OfflineDrive
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+from cluster.offline.keys import KeyEvidence, read_key_evidence
 from cluster.state.backup import Backup
 from cluster.state.directory import (
     ADMISSION_FILE,
@@ -40,6 +43,7 @@ from cluster.state.directory import (
 )
 from cluster.state.durable_files import create_directory, sync_directory, write_private
 from cluster.state.fork_identity import ForkIdentity, read_fork_identity, write_fork_identity
+from cluster.state.key_shares import combine_shares
 from cluster.state.locations import only_directories
 from cluster.topology.agreement import read_copy
 from cluster.transport.tls.identity import Authority
@@ -58,12 +62,14 @@ class CopiedNode:
     Attributes:
         formats: The format.json of each drive.
         layout: The newest layout on the drives.
+        evidence: What the drives tell about the master key.
         state: The state directory, which need not exist.
         record: The content of its node.json.
     """
 
     formats: Mapping[Path, Format]
     layout: Layout
+    evidence: KeyEvidence
     state: StateDirectory
     record: NodeRecord | None
 
@@ -129,6 +135,10 @@ class CopiedNode:
         return (
             is_whole
             and (self.state.has_key or self.state.has_key_server)
+            and (
+                self.state.has_key_server
+                or not self.evidence.describe_mismatch(self.state.list_keys())
+            )
             and self.find_interrupted() is None
         )
 
@@ -170,6 +180,25 @@ class CopiedNode:
                 "new directory. If this one is a copy, leave out --backup"
             )
 
+    def check_key(self, backup: Backup | None) -> str:
+        """Raises ConfigError if the drives show that the fork could not decrypt their secrets.
+
+        Returns a warning if it can do so only with the key's shares on the drives, and otherwise "".
+        """
+        if backup is None and self.state.has_key_server:
+            return ""
+        keys = self.state.list_keys() if backup is None else backup.master_keys
+        if not (mismatch := self.evidence.describe_mismatch(keys)):
+            return ""
+        problem = f"{self.state.path if backup is None else 'the backup'} {mismatch}"
+        shared = trio.run(combine_shares, list(self.formats))
+        if shared and not self.evidence.describe_mismatch(shared):
+            return f"{problem}, so the fork will recover the key from its shares on the drives"
+        raise ConfigError(
+            f"{problem}. Nothing was changed. Name a new state directory, and give the backup that was current when "
+            "the drives were copied as --backup"
+        )
+
     def _has_state_of(self, clusters: set[ClusterId]) -> bool:
         if self.record is not None:
             return self.record.cluster in clusters and self.record.node == self.newest.node
@@ -190,10 +219,11 @@ class CopiedNode:
         write_fork_identity(state.path / FORK_FILE, identity)
         if identity_file is not None:
             write_fork_identity(identity_file, identity)
-        if backup is not None and not state.has_key:
-            if backup.next_key is not None:
+        if backup is not None:
+            if backup.next_key is not None and backup.next_key not in state.list_keys():
                 state.write_next_key(backup.next_key)
-            state.write_key(backup.master_key)
+            if not state.has_key:
+                state.write_key(backup.master_key)
         paths = {form.drive: path for path, form in self.formats.items()}
         self._fork_state(identity, paths)
         for path, form in self.formats.items():
@@ -261,8 +291,13 @@ def open_copied_node(paths: Sequence[Path], state: StateDirectory) -> Iterator[C
                 ) from None
         if state.path.exists():
             state.lock()
+        layout, evidence = _read_indexes(formats)
         yield CopiedNode(
-            formats=formats, layout=_read_layout(paths), state=state, record=state.read_record()
+            formats=formats,
+            layout=layout,
+            evidence=evidence,
+            state=state,
+            record=state.read_record(),
         )
 
 
@@ -282,18 +317,21 @@ def _read_formats(paths: Sequence[Path]) -> dict[Path, Format]:
     return formats
 
 
-def _read_layout(paths: Sequence[Path]) -> Layout:
-    copies = []
-    for path in paths:
-        try:
-            index = ReadOnlyIndex(path)
-        except UnreadableIndexError:
-            continue  # the node rebuilds this drive from the others
-        copies.append(read_copy(index.value("layout") or b""))
-        index.close()
-    if not any(copies):
-        raise ConfigError(
-            "none of these drives has a readable index, so no node could start with them. Copy the drives of a stopped "
-            "node, or snapshots of their file systems"
-        )
-    return max(filter(None, copies), key=lambda layout: layout.epoch)
+def _read_indexes(formats: Mapping[Path, Format]) -> tuple[Layout, KeyEvidence]:
+    with ExitStack() as stack:
+        copies, drives = [], []
+        for path, form in formats.items():
+            try:
+                index = ReadOnlyIndex(path)
+            except UnreadableIndexError:
+                continue  # the node rebuilds this drive from the others
+            stack.callback(index.close)
+            copies.append(read_copy(index.value("layout") or b""))
+            drives.append(OfflineDrive(path=path, drive=form.drive, index=index))
+        if not any(copies):
+            raise ConfigError(
+                "none of these drives has a readable index, so no node could start with them. Copy the drives of a "
+                "stopped node, or snapshots of their file systems"
+            )
+        layout = max(filter(None, copies), key=lambda layout: layout.epoch)
+        return layout, read_key_evidence(layout, drives)

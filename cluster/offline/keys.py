@@ -1,19 +1,50 @@
-"""Recovers the key-encryption keys of a stopped store. All I/O blocks."""
+"""Recovers the key-encryption keys of a stopped store, and tests master keys against its drives. All I/O blocks."""
 
 from collections.abc import Sequence
 from contextlib import suppress
 
+import attrs
 import trio
 
 from cluster.access.key_encryption_keys import KEY_ENCRYPTION_KEYS_DOCUMENT, open_secrets
 from cluster.access.master_key import ESCROW_DOCUMENT
-from cluster.access.rotation import ROTATION_DECODER, ROTATION_DOCUMENT
+from cluster.access.records import ROOT
+from cluster.access.rotation import ROTATION_DECODER, ROTATION_DOCUMENT, RotationRecord
 from cluster.base.errors import SealedError
-from cluster.offline.drives import OfflineDrives
+from cluster.layout.document import SYSTEM, Layout
+from cluster.offline.drives import OfflineDrive, OfflineDrives
+from cluster.offline.registers import OfflineRegisters
 from cluster.offline.store import OfflineStore
+from cluster.register.keys import system_row
 from cluster.state.directory import derive_members_secret
 from cluster.state.key_shares import combine_shares
-from cluster.state.secrets import unseal_key
+from cluster.state.secrets import identify_key, is_sealed_with, unseal_key
+
+
+@attrs.frozen
+class KeyEvidence:
+    """What some drives tell about the master key. Those of a node that has no system drive tell nothing."""
+
+    _record: RotationRecord
+    _root: bytes | None  # the encrypted root key pair, if it is certainly the current one
+
+    def describe_mismatch(self, keys: Sequence[bytes]) -> str:
+        """Returns why none of these master keys opens the store, as a predicate of their source, or "" if one may."""
+        if self._record.has_retired(keys):
+            return "is older than the last rotation of the master key"
+        if self._root is None or self._record.active_key in map(identify_key, keys):
+            return ""
+        fits = any(is_sealed_with(self._root, key) for key in keys)
+        return "" if fits else "has another master key than these drives need"
+
+
+def read_key_evidence(layout: Layout, drives: Sequence[OfflineDrive]) -> KeyEvidence:
+    """Reads the registers that name the master key."""
+    system = OfflineRegisters(layout, SYSTEM, drives)
+    registers = (system.find(system_row(name)) for name in (ROTATION_DOCUMENT, ROOT))
+    stored, root = (None if one is None else one.read_document() for one in registers)
+    record = ROTATION_DECODER.decode(stored) if stored else RotationRecord()
+    return KeyEvidence(record, root if system.has_read_quorum else None)
 
 
 def find_data_secrets(

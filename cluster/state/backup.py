@@ -41,6 +41,8 @@ from cluster.state.secrets import identify_key
 from cluster.transport.tls.identity import Authority, fingerprint, make_authority
 
 MIN_PASSPHRASE = 12  # characters
+RESTORE_NEWEST = "With the node stopped, restore the newest backup into an empty state directory (`storectl cluster restore`)"
+_AUTHORITY_LINE = b"authority:"
 _KIND = "storectl cluster backup, version 1"
 _KIND_OF_A_ROTATION = "storectl cluster backup, version 2"
 
@@ -59,6 +61,11 @@ class Backup:
     def master_keys(self) -> list[bytes]:
         """The master key, and the next one if there is one."""
         return [self.master_key, *filter(None, [self.next_key])]
+
+    @property
+    def authorities(self) -> list[Authority]:
+        """The certificate authority, and the next one if there is one."""
+        return [self.authority, *filter(None, [self.next_authority])]
 
 
 class _RotatingSecrets(msgspec.Struct, frozen=True, array_like=True):
@@ -117,7 +124,8 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
     The directory is created if it is missing. No file is ever replaced.
 
     Raises:
-        ConfigError: The directory belongs to another cluster, or holds another master key.
+        ConfigError: The directory belongs to another cluster, or holds another master key, or its node is running and
+            would need another certificate authority.
         SealedError: The directory's master key is unreadable.
         OSError: A file cannot be written.
     """
@@ -129,16 +137,23 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
         )
     if state.has_key and state.read_key() not in backup.master_keys:
         raise ConfigError(
-            f"{state.key_path} holds a different master key than the backup. If that key is wrong, move it away and "
-            "run this command again"
+            f"{state.key_path} holds a different master key than the backup. One of them may be older than the last "
+            "rotation. If that key is wrong, move it away and run this command again"
+        )
+    is_before = state.read_authority() == (backup.authority.certificate, backup.authority.key)
+    lacks_next = backup.next_authority is not None and read_next_authority(state.path) is None
+    if is_before and lacks_next and state.is_locked:
+        raise ConfigError(
+            "the backup has a newer certificate authority than this node, which can take it only at a start. Stop the "
+            "node, and run this command again"
         )
     create_directory(state.path, 0o700)
     written = []
     if state.read_authority() is None:
         _write_authority(state, backup.authority)
         written.append(state.path / AUTHORITY_FILE)
-    is_before = state.read_authority() == (backup.authority.certificate, backup.authority.key)
-    if backup.next_authority is not None and is_before and read_next_authority(state.path) is None:
+        is_before = True
+    if backup.next_authority is not None and is_before and lacks_next:
         write_next_authority(state.path, backup.next_authority)
         _hand_to_owner(state.path / NEXT_AUTHORITY_FILE)
         written.append(state.path / NEXT_AUTHORITY_FILE)
@@ -153,6 +168,25 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
     return written
 
 
+def describe_other_authority(backup: Backup, state: StateDirectory) -> str:
+    """Returns a warning if a state directory has a certificate authority that the backup lacks, and otherwise ""."""
+    held, path = _read_intact_authority(state), state.path / AUTHORITY_FILE
+    if held is None or held in backup.authorities:
+        return ""
+    if held.created_ms >= backup.authorities[-1].created_ms:
+        return f"the backup is older than the certificate authority in {path}, which was kept: make a new backup"
+    return f"the certificate authority in {path} is older than the backup, but was kept. {RESTORE_NEWEST}"
+
+
+def _read_intact_authority(state: StateDirectory) -> Authority | None:
+    stored = state.read_authority()
+    return Authority(*stored) if stored is not None and Authority(*stored).is_intact else None
+
+
+def _name_authority(authority: Authority) -> bytes:
+    return _AUTHORITY_LINE + fingerprint(authority.certificate).hex().encode()
+
+
 def note_backup(backup: Backup, state: StateDirectory) -> None:
     """Records this backup for `storectl doctor` and rotations. A directory that cannot be written is left alone."""
     lines = [_fingerprint(key) for key in backup.master_keys]
@@ -160,19 +194,24 @@ def note_backup(backup: Backup, state: StateDirectory) -> None:
         lines.append(identify_key(backup.next_key).hex().encode())
     if backup.next_authority is not None:
         lines.append(fingerprint(backup.next_authority.certificate).hex().encode())
+    lines += [_name_authority(one) for one in backup.authorities if one.is_intact]
     with suppress(OSError):
         write_private(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
         _hand_to_owner(state.path / LAST_BACKUP_FILE)
 
 
 def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "none"]:
-    """Returns whether the last backup that this directory knows of holds its master key."""
+    """Returns whether the last backup that this directory knows of holds its master key and its authority."""
     try:
         noted = (state.path / LAST_BACKUP_FILE).read_bytes()
         marker = state.path / KEY_SERVER_FILE
         wanted = marker.read_bytes() if state.has_key_server else _fingerprint(state.read_key())
-    except (OSError, SealedError):
+        held = _read_intact_authority(state)
+    except (OSError, SealedError, ConfigError):
         return "none"
+    # Version 1.1 has not noted the authority.
+    if held is not None and _AUTHORITY_LINE in noted and _name_authority(held) not in noted:
+        return "outdated"
     return "current" if wanted in noted.split() else "outdated"
 
 
@@ -209,7 +248,10 @@ def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> 
             f"{record.cluster.hex()[:8]}: specify a new state directory with --state"
         )
     if path.exists():
-        raise ConfigError(f"{path} already exists: copy it to the nodes that lack it")
+        raise ConfigError(
+            f"{path} already exists: copy it to the nodes that lack it. If a node refuses it as older than the last "
+            "rotation, restore the newest backup instead, or remove the file if there is none"
+        )
     create_directory(state.path, 0o700)
     forget_authorities(state.path)
     _write_authority(state, make_authority(cluster, now_ms))

@@ -10,7 +10,7 @@ import pytest
 from cli import exits
 from cluster.engine.local.format import COPIES
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
-from cluster.state.directory import AUTHORITY_FILE, FORK_FILE, NODE_FILE
+from cluster.state.directory import AUTHORITY_FILE, FORK_FILE, NEXT_KEY_FILE, NODE_FILE
 from tests.e2e.node import NodeProcess, running_node
 from tests.metrics.scraping import ADMIN_LISTENER, Scraper, becomes
 from tests.tier.processes import ask, run
@@ -99,6 +99,35 @@ def test_a_fork_from_a_backup_leaves_the_state_directory_of_the_original_alone(o
     with running(copy):
         assert_is_fork(copy, parent)
         assert ask(copy, "GET", "/data/key")[1] == DATA
+
+
+def test_a_backup_that_does_not_open_the_drives_is_named_before_the_fork(tmp_path, monkeypatch):
+    monkeypatch.setenv("STORECTL_PASSPHRASE", "a passphrase that is long enough")
+    old, new, later = (f"--backup={tmp_path / name}" for name in ("old", "new", "later"))
+    with running_node(tmp_path / "original", drives=1) as node:
+        parent = node.status()["cluster"]
+        run(node, "cluster", "backup", str(tmp_path / "old"))
+        assert node.stop() == 0
+        earlier = copy_of(node, tmp_path / "earlier")
+        node.start()
+        run(node, "cluster", "rotate", "master-key", new, "--yes")
+        run(node, "cluster", "backup", str(tmp_path / "later"))
+        assert node.stop() == 0
+    copy = copy_of(node, tmp_path / "copy")
+    for one in copy, earlier:
+        shutil.rmtree(one.state)
+    assert "has another master key" in fork(earlier, parent, later, status=exits.CONFIG)
+    assert "older than the last rotation" in fork(copy, parent, old, status=exits.CONFIG)
+    assert not copy.state.exists()
+    saved = copy.storectl(
+        "salvage", f"--drives={copy.drive(1)}", f"--to={tmp_path}/out", target=[old]
+    )
+    assert "the backup is older" in saved.stdout + saved.stderr
+    fork(copy, parent, new)
+    (copy.state / NEXT_KEY_FILE).unlink()  # as after a fork by version 1.1 with the old backup
+    fork(copy, parent, new)
+    with running(copy):
+        ask(copy, "PUT", "/data")
 
 
 def test_the_drives_of_a_store_that_once_moved_are_not_taken_for_copies(original, tmp_path):

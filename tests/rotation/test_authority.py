@@ -5,19 +5,28 @@ from pathlib import Path
 
 import pytest
 
-from cluster.base.errors import UnavailableError
+from cluster.admin.handlers.status import describe_cluster
+from cluster.admin.revocation import revoke
+from cluster.base.errors import ConfigError, UnavailableError
 from cluster.layout.document import NodeEntry
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.membership.addresses import AddressBook
 from cluster.node.join.peer_identity import make_identity, read_identity, recover_identity
 from cluster.node.join.server import JoiningNode
 from cluster.state import authority_files
-from cluster.state.backup import collect_backup, note_backup, restore_backup
+from cluster.state.backup import (
+    collect_backup,
+    describe_other_authority,
+    judge_last_backup,
+    note_backup,
+    restore_backup,
+)
 from cluster.transport.base import PeerDownError
 from cluster.transport.claims import MUST_CLAIM
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials, make_authority
 from tests.cluster.test_clock_ahead import ShiftedRuntime
-from tests.joining.test_revocation import first_node, start
+from tests.joining.test_revocation import fails_to_start, first_node, start
 from tests.rotation.test_steps import until
 from tests.transport.networks import issue
 
@@ -26,6 +35,23 @@ from tests.transport.networks import issue
 def short_polls(monkeypatch):
     monkeypatch.setattr("cluster.node.rotation._IDLE_SECONDS", 0.1)
     monkeypatch.setattr("cluster.node.rotation._BUSY_SECONDS", 0.05)
+
+
+@pytest.fixture(params=[True, False])
+def is_recorded(request, monkeypatch):
+    """Whether the layout records former authorities, which it does not below feature level 3."""
+    if not request.param:
+        monkeypatch.setattr("cluster.topology.changes.members.THIRD_LEVEL", SUPPORTED_LEVEL + 1)
+    return request.param
+
+
+async def rotate(node, *, master_key=False):
+    """Rotates the authority, and returns the backup."""
+    await node.rotation.start(master_key=master_key, authority=True)
+    await node.rotation.confirm()
+    backup = back_up(node)
+    await until(lambda: node.rotation.record.rotation is None)
+    return backup
 
 
 def back_up(node):
@@ -84,7 +110,9 @@ async def test_the_old_authority_admits_only_members_that_have_not_moved_on(tmp_
     assert [path.name for path in tmp_path.glob("*/state/*.pem.*")] == []
 
 
-async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_old_one(tmp_path):
+async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_old_one(
+    tmp_path, is_recorded
+):
     async with first_node(tmp_path) as first:
         outdated = back_up(first)
         async with start(tmp_path, "second", first) as second:
@@ -93,13 +121,94 @@ async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_
             backup, state = back_up(first), second.keyring.directory
             await until(lambda: first.rotation.record.rotation is None)
             key = second.member.identity.credentials.key
-        for restored in outdated, backup:
-            shutil.rmtree(state.path)
-            restore_backup(restored, state)
+        shutil.rmtree(state.path)
+        restore_backup(outdated, state)
+        if is_recorded:
+            await fails_to_start("older than the last rotation", start(tmp_path, "second"))
+        else:
             async with start(tmp_path, "second") as second:
-                assert (second.waits is None) == (restored is backup)
+                assert second.waits is not None
+                assert "older than the last rotation" in second.describe_outdated_secrets()
+        shutil.rmtree(state.path)
+        restore_backup(backup, state)
+        async with start(tmp_path, "second") as second:
+            assert second.waits is None
         assert second.member.identity.credentials.key == key
         assert state.list_keys() == [first.core.vault.key]
+
+
+async def test_an_outdated_backup_never_brings_an_authority_back_in_silence(tmp_path, is_recorded):
+    async with first_node(tmp_path) as first:
+        outdated, state = back_up(first), first.keyring.directory
+        backup = await rotate(first)
+        assert (first.describe_outdated_secrets(), describe_other_authority(backup, state)) == (
+            "",
+            "",
+        )
+    assert "the backup is older" in describe_other_authority(outdated, state)
+    assert judge_last_backup(state) == "current"
+    note_backup(outdated, state)
+    assert judge_last_backup(state) == "outdated"
+    shutil.rmtree(state.path)
+    restore_backup(outdated, state)
+    if is_recorded:
+        await fails_to_start("older than the last rotation", start(tmp_path, "first"))
+        return
+    async with start(tmp_path, "first") as first:
+        await until(first.describe_outdated_secrets)
+        assert "older than the last rotation" in (await describe_cluster(first)).warnings[0]
+        await rotate(first)
+        assert first.describe_outdated_secrets() == ""
+
+
+async def test_the_backup_of_the_last_rotation_but_one_is_refused(tmp_path, is_recorded):
+    async with first_node(tmp_path) as first, start(tmp_path, "second", first):
+        outdated, state = await rotate(first), first.keyring.directory
+        await rotate(first)
+    shutil.rmtree(state.path)
+    restore_backup(outdated, state)
+    await fails_to_start("older than the last rotation", start(tmp_path, "first"))
+
+
+@pytest.mark.parametrize("is_recorded", [False], indirect=True)
+async def test_a_retired_master_key_is_named_and_not_replaced(tmp_path, is_recorded):
+    async with first_node(tmp_path) as first:
+        outdated, state = back_up(first), first.keyring.directory
+        backup = await rotate(first, master_key=True)
+    shutil.rmtree(state.path)
+    restore_backup(outdated, state)
+    async with start(tmp_path, "first") as first:
+        assert "older than the last rotation" in first.describe_outdated_secrets()
+        with pytest.raises(ConfigError, match="nothing was replaced"):
+            await first.replace_master_key()
+        state.lock()  # as the process of a node does
+        with pytest.raises(ConfigError, match="Stop the node"):
+            restore_backup(backup, state)
+        state.key_path.unlink()
+        assert await first.replace_master_key() is not None
+
+
+async def test_a_rotation_that_began_before_a_revocation_ends_but_does_not_count(tmp_path):
+    async def is_warned(text):
+        return text in " ".join((await describe_cluster(first)).warnings)
+
+    async with first_node(tmp_path) as first, start(tmp_path, "stolen", first) as stolen:
+        await first.rotation.start(master_key=True, authority=True)
+        await first.rotation.confirm()
+        await until(lambda: has_ready(first, "prepare", 2))
+        client = first.core.peers.node(stolen.core.me)
+        await client.wait_up()
+        await revoke(first, str(stolen.core.me), force=False, is_plan=False)
+        await until(lambda: stolen.is_removed and not client.is_up)
+        assert not await connects(stolen.member.identity.credentials, first)
+        assert await is_warned("may also have those of the rotation in progress")
+        back_up(first)
+        await until(lambda: first.rotation.record.rotation is None)
+        assert await is_warned("rotate master-key authority --backup")
+        await rotate(first)
+        assert await is_warned("rotate master-key --backup")
+        await rotate(first, master_key=True)
+        assert not await is_warned("still knows")
 
 
 async def test_a_cancelled_rotation_leaves_no_trust_behind(tmp_path):

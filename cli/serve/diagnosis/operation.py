@@ -91,6 +91,8 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
     answers = (await core.ask_processes(CheckAuditLog())).values()
     problems = dict.fromkeys(problem for answer in answers for problem in answer)
     findings = [*found.findings, *(CheckResult("audit", "error", problem) for problem in problems)]
+    if outdated := node.describe_outdated_secrets():
+        findings.append(CheckResult("backup", "error", outdated))
     return Diagnosis([replace(finding, node_name=name) for finding in findings], found.nodes)
 
 
@@ -123,7 +125,7 @@ def compare_systems(systems: Sequence[NodeSystem], silent: Sequence[str]) -> Ite
     backups = {system.backup for system in systems}
     if "current" not in backups:
         problem = (
-            "the master key was replaced after the last backup"
+            "the master key or the certificate authority was replaced after the last backup"
             if "outdated" in backups
             else "no node that answers knows of a backup of the cluster's secrets"
         )
@@ -145,7 +147,7 @@ async def _examine_cluster(node: Node) -> list[CheckResult]:
     findings += [
         CheckResult("clocks", "error", text) for text in node.core.clock_watch.problems().values()
     ]
-    sorted_out = {finding.message for finding in findings}
+    sorted_out = {finding.message for finding in findings} | {node.describe_outdated_secrets()}
     findings += [
         CheckResult("health", "warning", text) for text in status.warnings if text not in sorted_out
     ]

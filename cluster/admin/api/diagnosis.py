@@ -28,7 +28,7 @@ class NodeSystem(AdminResponse, frozen=True, kw_only=True):
     cores: int
     memory_bytes: int
     open_files: int  # the limit of each process
-    # Whether the last backup that was made or restored on this node holds the current master key, or none is known.
+    # Whether the last backup that was made or restored on this node holds the current secrets, or none is known.
     backup: Literal["current", "outdated", "none"]
 
 

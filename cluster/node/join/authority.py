@@ -79,12 +79,14 @@ class AuthorityKeeper:
                     f"the certificate authority in {self._state} is missing or damaged"
                 )
             return
-        # With any other CA than these two, the node is of a fork or `cluster new-authority` has been run since.
+        # With any other CA than these two, the node is of a fork, of `cluster new-authority` or of an outdated backup.
         is_due = rotation is not None and rotation.old_authority == fingerprint(current.certificate)
         if rotation is not None and is_due:
             await self._store_next(rotation.new_authority)
         following = await offload(partial(read_next_authority, self._state))
-        if following is not None and fingerprint(following.certificate) == record.authority:
+        is_active = following is not None and fingerprint(following.certificate) == record.authority
+        # Outside a rotation, the peers would not switch with this node.
+        if is_active and (is_due or len(self._core.layout.members) == 1):
             await offload(partial(activate_next_authority, self._state, with_new_key=True))
         if not (rotation is not None and is_due and rotation.step == "prepare"):
             keeps = rotation is not None and rotation.step not in {"prepare", "drop"}

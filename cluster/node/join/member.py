@@ -19,9 +19,11 @@ from cluster.node.core import Core
 from cluster.node.join.address import peer_address
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.key_copies import copy_node_key, restore_node_key
+from cluster.node.join.outdated_authority import is_outdated
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.peer_identity import (
     PeerIdentity,
+    read_authority,
     read_identity,
     recover_identity,
 )
@@ -34,8 +36,9 @@ from cluster.state.authority_files import (
     finish_activation,
     read_next_authority,
 )
+from cluster.state.backup import RESTORE_NEWEST
 from cluster.state.config import Config
-from cluster.state.directory import StateDirectory
+from cluster.state.directory import AUTHORITY_FILE, NEXT_AUTHORITY_FILE, StateDirectory
 from cluster.topology.changes.members import add_node
 from cluster.transport.acceptor import join_address
 from cluster.transport.dialling import is_running_at, split_address
@@ -197,6 +200,7 @@ async def open_peer_port(
         return
     peer_address(config)  # fails early for an address that other nodes could not dial
     await runtime.offload(partial(_catch_up_with_layout, state.path, layout, me))
+    await runtime.offload(partial(_refuse_outdated, state.path, layout, me))
     await restore_node_key(state, layout, me, drive_roots, runtime)
     identity = await runtime.offload(partial(_find_identity, state, layout, me, runtime))
     await _refuse_copy(identity, book, runtime)
@@ -221,6 +225,20 @@ def _catch_up_with_layout(state: Path, layout: Layout, me: NodeId) -> None:
     wanted = b"" if following is None else fingerprint(following.certificate)
     if wanted and any(entry.node == me and entry.authority == wanted for entry in layout.nodes):
         activate_next_authority(state, with_new_key=False)
+
+
+def _refuse_outdated(state: Path, layout: Layout, me: NodeId) -> None:
+    """Raises ConfigError if a start with the CA of the state directory would undo a rotation. Blocking."""
+    held, has_next = read_authority(state), read_next_authority(state) is not None
+    if held is None or not held.is_intact or not held.is_of(layout.cluster):
+        return  # `recover_identity` reports the problem
+    if is_outdated(layout, me, held, has_next=has_next):
+        raise ConfigError(
+            f"the certificate authority in {state} is not the one that these drives were last used with, as happens "
+            f"with a backup that is older than the last rotation. {RESTORE_NEWEST}. If there is none, and no node has "
+            f"its state directory, remove {AUTHORITY_FILE} and {NEXT_AUTHORITY_FILE} on all nodes, and see "
+            "`storectl cluster new-authority --help`"
+        )
 
 
 async def _refuse_copy(identity: PeerIdentity, book: AddressBook, runtime: Runtime) -> None:

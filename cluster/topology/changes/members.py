@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.layout.document import EXCLUDED, REMOVED, Layout, NodeEntry
-from cluster.layout.levels import FeatureLevelError
+from cluster.layout.levels import THIRD_LEVEL, FeatureLevelError
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
     next_epoch,
@@ -50,9 +50,16 @@ def add_node(layout: Layout, node: NodeEntry) -> Layout:
 
 def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
     """Replaces the given fields of a node's entry. Raises NotInLayoutError for an unknown node."""
-    changed = replace(_find_entry(layout, node), **fields)
+    before, former = _find_entry(layout, node), layout.former_authorities
+    changed = replace(before, **fields)
+    if layout.feature_level >= THIRD_LEVEL and before.authority not in {
+        b"",
+        changed.authority,
+        *former,
+    }:
+        former += (before.authority,)
     nodes = tuple(changed if known.node == node else known for known in layout.nodes)
-    return next_epoch(layout, nodes=nodes)
+    return next_epoch(layout, nodes=nodes, former_authorities=former)
 
 
 def raise_feature_level(layout: Layout, level: int, without: Collection[NodeId] = ()) -> Layout:

@@ -64,6 +64,12 @@ class Authority:
         return cluster.hex() in _load_certificate(self.certificate).subject.rfc4514_string()
 
     @property
+    def created_ms(self) -> int:
+        """When the CA was made, by the clock of its maker and in whole seconds. Raises IdentityError."""
+        expires = _load_certificate(self.certificate).not_valid_after_utc
+        return int((expires - dt.timedelta(days=AUTHORITY_DAYS)).timestamp()) * 1000
+
+    @property
     def is_intact(self) -> bool:
         """Whether the certificate and the key can be read, and belong together."""
         try:
