@@ -54,6 +54,22 @@ def test_an_operator_repairs_a_drive_and_follows_an_outage(console, cluster):
     lose_nodes(console, cluster)
 
 
+@pytest.mark.long
+def test_an_operator_revokes_a_stolen_node(console, cluster):
+    page = console.page
+    cluster.nodes[2].kill()
+    console.sign_in(cluster.nodes[0])
+    expect(verdict(console)).to_contain_text("Node store3 is down")
+    console.visit("/nodes?view=nodes")
+    console.press("Actions for node store3")
+    page.get_by_role("menuitem", name="Revoke…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("until this data is rebuilt")
+    console.press("Revoke the node")
+    expect(page.get_by_role("row", name="store3")).to_contain_text("Revoked")
+    console.visit("/overview")
+    expect(verdict(console)).to_contain_text("Node store3 was revoked; the store still serves")
+
+
 def upload_and_share(console):
     page = console.page
     console.visit("/objects/photos")

@@ -156,7 +156,7 @@ function revokeNode(node) {
           "This shuts a stolen node out at once and permanently. Afterwards, rotate the root key pair, the master key and the certificate authority.",
         ),
         plan.holds_data &&
-          banner("danger", "The store survives fewer failures, or none, until its data is rebuilt."),
+          banner("danger", "The store survives fewer failures until this data is rebuilt."),
         plan.has_cluster_secret &&
           h("p", "The present cluster secret will no longer admit new nodes."),
       ];
