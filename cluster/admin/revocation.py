@@ -1,19 +1,16 @@
 """Revokes stolen nodes, and says what is left to do afterwards (ADR 81)."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 
 from cluster.access.rotation import RotationRecord
 from cluster.admin.api.nodes import NodeRevocation
 from cluster.base.errors import ConfigError
-from cluster.base.ids import NodeId
 from cluster.layout.document import Layout
 from cluster.layout.names import find_node, name_of
-from cluster.node.core import Core
 from cluster.node.running import Node
 from cluster.topology.changes.members import is_in_use
-from cluster.topology.changes.revocation import revoke_nodes
-from cluster.topology.stopping import describe_shortfall, drives_on
+from cluster.topology.changes.revocation import RISK_REMEDY, revoke_nodes
 
 
 async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRevocation:
@@ -27,13 +24,15 @@ async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRe
     if core.me in targets:
         raise ConfigError("a node cannot revoke itself: run the command on another machine")
     secret = node.member.cluster_secret_id if node.member is not None else b""
-    change = partial(revoke_nodes, nodes=targets, cluster_secret=secret)
+    change = partial(revoke_nodes, nodes=targets, cluster_secret=secret, force=force)
     change(core.layout, down=core.layout_drives.find_down())
-    if not force and (risk := await _describe_risk(core, targets)):
-        raise ConfigError(
-            f"nothing was revoked, because {risk}. A revocation cannot be undone. Correct that first, or accept the "
-            "loss of objects with --force"
-        )
+    # The repair queues tell whether a node that still runs has shards without which an object is unreadable.
+    if (
+        not force
+        and any(map(core.is_up, targets))
+        and (obstacle := await core.stop_gate.check(targets))
+    ):
+        raise ConfigError(f"nothing was revoked, because {obstacle.reason}. {RISK_REMEDY}")
     if not is_plan:
         await core.agreement.propose(
             core.table, lambda layout: change(layout, down=core.layout_drives.find_down())
@@ -43,16 +42,6 @@ async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRe
         holds_data=any(is_in_use(core.layout, one) for one in targets),
         has_cluster_secret=bool(secret),
     )
-
-
-async def _describe_risk(core: Core, targets: Sequence[NodeId]) -> str:
-    """Returns why objects may depend on these nodes, or "". It takes up to 25 seconds if one of them is up."""
-    leaving, down = drives_on(core.layout, targets), core.layout_drives.find_down()
-    shortfall = describe_shortfall(core.layout, leaving, down - leaving)
-    if shortfall or leaving <= down:
-        return shortfall
-    obstacle = await core.stop_gate.check(targets)
-    return "" if obstacle is None else obstacle.reason
 
 
 def list_revocation_warnings(layout: Layout, record: RotationRecord | None) -> Iterator[str]:

@@ -45,4 +45,11 @@ def test_a_revoked_node_keeps_its_positions_and_is_rebuilt_without_delay_even_in
 )
 def test_a_revocation_never_costs_a_quorum(layout, nodes, down):
     with pytest.raises(StillInUseError, match="would have no quorum"):
-        revoke_nodes(layout, nodes, down)
+        revoke_nodes(layout, nodes, down, force=True)
+
+
+def test_a_revocation_that_leaves_too_few_shards_needs_force():
+    layout = revoke_nodes(store(5, 2, 8, 2), [1], set())
+    with pytest.raises(StillInUseError, match="too few drives for reads"):
+        revoke_nodes(layout, [2], set())
+    assert revoke_nodes(layout, [2], set(), force=True).revoked == (1, 2)

@@ -12,7 +12,11 @@ from cluster.layout.votes import voters_of
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import StillInUseError, WrongStepError
 from cluster.topology.changes.stalls import find_stalled_partitions
-from cluster.topology.stopping import drives_on
+from cluster.topology.stopping import describe_shortfall, drives_on
+
+RISK_REMEDY = (
+    "A revocation cannot be undone. Correct that first, or accept the loss of objects with --force"
+)
 
 
 def revoke_nodes(
@@ -20,15 +24,17 @@ def revoke_nodes(
     nodes: Collection[NodeId],
     down: AbstractSet[DriveId],
     cluster_secret: bytes = b"",
+    *,
+    force: bool = False,
 ) -> Layout:
     """Revokes those of `nodes` that are members, and the cluster secret with this id, if one is given.
 
-    The drives in `down` are out of service.
+    The drives in `down` are out of service. `force` accepts that too few shards remain.
 
     Raises:
         FeatureLevelError: The feature level is too low.
         WrongStepError: None of the nodes is a member.
-        StillInUseError: The other drives would have no quorum, or could not end a change that has begun.
+        StillInUseError: The other drives would have no quorum or too few shards, or could not end a rebuild.
     """
     require_level(layout.feature_level, THIRD_LEVEL, "revoking a node")
     revoked = [node for node in layout.members if node in nodes]
@@ -41,6 +47,8 @@ def revoke_nodes(
             f"nothing was revoked, because {loss}. Bring all other nodes and drives into service. If that is not "
             "enough, cut the node off with a firewall, and exclude it with `storectl cluster recover`"
         )
+    if not force and (shortfall := describe_shortfall(layout, leaving, absent)):
+        raise StillInUseError(f"nothing was revoked, because {shortfall}. {RISK_REMEDY}")
     secrets = dict.fromkeys(filter(None, (*layout.revoked_secrets, cluster_secret)))
     return next_epoch(layout, revoked=(*layout.revoked, *revoked), revoked_secrets=tuple(secrets))
 
