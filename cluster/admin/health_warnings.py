@@ -41,7 +41,8 @@ def list_warnings(
         return [REMOVED]
     if node.copy_refusal:
         return [node.copy_refusal]
-    warnings = [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
+    warnings = [*filter(None, [node.describe_outdated_secrets()])]
+    warnings += [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
     warnings += [
         f"{describe_partition(layout, PartitionId(one.set))} is out of space, so a PUT gets 507: {one.refusal}"
@@ -53,8 +54,6 @@ def list_warnings(
     warnings += list_move_warnings(layout, moves)
     if node.waits is None and (suspicion := core.outbound.describe_suspicion()):
         warnings.insert(0, suspicion)
-    if outdated := node.describe_outdated_secrets():
-        warnings.insert(0, outdated)
     if layout.turned_off:
         warnings.append(
             f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "

@@ -21,7 +21,7 @@ from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.core import Core
 from cluster.node.join.authority import AuthorityKeeper
 from cluster.node.join.member import ClusterMember
-from cluster.node.join.outdated_authority import describe_rollback
+from cluster.node.join.outdated_authority import describe_undone_rotation
 from cluster.rpc import messages as rpc
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
@@ -210,7 +210,7 @@ class SecretRotation:
             await self._keyring.follow_rotation(record)
         await self.authority.follow(record)
         held = await self.authority.read()
-        self.rollback = "" if held is None else describe_rollback(record, held)
+        self.rollback = "" if held is None else describe_undone_rotation(record, held)
         self._on_change()
         if None in await self._core.gateways.sync():
             raise UnavailableError("a gateway of this node does not answer")

@@ -19,7 +19,7 @@ from cluster.node.core import Core
 from cluster.node.join.address import peer_address
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.key_copies import copy_node_key, restore_node_key
-from cluster.node.join.outdated_authority import is_outdated
+from cluster.node.join.outdated_authority import is_authority_outdated
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.peer_identity import (
     PeerIdentity,
@@ -232,7 +232,7 @@ def _refuse_outdated(state: Path, layout: Layout, me: NodeId) -> None:
     held, has_next = read_authority(state), read_next_authority(state) is not None
     if held is None or not held.is_intact or not held.is_of(layout.cluster):
         return  # `recover_identity` reports the problem
-    if is_outdated(layout, me, held, has_next=has_next):
+    if is_authority_outdated(layout, me, held, has_next=has_next):
         raise ConfigError(
             f"the certificate authority in {state} is not the one that these drives were last used with, as happens "
             f"with a backup that is older than the last rotation. {RESTORE_NEWEST}. If there is none, and no node has "

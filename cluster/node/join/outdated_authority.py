@@ -11,7 +11,7 @@ from cluster.state.backup import RESTORE_NEWEST
 from cluster.transport.tls.identity import Authority, fingerprint
 
 
-def is_outdated(layout: Layout, me: NodeId, held: Authority, *, has_next: bool) -> bool:
+def is_authority_outdated(layout: Layout, me: NodeId, held: Authority, *, has_next: bool) -> bool:
     """Returns whether the layout on a node's drives shows that the node must not start with this CA.
 
     `has_next` says that the node also has the next CA of a rotation. Its peers then accept only a pinned key.
@@ -31,7 +31,7 @@ def describe_doubt(layout: Layout, me: NodeId, held: Authority) -> str:
     )
 
 
-def describe_rollback(record: RotationRecord, held: Authority) -> str:
+def describe_undone_rotation(record: RotationRecord, held: Authority) -> str:
     """Returns a warning if a node serves with a CA from before the last rotation, and otherwise "".
 
     This covers rotations that the layout has not recorded. It compares wall clocks, so nothing may depend on it.
