@@ -32,7 +32,7 @@ from ext.identity.credentials import (
     key_credential,
     session_credential,
 )
-from ext.identity.roles.trust import has_lost_role
+from ext.identity.role_trust import has_lost_role
 from s3.authorization.admin_actions import may_always_administer
 from s3.authorization.validation import validate_limit_policy
 from s3.errors import S3Error

@@ -21,7 +21,7 @@ from ext.identity.authenticator import Authenticator
 from ext.identity.credentials import NodeCredential
 from ext.identity.oidc.claims import carried_claims, claim_values
 from ext.identity.oidc.web_identities import audiences_of, find_web_origin
-from ext.identity.roles.trust import trusting_role
+from ext.identity.role_trust import trusting_role
 from s3.authorization.admin_actions import ASSUME_ROLE, ASSUME_WITH_WEB_IDENTITY
 from s3.authorization.roles import (
     RoleRequest,
