@@ -7,12 +7,14 @@ from datetime import datetime
 
 import pytest
 
-from cluster.admin.api import iam, ldap, sessions
+from cli.migrate.minio.export import ExportedKey, IamExport
+from cli.migrate.minio.ldap import look_up_entries
+from cluster.admin.api import iam, ldap, roles, sessions
 from cluster.admin.api.base import AdminError
 from ext.identity.attempts import ADDRESS_BURST, NAME_BURST
 from tests.admin.callers import CONSOLE, change, connect, signed_in
 from tests.e2e.cluster import free_port
-from tests.identity.clients import allowing, aws_client
+from tests.identity.clients import allowing, aws_client, policy_of, trusting
 from tests.identity.directory import ask_sts, assume, connected_node, may_write
 from tests.identity.slapd import (
     GROUPS,
@@ -198,6 +200,12 @@ def test_a_look_alike_gets_nothing_of_another_entry(world, tmp_path, id_attribut
     assert [one.user for one in users if "consoleAdmin" in one.policies] == [f"ldap:{name}"]
     assert (may_write(node, key), may_write(node, assume(node, name))) == (False, True)
 
+    for parent, migrated in (real, {real}), (person_dn(alike), set()):
+        export = IamExport(
+            {}, svcaccts={"key": ExportedKey(parent, "-", "on", {"ldapUser": parent})}
+        )
+        assert look_up_entries(node.state, export).people == migrated
+
     group = slapd.add_group(alike, real)
     assert "can be mistaken" in refusal(world, ldap.SetLdapGroup(group, ("readwrite",)))[1]
     assert world.sync()[f"ldap:{name}"] == "unresolved"
@@ -221,6 +229,23 @@ def test_a_session_that_a_new_password_cannot_end_lasts_twelve_hours(world):
     world.send(iam.SetPolicy("no-sts", allowing("sts:*", Effect="Deny")))
     world.send(iam.AttachPolicy("ldap:timed", "no-sts"))
     assert ask_sts(world.node, "timed")["Code"] == "AccessDenied"
+
+
+def test_a_person_who_leaves_the_trusted_group_loses_the_role(world):
+    group = world.slapd.add_group("on-call", world.slapd.add_person("responder"))
+    key, in_group = world.new_key("responder"), {"ForAnyValue:StringEquals": {"ldap:groups": group}}
+    trust = policy_of(trusting("root:user/ldap:responder", Condition=in_group))
+    world.send(roles.AddRole("repair", trust))
+    world.send(roles.AttachRolePolicy("repair", "readwrite"))
+    sts = aws_client("sts", world.node, *key)
+    given = sts.assume_role(RoleArn="arn:aws:iam::root:role/repair", RoleSessionName="job")[
+        "Credentials"
+    ]
+    session = given["AccessKeyId"], given["SecretAccessKey"], given["SessionToken"]
+    assert may_write(world.node, session)
+    world.slapd.change(group, member=[READER])
+    world.sync()
+    assert not may_write(world.node, session)
 
 
 def test_nobody_escapes_the_synchronization_through_a_name_that_cannot_be_used(world):
