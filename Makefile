@@ -125,9 +125,10 @@ docs: $(STAMP) .cache/zensical/.installed
 long: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) --dist worksteal -m "long and not interop" -o faulthandler_timeout=1200
 
-SEEDS ?= 2000
+# tests/sim/worlds.py shares out the seeds. EFFORT=10 runs ten times as many.
+EFFORT ?= 1
 sim: $(STAMP)
-	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) -m sim --seeds $(SEEDS) -o faulthandler_timeout=0
+	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) --dist worksteal -m sim --effort $(EFFORT) -o faulthandler_timeout=0
 
 e2e: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -m e2e

@@ -32,10 +32,10 @@ REAL_NODES_END = 0.4  # the share of the other files that start before the last 
 
 def pytest_addoption(parser):
     parser.addoption(
-        "--seeds",
-        type=int,
-        default=32,
-        help="how many seeds the simulator runs (make sim SEEDS=N)",
+        "--effort",
+        type=float,
+        default=0,
+        help="run this multiple of the seeds in tests/sim/worlds.py, and not only a few (make sim EFFORT=N)",
     )
     parser.addoption(
         "--postgres",

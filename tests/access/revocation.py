@@ -183,6 +183,7 @@ async def revocations(rng, trace, *, mutate=None, turns=6):
             rng, nursery, trace, push=rng.random() < 0.5, outage=rng.choice([0.0, 0.0, 6.0]), mutate=mutate
         )  # fmt: skip
         await world.settle()
+        nursery.start_soon(world.collect)
         key = await world.new_key()
 
         async def client(node):

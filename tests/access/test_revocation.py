@@ -10,12 +10,15 @@ from tests.access.revocation import AccessWorld, Change, Lookup, check_lookup, r
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
 from tests.sim.run import simulate
-from tests.sim.seeds import batches, find_violation, sweep
+from tests.sim.seeds import find_violation
+from tests.sim.shapes import Shape
 
 pytestmark = pytest.mark.sim
-BATCHES = 5
-SHARE = 8  # of --seeds: a run takes as long as eight of a single node
 WATCHED = 32  # the first seeds are looked at until they have met everything
+
+
+class ThreeNodes(AccessWorld):
+    shapes = (Shape(),)
 
 
 def in_world(**options):
@@ -25,7 +28,7 @@ def in_world(**options):
         def run():
             async def main(rng, trace):
                 async with trio.open_nursery() as nursery:
-                    world = AccessWorld(rng, nursery, trace, **options)
+                    world = ThreeNodes(rng, nursery, trace, **options)
                     world.calm()
                     await world.settle()
                     key = await world.new_key()
@@ -116,13 +119,6 @@ async def test_a_node_that_is_cut_off_can_change_nothing(world, key):
     await trio.sleep(10)
     for node in NODES:
         assert await world.look(node, key)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("batch", batches(BATCHES, usual=1))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds") // SHARE
-    sweep(revocations, range(WATCHED + batch, WATCHED + seeds, BATCHES), "access")
 
 
 @pytest.mark.long  # a search through random runs

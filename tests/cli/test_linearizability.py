@@ -231,5 +231,5 @@ def compare_with_all_orders(seed):
 
 @pytest.mark.sim
 def test_the_reductions_agree_with_a_search_of_all_orders(request):
-    for seed in range(2 * request.config.getoption("--seeds")):
+    for seed in range(max(64, round(4000 * request.config.getoption("--effort")))):
         compare_with_all_orders(seed)

@@ -13,7 +13,7 @@ from cluster.healing.rebalance.progress import MoveProgress, measure_moves
 from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveEntry
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.changes.positions import change_positions, list_moving
 from cluster.topology.changes.system_set import leave_system_set, list_system_drives
@@ -30,7 +30,7 @@ def listed(nodes):
     """Returns a store of 2+1 on the drives of three nodes, which lists a drive of each of `nodes` nodes."""
     layout = make_layout(4, 1, 2, 1)
     entries = (DriveEntry(drive_ref(n + 1, 0).drive, NodeId(n + 1), TB) for n in range(nodes))
-    return list_system_drives(replace(layout, feature_level=SECOND_LEVEL, drives=tuple(entries)))
+    return list_system_drives(replace(layout, feature_level=SUPPORTED_LEVEL, drives=tuple(entries)))
 
 
 def growing():
@@ -182,5 +182,5 @@ def test_a_small_third_machine_waits_for_the_operator(size, used, is_held):
 def test_a_wide_code_keeps_its_tolerance_when_the_system_registers_leave_a_drive():
     layout = make_layout(1, 13, 8, 4)
     entries = tuple(DriveEntry(drive_ref(1, n).drive, NodeId(1), TB) for n in range(13))
-    layout = replace(layout, feature_level=SECOND_LEVEL, drives=entries)
+    layout = replace(layout, feature_level=SUPPORTED_LEVEL, drives=entries)
     assert tolerates(leave_system_set(layout, {FIRST.drive})).drives == 4

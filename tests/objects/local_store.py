@@ -22,14 +22,16 @@ from cluster.engine.local.drive import LocalDrive, open_local_drive
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.settings import DriveSettings
-from cluster.erasure.codec import CODEC
-from cluster.layout.document import Layout, Partition, Position
+from cluster.erasure.profile import Profile
+from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.table import Table
 from cluster.objects.model import Bucket, Object, PutRequest, Seal
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
 from cluster.register.mutations import Precondition
+from cluster.topology.formation import first_layout
 
 T = TypeVar("T")
 DATA, PARITY = 4, 2
@@ -81,11 +83,8 @@ class LocalStore:
 
 
 def make_layout(cluster: ClusterId, drives: Sequence[Drive]) -> Layout:
-    positions = tuple(Position(drive=drive.drive_id, node=NodeId(1)) for drive in drives)
-    return Layout(
-        epoch=1, cluster=cluster, nodes=(), partitions=(Partition(set_id=0, positions=positions),),
-        system_set=0, k=DATA, m=PARITY, codec=CODEC,
-    )  # fmt: skip
+    node = NodeEntry(NodeId(1), "n1", supported_level=SUPPORTED_LEVEL)
+    return first_layout(cluster, {node: [one.drive_id for one in drives]}, Profile(DATA, PARITY))
 
 
 @contextlib.asynccontextmanager
@@ -125,6 +124,8 @@ async def open_store(
         ]
         seen: list[Drive] = [wrap(index, drive) for index, drive in enumerate(drives)]
         layout = make_layout(plan.cluster, drives)
+        for drive in drives:
+            await drive.layout.keep(layout.epoch, encode_layout(layout))
         clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
         table = Table(drives_of=lambda _: seen, layout=lambda: layout, clock=clock, runtime=runtime)
         async with trio.open_nursery() as nursery:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import UnavailableError
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.objects.write.moved_shards import without_replaced
 from cluster.register.keys import object_row
 from cluster.register.records import Part
@@ -16,7 +16,7 @@ from cluster.topology.changes.positions import PositionRef, change_positions, co
 from tests.topology.layouts import drive_ref, make_layout, with_system_apart
 
 ROW, FIRST = object_row(b"b" * 16, b"key"), PositionRef(0, 0)
-START = replace(with_system_apart(make_layout(3, 2, 4, 2)), feature_level=SECOND_LEVEL)
+START = replace(with_system_apart(make_layout(3, 2, 4, 2)), feature_level=SUPPORTED_LEVEL)
 PART = Part(
     number=1, size=1, etag="", attributes=b"", data_id=bytes(16), intro=BALLOT_ZERO, codec="", set_id=0,
     k=4, m=2, block=1, staged=0b111111, digest_root=b"",

@@ -7,7 +7,6 @@ from random import Random
 import trio
 
 from cluster.base.errors import ClusterError, NotFoundError
-from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import CheckKind
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
@@ -21,6 +20,7 @@ from cluster.register.keys import is_part, owner_row
 from cluster.register.records import decode_parts
 from tests.sim.checkers import ViolationError
 from tests.sim.content import content, part_request, put_request
+from tests.sim.shapes import CLUSTERS, Shape
 from tests.sim.spread import Plan, Spread
 from tests.sim.world import persist
 from tests.version_1 import bodies_leave_weak_sets
@@ -28,13 +28,16 @@ from tests.version_1 import bodies_leave_weak_sets
 KEYS = (b"a", b"b", b"c")
 SIZES = (100, 20_000, 70_000, 150_000)
 LIMITS = Limits(op_ttl_ms=2_000, max_put_ms=5_000, ceiling_lease_ms=1000)
+SHAPES = (*CLUSTERS, None)  # for the worlds that are built on this one; see make_plan
 ANY_EPOCH = 1 << 62
 
 
-def make_plan(rng: Random) -> Plan:
+def make_plan(rng: Random, shape: Shape | None = None) -> Plan:
+    """Returns the plan of a store of this shape, or else of a store of version 1.0 with two sets."""
     return Plan(
         profile=rng.choice([Profile(2, 1), Profile(2, 1), Profile(4, 2)]),
-        sets=2,
+        shape=shape,
+        sets=1 if shape else 2,
         limits=LIMITS,
         grace_ms=3_000,
         table=TableSettings(
@@ -62,14 +65,11 @@ def make_plan(rng: Random) -> Plan:
 class AwayWorld(Spread):
     """Clients through every node. The home set of most keys is full most of the time."""
 
-    def __init__(self, rng, nursery, say) -> None:
-        super().__init__(rng, nursery, make_plan(rng), say)
+    def __init__(self, rng, nursery, say, shape=None) -> None:
+        super().__init__(rng, nursery, make_plan(rng, shape), say)
         self._numbers = iter(range(1, 1_000_000))
         self.outcomes: list[str] = []
         self.away = 0  # bodies that were stored away from home
-
-    def drives(self):
-        return [drive for drives in self.bare for drive in drives]
 
     # -- clients
 
@@ -149,14 +149,6 @@ class AwayWorld(Spread):
 
     # -- what goes on beside
 
-    async def upkeep(self) -> None:
-        while True:
-            await trio.sleep(self.rng.uniform(0.5, 1.5))
-            for drive in self.drives():
-                # A drive whose power fails meanwhile answers nothing of that life.
-                with contextlib.suppress(DriveError), trio.move_on_after(1):
-                    await drive.collect()
-
     async def change_room(self) -> None:
         """Bodies go to the other set and back: the set of the registers is full, more often than not."""
         while True:
@@ -164,6 +156,14 @@ class AwayWorld(Spread):
                 is_full = set_id == 0 and self.rng.random() < 0.8
                 for drive in drives:
                     drive.faults.full = is_full
+            await trio.sleep(self.rng.uniform(1, 6))
+
+    async def fill_drives(self) -> None:
+        """Keeps a changing selection of the drives full."""
+        while True:
+            share = self.rng.choice([0, 0.2, 0.5])
+            for drive in self.drives():
+                drive.faults.full = self.rng.random() < share
             await trio.sleep(self.rng.uniform(1, 6))
 
     async def chaos(self) -> None:

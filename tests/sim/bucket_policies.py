@@ -163,6 +163,7 @@ async def scenario(rng, trace):
                 assert status in {200, 409}, body
             async with trio.open_nursery() as faults:
                 faults.start_soon(world.chaos)
+                faults.start_soon(world.collect)
                 async with trio.open_nursery() as running:
                     for client in [clients.change] * 2 + [clients.use] * 3:
                         running.start_soon(client)

@@ -1,5 +1,5 @@
-"""The cluster while an operator changes it: drives are replaced and moved, nodes join, leave and come back, a pool is added, the
-system set changes.
+"""A store of version 1.0 while an operator changes it: drives are replaced and moved, nodes join, leave and come back,
+a pool is added, and the system set changes. A rolling upgrade must finish such changes at feature level 1.
 
 The old drive of a replacement may be dead, or alive, on the far side of a partition or not. One position at a time is
 without its data, so that whatever is lost is a bug.
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, NodeEntry
+from cluster.layout.levels import FIRST_LEVEL
 from cluster.layout.votes import voters_of
 from cluster.topology.changes.members import add_node, remove_node
 from cluster.topology.changes.positions import (
@@ -26,6 +27,8 @@ from cluster.topology.changes.system_set import begin_system_change, cancel_syst
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES, ClusterWorld, LocalFace
+from tests.sim.oracle import Oracle
+from tests.sim.shapes import Shape
 from tests.version_1 import add_pool, begin_move, bodies_leave_weak_sets
 
 GUEST = NodeId(4)
@@ -36,6 +39,7 @@ MOST_SETS = 2
 class ChangingWorld(ClusterWorld):
     """`drives` are those of the positions now, of all sets; `hosted` all that there are."""
 
+    shapes, feature_level, make_oracle = (Shape(),), FIRST_LEVEL, Oracle
     checks_space = True
     harms_drives = False  # one after the other is lost as it is
 
@@ -106,6 +110,9 @@ class ChangingWorld(ClusterWorld):
         """The drives that have the positions now; a lost one stands for its place until another has it."""
         self.follow()
         return self._sets
+
+    def drives_for(self, row, part):
+        return self.sets[part.set_id]
 
     def at(self, place):
         """The drive there."""

@@ -8,12 +8,10 @@ import copy
 from contextlib import suppress
 
 import trio
-from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.transport.base import PeerDownError, PeerRefusedError, Traffic
 from cluster.transport.claims import CopyError
 from tests.drives.memory.drive import MemoryDrive
@@ -122,7 +120,6 @@ class CloneWorld(ClusterWorld):
 
     def start(self, node):
         self.trace.say("start", node)
-        self.layout = replace(self.layout, feature_level=SECOND_LEVEL)
         before = self.processes.get(node)
         process = self.processes[node] = ClaimingProcess(self, node, self._nursery)
         for peer in self.nodes:
@@ -138,7 +135,7 @@ class CloneWorld(ClusterWorld):
         for drive in self.drives_of(node):
             new = MemoryDrive(
                 drive.drive_id, self.runtime, self._nursery, position=self.drives.index(drive),
-                limits=self.nasty.limits, grace_ms=self.nasty.grace_ms,
+                limits=self.nasty.limits, grace_ms=self.nasty.grace_ms, capacity=drive.capacity,
             )  # fmt: skip
             new.disk, new._starts = copy.deepcopy(drive.disk), COPIED_INCARNATIONS
             new.crash()

@@ -1,29 +1,29 @@
-"""Three nodes with two MemoryDrives each as one 4+2 set, over the simulated network: crashes, partitions, clogs, clients."""
+"""A 4+2 store on three or four nodes with MemoryDrives, over the simulated network, with clients and faults."""
 
 import math
 from random import Random
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
-from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
-from cluster.layout.document import Layout, NodeEntry
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.core import Core
 from cluster.transport.base import PeerDownError, Traffic
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.nasty import LossyFace, Nasty
 from tests.sim.network import LinkSettings, SimNetwork, SimTransport
-from tests.sim.oracle import Oracle
+from tests.sim.oracle import holdings_of
+from tests.sim.partition_oracle import PartitionOracle
 from tests.sim.run import Calendar, SimRuntime
+from tests.sim.shapes import CLUSTERS, draw_shape
 from tests.sim.workload import Habits
 from tests.sim.world import World, is_harmed
-from tests.topology.layouts import one_set
 
 PROFILE = Profile(4, 2)
-NODES = tuple(NodeId(number) for number in (1, 2, 3))
+NODES = tuple(NodeId(number) for number in (1, 2, 3))  # some shapes have a fourth
 CLUSTER = ClusterId(b"c" * 16)
 SPACE_SHARE = 0.1  # of the seeds look at space and equality in the end; in these no drive is harmed
 FAULTS = (
@@ -154,13 +154,13 @@ class LocalStage:
 class ClusterWorld(World):
     """The nodes, their drives, the network, and what clients saw."""
 
-    nodes = NODES  # that chaos knows, and clients
+    shapes = CLUSTERS  # each seed takes one of them
     shares = (0.0, 0.1, 0.1, 0.3)  # of what can be turned nasty
     layout_seconds = 5.0  # between two looks at the layout's register
     grow_after_seconds = math.inf  # scenarios change the layout themselves
     rebuild_seconds = math.inf  # until a drive that is out of service is rebuilt on the others
-    profile, make_oracle = PROFILE, Oracle
-    feature_level = FIRST_LEVEL
+    profile, make_oracle = PROFILE, PartitionOracle
+    feature_level = SUPPORTED_LEVEL
     harms_drives = True  # in ways that last
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None) -> None:
@@ -173,25 +173,24 @@ class ClusterWorld(World):
             rebuild_seconds=self.rebuild_seconds,
         )  # fmt: skip
         self.settings = self.nasty.core
+        self.shape = draw_shape(rng, self.shapes)
+        self.nodes = self.shape.node_ids  # those that get faults and clients
         self.drives = [
             MemoryDrive(
                 DriveId(bytes([i]) * 16), self.runtime, nursery, position=i, limits=self.nasty.limits,
-                grace_ms=self.nasty.grace_ms, cache_bytes=self.nasty.cache_bytes,
+                grace_ms=self.nasty.grace_ms, cache_bytes=self.nasty.cache_bytes, capacity=capacity,
             )
-            for i in range(self.profile.n)
+            for i, capacity in enumerate(self.shape.capacities(self.profile))
         ]  # fmt: skip
         self.oracle = self.make_oracle()
+        self.oracle.layout = lambda: self.newest_layout
         watched = [
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
         self.faces = [LossyFace(drive, rng, self.nasty.drop_replies) for drive in watched]
         self.hosted = list(self.faces)  # also those that have no place in the layout
-        sets = one_set((d.drive_id, self.node_of(d)) for d in self.drives)
-        self.layout = Layout(
-            epoch=1, cluster=CLUSTER, nodes=tuple(NodeEntry(node, f"n{node}") for node in self.nodes), partitions=sets,
-            system_set=0, k=self.profile.k, m=self.profile.m, codec=CODEC, block=self.nasty.block, chunk=self.nasty.chunk,
-            feature_level=self.feature_level,
-        )  # fmt: skip
+        formed = self.shape.form(CLUSTER, self.drives, self.profile, level=self.feature_level)
+        self.layout = replace(formed, block=self.nasty.block, chunk=self.nasty.chunk)
         self.links = rng.choice(sorted(LINKS))
         self.network = SimNetwork(
             Random(rng.getrandbits(64)),
@@ -207,6 +206,12 @@ class ClusterWorld(World):
         self.processes: dict[NodeId, Process] = {}
         for node in self.nodes:
             self.start(node)
+
+    @property
+    def newest_layout(self):
+        """The newest layout that any drive has stored."""
+        stored = filter(None, (holdings_of(drive).layout for drive in self.oracle.drives))
+        return max((self.layout, *stored), key=lambda layout: layout.epoch)
 
     def node_of(self, drive) -> NodeId:
         return self.nodes[drive.drive_id[0] % len(self.nodes)]
@@ -382,6 +387,7 @@ async def scenario(rng, trace, *, mutate=None, checks_space=False, make_world=Cl
         world.checks_space = checks_space or rng.random() < SPACE_SHARE
         # What only a repair can bring back would be missed.
         world.harms_drives = not world.checks_space
+        trace.say("shape", world.shape)
         trace.say("links", world.links)
         trace.say("nasty", *world.nasty.turned)
         with world.nasty.applied():
@@ -397,13 +403,3 @@ async def scenario(rng, trace, *, mutate=None, checks_space=False, make_world=Cl
 async def space_scenario(rng, trace):
     """The same; in the end nothing is left that nobody refers to, and all drives hold the same rows."""
     return await scenario(rng, trace, checks_space=True)
-
-
-class SecondLevelWorld(ClusterWorld):
-    """A cluster in which small shards travel with their records."""
-
-    feature_level = SECOND_LEVEL
-
-
-async def second_level_scenario(rng, trace):
-    return await scenario(rng, trace, make_world=SecondLevelWorld)

@@ -17,6 +17,7 @@ from tests.sim import changing
 from tests.sim.changing import ChangingWorld
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
+from tests.sim.shapes import Shape
 from tests.version_1 import begin_move
 
 FIRST = NODES[0]
@@ -26,7 +27,7 @@ SYSTEM_DRIVES = 3
 class GrowingWorld(ChangingWorld):
     """One node with all drives of the one set at first."""
 
-    nodes = (FIRST,)
+    shapes = (Shape(nodes=1),)
 
     def __init__(self, rng, nursery, trace, mutate=None):
         super().__init__(rng, nursery, trace, mutate)

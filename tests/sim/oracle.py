@@ -190,11 +190,13 @@ class Oracle:
 
     def acknowledged(self, row, version_ballot):
         """I5: a write that a client was told of is durable on an accept quorum."""
+        self._check_durable(row, version_ballot, self.drives, len(self.drives))
+
+    def _check_durable(self, row, version_ballot, drives, n):
         have = sum(
-            self._durable_ballot(drive, row, version_ballot) >= version_ballot
-            for drive in self.drives
+            self._durable_ballot(drive, row, version_ballot) >= version_ballot for drive in drives
         )
-        if have < Quorum(len(self.drives)).accept:
+        if have < Quorum(n).accept:
             raise ViolationError(
                 f"I5: {row!r} at {version_ballot} was acknowledged with {have} drives"
             )

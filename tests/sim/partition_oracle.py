@@ -18,6 +18,11 @@ def holding_of(drive, head):
     return holdings.find(holdings.set_of(head.flags), head.row)
 
 
+def locate(layout, set_id, row):
+    """Returns the partition of an object's row."""
+    return layout.partition(partition_of(layout.masks, set_id, row))
+
+
 class PartitionOracle(Oracle):
     """The world sets `layout` to a function that returns the newest one."""
 
@@ -38,6 +43,42 @@ class PartitionOracle(Oracle):
             self._check_rows(drive)
         self._check_returns()
         self._check_bodies()
+        self.check_repair_queue()
+
+    def drives_at(self, refs):
+        """Returns those of the named drives that still exist, in the same order."""
+        by_id = {drive.drive_id: drive for drive in self.drives}
+        return [by_id[ref.drive] for ref in refs if ref is not None and ref.drive in by_id]
+
+    def _first_holders(self, row):
+        """Returns the drives of a row by position, if they have held it since the store was formed, and otherwise [].
+
+        Stricter rules apply to these, because no copy is under way that could explain a missing row or shard.
+        """
+        layout = self.layout()
+        if len(layout.by_set) > 1:
+            return []
+        if bucket_of(row) != SYSTEM_BUCKET:
+            partition = locate(layout, 0, row)
+        elif layout.system_set != SYSTEM:
+            partition = layout.partition(layout.system_set)
+        else:
+            return []
+        drives = self.drives_at(one for one in partition.positions if one.since == 1)
+        return drives if len(drives) == len(partition.positions) else []
+
+    def acknowledged(self, row, version_ballot):
+        """I5: a write that a client was told of is durable on an accept quorum of its partition."""
+        drives = self._first_holders(row) or self.drives
+        self._check_durable(row, version_ballot, drives, self.layout().n)
+
+    def check_repair_queue(self):
+        """I17: each shard that a chosen state lacks is in a repair queue, or has a hint."""
+        for row, (head, index) in self.newest(self.drives).items():
+            if head.flags & CHOSEN and not is_part(row):
+                drives = self._first_holders(row)
+                for part in self.parts_of(head, index):
+                    self._check_owed(drives[: part.k + part.m], row, head, [part])
 
     def _voted_heads(self, drive):
         for head in drive.disk.index.rows.values():
@@ -63,10 +104,19 @@ class PartitionOracle(Oracle):
                 raise ViolationError(f"I9: {row!r} at {ballot} was purged, and is no tombstone")
             else:
                 self._purged[row] = max(ballot, self._purged.get(row, BALLOT_ZERO))
+                self._check_purge(row, ballot)
         self._voted[drive.drive_id] = (
             holdings.layout.epoch if holdings.layout else 0,
             {one.row: (holdings.set_of(one.flags), one.ballot) for one in self._voted_heads(drive)},
         )
+
+    def _check_purge(self, row, ballot):
+        """I9: a tombstone is purged only when all drives of its partition have it."""
+        for drive in self._first_holders(row):
+            if self._durable_ballot(drive, row, ballot) < ballot:
+                raise ViolationError(
+                    f"I9: {row!r} was purged at {ballot}, {drive.drive_id[0]} is below"
+                )
 
     def _current_heads(self):
         """Yields the rows on which drives vote, both in their own opinion and by the newest layout."""
@@ -109,20 +159,21 @@ class PartitionOracle(Oracle):
                 raise ViolationError(
                     f"I33: {row!r} has a body of {part.k}+{part.m} on fewer positions"
                 )
-            held = sum(
-                any(self._holds(ref, part, number) for ref in (position.ref, position.previous))
-                for number, position in enumerate(self._positions_of(part))
-            )
-            if held < part.k:
+            if (held := self.sound_shards(part)) < part.k:
                 raise ViolationError(f"I32: {row!r} has {held} shards of {part.k}+{part.m}")
+
+    def sound_shards(self, part):
+        return sum(
+            any(self._holds(ref, part, number) for ref in (position.ref, position.previous))
+            for number, position in enumerate(self._positions_of(part))
+        )
 
     def codes(self):
         """The codes of the bodies of all objects, as pairs of k and m."""
         return {(part.k, part.m) for _, part in self._bodies()}
 
     def _positions_of(self, part):
-        layout, owner = self.layout(), self._owners[part.data_id]
-        partition = layout.partition(partition_of(layout.masks, part.set_id, owner))
+        partition = locate(self.layout(), part.set_id, self._owners[part.data_id])
         return partition.positions[: part.k + part.m]
 
     def _holds(self, ref, part, number):

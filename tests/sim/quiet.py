@@ -5,13 +5,16 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from cluster.layout.levels import FIRST_LEVEL
 from tests.sim.cluster import NODES, ClusterWorld
 from tests.sim.network import LinkSettings
+from tests.sim.shapes import Shape
 
 
 class QuietWorld(ClusterWorld):
     """All settings as usual, but that no node reads a register unasked."""
 
+    shapes = (Shape(),)  # scripts rely on which drive has which position
     shares = (0.0,)
     layout_seconds = math.inf
     space_seconds = 30
@@ -30,7 +33,14 @@ async def quiet_world(rng, trace, *, delay, commit, read=0.0, make_world=QuietWo
         for drive in world.drives:
             drive.faults.commit_seconds, drive.faults.read_seconds = commit, read
         await world.settle()
+        # The rebalancer of a new store lists its drives, and that epoch would disturb the measurements.
+        while world.feature_level > FIRST_LEVEL and not _lists_all_drives(world.newest_layout):  # noqa: ASYNC110
+            await trio.sleep(0.1)
         bucket = await world.processes[NODES[0]].store.create_bucket("sim", "root", b"")
         await trio.sleep(2)  # whoever promised first has made its ceiling durable for a while
         yield world, bucket
         nursery.cancel_scope.cancel()
+
+
+def _lists_all_drives(layout):
+    return all(ref.drive in layout.entries for ref in layout.all_drives())

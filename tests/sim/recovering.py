@@ -14,6 +14,7 @@ from cluster.erasure.profile import Profile
 from cluster.healing.repair.undecodable import Survey
 from cluster.healing.settings import span_of
 from cluster.layout.document import DriveRef, NodeEntry
+from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
 from cluster.layout.quorum import Quorum
 from cluster.register.keys import object_key
 from cluster.topology.changes.forced_recovery import Risk
@@ -23,6 +24,7 @@ from cluster.topology.changes.system_set import begin_system_change
 from tests.objects.local_store import read_all
 from tests.sim.checkers import ViolationError
 from tests.sim.content import content, put_request, value_of
+from tests.sim.shapes import Shape
 from tests.sim.spread import Plan, Spread
 
 KEYS = [b"key%d" % number for number in range(8)]
@@ -35,14 +37,19 @@ class Recovering(Spread):
 
     def __init__(self, rng, nursery, plan, say):
         self.new_drives = []
+        self._hosts = {}  # the node of each new drive, if it is not NEW_NODE
         super().__init__(rng, nursery, attrs.evolve(plan, grow_after_seconds=2.0), say)
         self.possible = {key: {None} for key in KEYS}
         self.written = {key: set() for key in KEYS}  # at any time
         self.undecodable = set()
         self._numbers = itertools.count()
 
+    def drives(self):
+        return super().drives() + self.new_drives
+
     def drives_on(self, node):
-        return self.new_drives if node == NEW_NODE else super().drives_on(node)
+        new = [one for one in self.new_drives if self._hosts.get(one.drive_id, NEW_NODE) == node]
+        return new or super().drives_on(node)
 
     @property
     def living(self):
@@ -55,8 +62,11 @@ class Recovering(Spread):
 
     async def open(self):
         await self.settle()
+        self.nursery.start_soon(self.upkeep)
         core = self.core
         await core.table.write_document(b"layout", core.agreement.encoded)
+        while core.layout.feature_level > FIRST_LEVEL and not core.layout.drives:
+            await core.agreement.wait_changed()  # the rebalancer lists the drives of a new store
         self.bucket = await core.store.create_bucket("bucket", "root", b"")
 
     async def propose(self, change):
@@ -122,8 +132,8 @@ class Recovering(Spread):
         planned, _ = await prepare_recovery(core)
         survey = Survey(core.table, core.layout, core.layout_drives, planned.survivors.drives)
         assert list((await survey.bucket_names()).values()) == ["bucket"]
-        for one in core.layout.partitions:
-            found, following = await survey.check_page(one.set_id, span_of(one.set_id)[0])
+        for set_id in core.layout.by_set:
+            found, following = await survey.check_page(set_id, span_of(set_id)[0])
             assert following is None
             self.undecodable |= {object_key(lost.owner) for lost in found}
         await force_recovery(core, planned)
@@ -138,12 +148,36 @@ class Recovering(Spread):
             if position.recovery == "lost"
         ]
         self.new_drives = [self._drive(4 + place.set_id, place.position) for place in places]
-        self.layout = await self.propose(partial(add_node, node=NodeEntry(NEW_NODE, "new")))
-        self.start(NEW_NODE)
+        await self._join(NEW_NODE)
+        # A rebalancer would use the new drives by itself during a long pause.
+        pauses = [0, 0, 0.1, 3 if self.layout.feature_level == FIRST_LEVEL else 0.5]
         for place, drive in zip(places, self.new_drives, strict=True):
             new = DriveRef(drive.drive_id, NEW_NODE)
             await self.propose(partial(begin_replacement, target=place, new=new, force=True))
-            await trio.sleep(self.rng.choice([0, 0, 0.1, 3]))
+            await trio.sleep(self.rng.choice(pauses))
+        await self._wait_until_whole()
+
+    async def replace_lost_machines(self):
+        """Adds a new node for each that has lost drives, and waits until the rebalancer has made the layout whole."""
+        layout = self.core.layout
+        for old in layout.nodes:
+            node = NodeId(NEW_NODE + old.node)
+            lost = [one for one in self.drives_on(old.node) if one.drive_id in layout.given_up]
+            for drive in lost:
+                new = self._drive(4, len(self.new_drives))
+                new.capacity, self._hosts[new.drive_id] = drive.capacity, node
+                self.new_drives.append(new)
+            if lost:
+                await self._join(node, old.zone)
+                await trio.sleep(self.rng.choice([0, 0, 0.1, 6]))
+        await self._wait_until_whole()
+
+    async def _join(self, node, zone=""):
+        entry = NodeEntry(node, f"n{node}", zone=zone, supported_level=SUPPORTED_LEVEL)
+        self.layout = await self.propose(partial(add_node, node=entry))
+        self.start(node)
+
+    async def _wait_until_whole(self):
         with trio.fail_after(120):
             while not _is_whole(self.core.layout):
                 await self.core.agreement.wait_changed()
@@ -172,7 +206,16 @@ class Disaster:
 
 
 FOUR_NODES = Plan(profile=Profile(2, 2), nodes=4, sets=2)
+TWO_LARGE = Plan(profile=Profile(3, 3), shape=Shape(2, (4, 4, 3, 3, 3, 3, 2, 2), is_balanced=True))
+FOUR_LARGE = Plan(profile=Profile(2, 2), shape=Shape(4, (3, 3, 1, 1, 1, 1, 3, 3), is_balanced=True))
+ZONES = Plan(shape=Shape(4, (2, 2, 1, 1, 2, 2, 1, 1), zones="abcc", is_balanced=True))
 DISASTERS = {
+    "one of two large nodes": Disaster(TWO_LARGE, nodes=(2,)),
+    "two of four large nodes": Disaster(FOUR_LARGE, nodes=(3, 4)),
+    "two of three zones": Disaster(ZONES, nodes=(2, 3, 4), risk=Risk.WRITES),
+    "most of a system set that moves between large nodes": Disaster(
+        FOUR_LARGE, nodes=(3, 4), system_size=3, risk=None
+    ),
     "one of two nodes": Disaster(Plan(profile=Profile(3, 3), nodes=2), nodes=(2,)),
     "three of six drives": Disaster(Plan(nodes=1), positions=(3, 4, 5)),
     "two of four nodes": Disaster(FOUR_NODES, nodes=(3, 4)),
@@ -191,7 +234,7 @@ def _survivors(world, disaster):
         left = [
             d for d in drives if d not in dead and world.node_of(d.drive_id) not in disaster.nodes
         ]
-        yield from left[: Quorum(len(drives)).read - 1]
+        yield from left[: Quorum(world.plan.profile.n).read - 1]
 
 
 async def strike(world, disaster):
@@ -242,7 +285,10 @@ async def scenario(rng, trace, disaster=None):
             await trio.sleep(2)
         async with trio.open_nursery() as clients:
             clients.start_soon(world.keep_using)
-            await world.replace_lost_drives()
+            if world.layout.feature_level == FIRST_LEVEL:
+                await world.replace_lost_drives()
+            else:
+                await world.replace_lost_machines()
             await trio.sleep(3)
             clients.cancel_scope.cancel()
         await trio.sleep(5)

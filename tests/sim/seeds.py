@@ -1,41 +1,32 @@
 """Seed after seed of a world: none may fail; or, where a safeguard is switched off, one must be found that shows it."""
 
-import pytest
-
 from tests.sim.checkers import ViolationError
 from tests.sim.run import simulate
 
 
-def batches(count, *, usual):
-    """Returns the numbers of `count` batches of seeds as parameters. Only the first `usual` run in `make test`."""
-    return [
-        pytest.param(one, marks=() if one < usual else pytest.mark.long) for one in range(count)
-    ]
-
-
 def sweep(scenario, seeds, world=""):
-    """Raises AssertionError with the command line that plays the first failing seed again; `world` as `tests.sim.replay` names it."""
+    """Raises AssertionError for the first seed that fails. Given a name in WORLDS, it says how to replay the seed."""
     for seed in seeds:
         try:
             simulate(scenario, seed=seed)
         except BaseException as error:
-            command = f"python -m tests.sim.replay {seed} {world}".rstrip()
-            raise AssertionError(f"seed {seed}: {command}") from error
+            command = f": python -m tests.sim.replay {seed} {world}" if world else ""
+            raise AssertionError(f"seed {seed}{command}") from error
 
 
-def see_all(scenario, seeds, wanted, seen, world="", *, at_least=1):
+def see_all(scenario, seeds, wanted, seen, world):
     """Raises AssertionError unless the worlds of these seeds together show all that is wanted; `seen`: what one shows.
 
-    It ends when all is seen, but not before `at_least` seeds have run. Otherwise like sweep.
+    It ends when all is seen. Otherwise like sweep.
     """
     missing = set(wanted)
-    for count, seed in enumerate(seeds, 1):
+    for seed in seeds:
 
         async def watched(rng, trace):
             missing.difference_update(seen(await scenario(rng, trace)))
 
         sweep(watched, [seed], world)
-        if not missing and count >= at_least:
+        if not missing:
             return
     raise AssertionError(f"nobody did: {missing}")
 

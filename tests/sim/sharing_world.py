@@ -17,7 +17,7 @@ from cluster.objects.model import Absent, PartChoice, Seal
 from cluster.objects.sharing.spaces import set_dedup
 from cluster.register.records import decode_state
 from cluster.register.shared import SpacePart, decode_body_status, is_shared, referrer_row
-from tests.sim.away_world import KEYS, AwayWorld
+from tests.sim.away_world import KEYS, SHAPES, AwayWorld
 from tests.sim.checkers import ViolationError
 from tests.sim.content import content, part_request, put_request, value_of
 from tests.sim.world import persist
@@ -172,7 +172,9 @@ class SharingWorld(AwayWorld):
         stored = check_space(self, references)
         for part in stored:
             held = [
-                p for p, d in enumerate(self.bare[part.set_id]) if d.disk.holds(part.data_id, p)
+                position
+                for position in range(part.k + part.m)
+                if any(drive.disk.holds(part.data_id, position) for drive in self.bare[part.set_id])
             ]
             if len(held) <= part.k:
                 raise ViolationError(f"{part.data_id.hex()}: {len(held)} shards are left")
@@ -181,14 +183,14 @@ class SharingWorld(AwayWorld):
 async def scenario(rng, trace, *, turns=10):
     """One seed: clients and faults together, then calm, then time for the collection, then the checks."""
     async with trio.open_nursery() as nursery:
-        world = SharingWorld(rng, nursery, trace.say)
+        world = SharingWorld(rng, nursery, trace.say, rng.choice(SHAPES))
         await world.settle()
         nursery.start_soon(world.upkeep)
         await create_sharing_bucket(world.lives[world.nodes[0]].store, "sim")
         async with trio.open_nursery() as faults:
             faults.start_soon(world.chaos)
             if rng.random() < 0.5:
-                faults.start_soon(world.change_room)
+                faults.start_soon(world.fill_drives)
             async with trio.open_nursery() as clients:
                 for _ in range(rng.randint(2, 4)):
                     clients.start_soon(world.client, turns)

@@ -3,24 +3,27 @@
 from random import Random
 
 import trio
+from msgspec import msgpack
+from msgspec.structs import replace
 
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.supervision import Background
-from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
-from cluster.layout.document import Layout
+from cluster.layout.document import encode_layout
 from cluster.layout.quorum import Quorum
+from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.nasty import LossyFace, Nasty
-from tests.sim.oracle import Oracle
+from tests.sim.oracle import holdings_of
+from tests.sim.partition_oracle import PartitionOracle
 from tests.sim.run import Calendar, SimRuntime
+from tests.sim.shapes import Shape
 from tests.sim.workload import Habits
 from tests.sim.world import World, is_hurt
-from tests.topology.layouts import one_set
 
 FAULTS = (
     "crash", "crash", "slow", "hung", "fsync", "eio", "rot", "misdirect", "full", "row", "clock",
@@ -29,6 +32,8 @@ FAULTS = (
 
 class SingleNode(World):
     """The node, its drives, and what clients saw."""
+
+    further_drives = (0, 1, 2, 2, 3)  # beyond k + m; each seed takes one of these numbers
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None):
         self.rng, self.trace = rng, trace
@@ -40,6 +45,8 @@ class SingleNode(World):
         self.nasty = Nasty.draw(rng, round_seconds=0.5, hedge_seconds=0.02, grace_ms=1_000)
         # All coordinators know when a register is written, as the gateways of a node do.
         self.writes = WriteCounts(NodeId(1))
+        count = profile.n + rng.choice(self.further_drives)
+        self.shape = Shape(1, tuple(rng.choices((2, 3, 4), k=count)), is_balanced=True)
         self.drives = [
             MemoryDrive(
                 DriveId(bytes([i]) * 16),
@@ -49,26 +56,30 @@ class SingleNode(World):
                 limits=self.nasty.limits,
                 grace_ms=self.nasty.grace_ms,
                 cache_bytes=self.nasty.cache_bytes,
+                capacity=capacity,
                 on_write=self.writes.add,
             )
-            for i in range(profile.n)
+            for i, capacity in enumerate(self.shape.capacities(profile))
         ]
-        self.oracle = Oracle()
+        self.oracle = PartitionOracle()
+        self.oracle.layout = lambda: self.layout
         watched = [
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
         self.faces = [LossyFace(drive, rng, self.nasty.drop_replies) for drive in watched]
-        sets = one_set((d.drive_id, NodeId(1)) for d in self.drives)
-        self.layout = Layout(
-            epoch=1, cluster=ClusterId(b"c" * 16), nodes=(), partitions=sets, system_set=0, k=profile.k, m=profile.m, codec=CODEC,
-            block=self.nasty.block, chunk=self.nasty.chunk,
-        )  # fmt: skip
+        formed = self.shape.form(ClusterId(b"c" * 16), self.drives, profile)
+        self.layout = replace(formed, block=self.nasty.block, chunk=self.nasty.chunk)
+        for drive in self.drives:
+            _store_layout(drive, self.layout)
         self.clocks: list[SimRuntime] = []
         habits = Habits.draw(
             rng, profile.k, self.nasty.block, self.nasty.chunk, (0, 0.001, 0.01, 0.1)
         )
         self.clients = self.make_clients(rng, trace, habits)
         self.clients.acknowledged = self.oracle.acknowledged
+
+    def drives_of(self, partition):
+        return [self.faces[ref.drive[0]] for ref in voters_of(self.layout, partition).refs]
 
     def coordinator(self, nursery):
         """A store of its own over the same drives: several proposers, as several nodes would be."""
@@ -82,7 +93,7 @@ class SingleNode(World):
         self.clocks.append(runtime)
         clock = HybridClock(runtime.wall_ms, rng.getrandbits(64))
         table = Table(
-            drives_of=lambda _: self.faces,
+            drives_of=self.drives_of,
             layout=lambda: self.layout,
             clock=clock,
             runtime=runtime,
@@ -90,7 +101,7 @@ class SingleNode(World):
         )
         nursery.start_soon(table.run)
         return ObjectStore(
-            table=table, drives_of=lambda _: self.faces, layout=lambda: self.layout, clock=clock, runtime=runtime,
+            table=table, drives_of=self.drives_of, layout=lambda: self.layout, clock=clock, runtime=runtime,
             node_id=NodeId(1), nursery=Background(nursery, runtime.emit),
             settings=self.nasty.core.objects, writes=self.writes,
         )  # fmt: skip
@@ -130,10 +141,22 @@ class SingleNode(World):
         return True
 
 
+def _store_layout(drive, layout):
+    """Restarts a new drive with the layout on its disk. This world has no LayoutAgreement that would write it."""
+    holdings = holdings_of(drive).under(drive.drive_id, layout)
+    drive.disk.index.ctl |= {
+        "epoch": b"%d" % layout.epoch,
+        "layout": encode_layout(layout),
+        "holdings": msgpack.encode(holdings.record),
+    }
+    drive.crash()
+
+
 async def scenario(rng, trace, *, mutate=None):
     """One seed: clients and faults together, then calm, then the checks."""
     async with trio.open_nursery() as nursery:
         world = SingleNode(rng, nursery, trace, mutate)
+        trace.say("shape", world.shape)
         trace.say("nasty", *world.nasty.turned)
         with world.nasty.applied():
             stores = [world.coordinator(nursery) for _ in range(rng.randint(1, 3))]

@@ -1,11 +1,11 @@
-"""Several erasure sets over several nodes in virtual time: stores on every node, drives behind a network or beside them."""
+"""A cluster of any shape in virtual time, for scripted scenarios and for worlds with their own clients."""
 
 import math
+from contextlib import suppress
 from random import Random
 
 import attrs
 import trio
-from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
@@ -13,18 +13,18 @@ from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Code, Layout, NodeEntry, Partition, Position
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import FIRST_LEVEL
 from cluster.metadata.commit import TableSettings
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
 from cluster.rpc.node import PeerSettings
-from cluster.topology.formation import first_layout
 from cluster.transport.base import PeerDownError, Traffic
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.network import LinkSettings, SimNetwork
 from tests.sim.run import SimRuntime
+from tests.sim.shapes import Shape
 
 CLUSTER = ClusterId(b"c" * 16)
 DRIVES_A_SET = 32  # numbers kept apart
@@ -37,11 +37,11 @@ class Plan:
     profile: Profile = attrs.field(factory=lambda: Profile(4, 2))
     nodes: int = 3
     machines: tuple[str, ...] = ()  # of the nodes; none: each has one for itself
-    sets: int = 1
+    shape: Shape | None = None  # replaces `nodes`; by default, there are k + m equal drives
+    sets: int = 1  # only version 1.0 made several, so such a store has feature level 1
     later_profile: Profile | None = None  # of all sets but the first
-    # If set, the store has feature level 2 and one set over this many drives. `sets` then only bounds their number.
-    first_drives: int = 0
-    new_drives: int = 0  # further drives of such a store, which the layout does not name
+    first_drives: int = 0  # if set, the store has one set over this many equal drives
+    new_drives: int = 0  # further drives of a store with one set, which the layout does not name
     links: LinkSettings = attrs.field(factory=LinkSettings)
     objects: ObjectSettings = attrs.field(factory=ObjectSettings)
     table: TableSettings = attrs.field(factory=TableSettings)
@@ -56,8 +56,29 @@ class Spread:
 
     def __init__(self, rng: Random, nursery: trio.Nursery, plan: Plan, say=lambda *_: None) -> None:
         self.rng, self.nursery, self.plan, self.say = rng, nursery, plan, say
-        self.nodes = [NodeId(number) for number in range(1, plan.nodes + 1)]
+        self.shape = plan.shape or Shape(plan.nodes, (1,) * plan.first_drives)
+        self.nodes = list(self.shape.node_ids)
         self.runtime = SimRuntime(Random(rng.getrandbits(64)))
+        if plan.sets == 1 or self.shape.sizes:
+            self._form()
+        else:
+            self._form_as_version_1()
+        self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, say)
+        self.lives: dict[NodeId, Life] = {}
+        for node in self.nodes:
+            self.start(node)
+
+    def _form(self) -> None:
+        plan, capacities = self.plan, self.shape.capacities(self.plan.profile)
+        drives = [self._drive(0, number) for number in range(len(capacities) + plan.new_drives)]
+        for drive, capacity in zip(drives, capacities, strict=False):
+            drive.capacity = capacity
+        self.bare = [drives]
+        first = drives[: len(capacities)]
+        self.layout = self.shape.form(CLUSTER, first, plan.profile, machines=plan.machines)
+
+    def _form_as_version_1(self) -> None:
+        plan = self.plan
         profiles = [plan.profile, *[plan.later_profile or plan.profile] * (plan.sets - 1)]
         self.bare = [
             [self._drive(set_id, position) for position in range(profile.n)]
@@ -68,25 +89,8 @@ class Spread:
             epoch=1, cluster=CLUSTER,
             nodes=tuple(NodeEntry(n, f"n{n}", machine=m) for n, m in zip(self.nodes, machines, strict=True)),
             partitions=tuple(map(self._set, range(plan.sets))), system_set=0, k=plan.profile.k, m=plan.profile.m,
-            codec=CODEC,
+            codec=CODEC, feature_level=FIRST_LEVEL,
         )  # fmt: skip
-        if plan.first_drives:
-            self._form_one_set()
-        self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, say)
-        self.lives: dict[NodeId, Life] = {}
-        for node in self.nodes:
-            self.start(node)
-
-    def _form_one_set(self) -> None:
-        drives, count = [one for some in self.bare for one in some], self.plan.first_drives
-        self.bare = [drives[: count + self.plan.new_drives]]
-        nodes = {
-            replace(entry, supported_level=SECOND_LEVEL): [
-                one.drive_id for one in drives[:count] if self.node_of(one.drive_id) == entry.node
-            ]
-            for entry in self.layout.nodes
-        }
-        self.layout = first_layout(CLUSTER, nodes, self.plan.profile)
 
     def _set(self, set_id: int) -> Partition:
         positions = tuple(Position(d.drive_id, self.node_of(d.drive_id)) for d in self.bare[set_id])
@@ -103,6 +107,18 @@ class Spread:
 
     def node_of(self, drive: DriveId) -> NodeId:
         return self.nodes[drive[0] % DRIVES_A_SET % len(self.nodes)]
+
+    def drives(self) -> list[MemoryDrive]:
+        return [drive for drives in self.bare for drive in drives]
+
+    async def upkeep(self) -> None:
+        """Runs the cleanup that real drives run by themselves, until cancelled."""
+        while True:
+            await trio.sleep(self.rng.uniform(0.5, 1.5))
+            for drive in self.drives():
+                # A drive that crashes meanwhile never answers.
+                with suppress(DriveError), trio.move_on_after(1):
+                    await drive.collect()
 
     def drives_on(self, node: NodeId) -> list[MemoryDrive]:
         return [d for drives in self.bare for d in drives if self.node_of(d.drive_id) == node]

@@ -6,19 +6,10 @@ from cluster.healing.gc import reference_checks
 from cluster.register.remote_bodies import BodyVerdict
 from tests.sim.away_world import scenario
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep
+from tests.sim.seeds import find_violation
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-BATCHES = 4
-SHARE = 16  # a run takes so many times as long as one of a single node
 TRIES = 40
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds") // SHARE
-    sweep(scenario, range(batch, seeds, BATCHES), "away")
 
 
 @pytest.mark.long  # a search through random runs

@@ -19,7 +19,7 @@ from tests.sim.content import put_request
 from tests.sim.mutants import edited
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep, violation_of
+from tests.sim.seeds import find_violation, violation_of
 
 pytestmark = pytest.mark.sim
 DELAY = 0.01
@@ -37,11 +37,6 @@ def with_cached_bucket(work):
             await work(world, here, there)
 
     simulate(main, seed=1)
-
-
-@pytest.mark.long
-def test_seeds(request):
-    sweep(scenario, range(max(1, request.config.getoption("--seeds") // 100)), "policies")
 
 
 MUTANTS = {

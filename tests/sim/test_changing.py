@@ -4,17 +4,9 @@ import pytest
 
 from tests.sim.changing import scenario
 from tests.sim.run import simulate
-from tests.sim.seeds import batches, see_all, sweep
+from tests.sim.seeds import see_all
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-BATCHES = 5
-SHARE = 8  # of the seeds of a single node
-
-
-@pytest.mark.parametrize("batch", batches(BATCHES, usual=1))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds") // SHARE
-    sweep(scenario, range(batch, seeds, BATCHES), "changing")
 
 
 @pytest.mark.long  # the simpler worlds show it, too

@@ -16,6 +16,7 @@ from tests.sim.mutants import edited
 from tests.sim.network import LinkSettings
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
+from tests.sim.shapes import Shape
 
 pytestmark = pytest.mark.sim
 
@@ -23,15 +24,18 @@ FIRST, SECOND, THIRD = NODES
 
 
 @pytest.mark.long
-def test_old_copies_have_no_effect_whatever_happens_to_the_original(request):
-    seeds = max(3, request.config.getoption("--seeds") // 20)
-    see_all(scenario, range(seeds + 20), FATES, lambda world: world.fates, "clones", at_least=seeds)
+def test_old_copies_have_no_effect_whatever_happens_to_the_original():
+    see_all(scenario, range(20), FATES, lambda world: world.fates, "clones")
+
+
+class ThreeNodes(CloneWorld):
+    shapes = (Shape(),)
 
 
 @asynccontextmanager
 async def quiet_world(rng, trace):
     async with trio.open_nursery() as nursery:
-        world = CloneWorld(rng, nursery, trace)
+        world = ThreeNodes(rng, nursery, trace)
         world.network.use(LinkSettings())
         world.calm()
         await world.settle()

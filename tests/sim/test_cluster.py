@@ -6,22 +6,15 @@ import pytest
 
 from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
 from cluster.membership.monitor import PeerChanged
-from tests.sim.cluster import FAULTS, LASTING, LINKS, PROFILE, scenario, space_scenario
+from tests.sim.cluster import FAULTS, LASTING, LINKS, PROFILE, scenario
 from tests.sim.mutants import Forgetful
 from tests.sim.nasty import Nasty
 from tests.sim.run import simulate
-from tests.sim.seeds import batches, find_violation, see_all, sweep
+from tests.sim.seeds import find_violation, see_all
 from tests.sim.workload import Habits
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-BATCHES = 10  # so that the workers share them evenly
 WATCHED = 90  # the first seeds are looked at until they have met everything
-
-
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds") * 3 // 2 - 40  # the other tests run as many
-    sweep(scenario, range(WATCHED + batch, WATCHED + seeds, BATCHES), "cluster")
 
 
 def test_one_seed_is_one_run():
@@ -49,7 +42,7 @@ def test_the_runs_meet_every_fault_and_most_operations_succeed():
         yield "reset" if world.network.resets else None
 
     wanted = {*links, *FAULTS, *harms, *verdicts, *kinds, "duplicate", "reset"}
-    see_all(scenario, range(WATCHED), wanted, seen)
+    see_all(scenario, range(WATCHED), wanted, seen, "cluster")
     assert outcomes.count("ok") + outcomes.count("refused") > 0.75 * len(outcomes)
 
 
@@ -62,12 +55,6 @@ def test_the_clients_store_bodies_of_all_sizes_at_which_something_changes():
         nasty = Nasty.draw(rng, round_seconds=1.0, hedge_seconds=0.05, grace_ms=5_000)
         drawn.update(Habits.draw(rng, PROFILE.k, nasty.block, nasty.chunk, (0,)).sizes)
     assert drawn >= wanted, wanted - drawn
-
-
-@pytest.mark.parametrize("batch", batches(4, usual=1))
-def test_nothing_is_left_that_nobody_refers_to_and_all_drives_hold_the_same(request, batch):
-    seeds = request.config.getoption("--seeds") // 8
-    sweep(space_scenario, range(50 + batch, 50 + seeds, 4), "cluster-space")
 
 
 def test_acknowledging_before_the_commit_is_caught_across_nodes_too():

@@ -24,7 +24,6 @@ from cluster.register.messages import Accept, Failed, Scan
 from cluster.register.records import decode_state
 from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.drives.memory.drive import MemoryDrive
-from tests.sim import feed
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
 from tests.sim.content import Bytes
@@ -32,24 +31,11 @@ from tests.sim.feed import MOODY, PREFIX, STEADY, SUBSCRIBE, WithFeed
 from tests.sim.mutants import edited, replaced
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep
+from tests.sim.seeds import find_violation
 from tests.sim.test_takeovers import QuietChanges
 
 pytestmark = pytest.mark.sim
 LEADER, SECOND, THIRD = NODES
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("world", "scenario", "share"),
-    [
-        ("feed", feed.scenario, 10),
-        ("feed-changing", feed.changing_scenario, 20),
-    ],
-    ids=["cluster", "changing"],
-)
-def test_seeds(request, world, scenario, share):
-    sweep(scenario, range(max(1, request.config.getoption("--seeds") // share)), world)
 
 
 class QuietFeed(WithFeed, QuietChanges):

@@ -12,10 +12,9 @@ from cluster.rpc.replay import WINDOW
 from cluster.transport.base import Traffic
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
-from tests.sim.gateways import GatewayWorld, gateway_scenario
+from tests.sim.gateways import GatewayWorld
 from tests.sim.quiet import QuietWorld, quiet_world
 from tests.sim.run import simulate
-from tests.sim.seeds import sweep
 
 pytestmark = pytest.mark.sim
 FIRST, SECOND, THIRD = NODES
@@ -34,11 +33,6 @@ def in_quiet_world(work):
                 await work(*found)
 
     simulate(main, seed=1)
-
-
-@pytest.mark.long
-def test_seeds(request):
-    sweep(gateway_scenario, range(max(2, request.config.getoption("--seeds") // 50)), "gateways")
 
 
 def test_maintenance_waits_for_an_upload_in_a_gateway_of_another_node():

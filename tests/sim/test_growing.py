@@ -7,27 +7,12 @@ from cluster.layout.document import SYSTEM
 from cluster.objects.context import StoreContext
 from cluster.topology.changes.system_set import choose_system_drives
 from tests.sim import growing
-from tests.sim.growing import scenario, self_growing_scenario
+from tests.sim.growing import scenario
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, see_all, sweep
+from tests.sim.seeds import find_violation, see_all
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-BATCHES = 2
-SHARE = 25  # a run takes so many times as long as one of a single node
 TRIES = 60
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds") // SHARE
-    sweep(scenario, range(batch, seeds, BATCHES), "growing")
-
-
-@pytest.mark.long
-def test_the_system_set_spreads_by_itself_under_load_and_faults(request):
-    seeds = range(request.config.getoption("--seeds") // SHARE)
-    sweep(self_growing_scenario, seeds, "self-growing")
 
 
 @pytest.mark.long  # the simpler worlds show it, too

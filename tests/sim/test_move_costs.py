@@ -67,7 +67,7 @@ def test_a_page_of_a_listing_asks_each_of_24_drives_at_most_once():
             assert set(asked.values()) == {1}
         assert keys == [b"%03d" % number for number in range(60)]
 
-    simulate(in_a_spread(Plan(sets=4, first_drives=24), work, 1), seed=1)
+    simulate(in_a_spread(Plan(first_drives=24), work, 1), seed=1)
 
 
 def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
@@ -88,7 +88,7 @@ def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
         assert max(moved.values()) > 1
         assert set(passes.values()) == {1}
 
-    plan = Plan(nodes=1, sets=2, first_drives=6, new_drives=1, grow_after_seconds=1)
+    plan = Plan(nodes=1, first_drives=6, new_drives=1, grow_after_seconds=1)
     simulate(in_a_spread(plan, work, 1), seed=1)
 
 
@@ -119,7 +119,7 @@ def test_every_node_tells_the_progress_and_the_end_of_a_move():
         time, halfway = next(one for one in seen if one[1].moved_bytes > one[1].left_bytes)
         assert halfway.seconds_left == pytest.approx(trio.current_time() - time, rel=0.5)
 
-    plan = Plan(sets=2, first_drives=6, new_drives=3, grow_after_seconds=1)
+    plan = Plan(first_drives=6, new_drives=3, grow_after_seconds=1)
     simulate(in_a_spread(plan, work, 1), seed=1)
 
 
@@ -141,7 +141,7 @@ def test_a_drive_that_would_shrink_the_store_is_used_only_on_request():
         assert not (await read_move_progress(core)).refusal
 
     plan = Plan(
-        profile=Profile(1, 1), later_profile=Profile(2, 1), machines=("a", "a", "b"), sets=2, first_drives=4,
+        profile=Profile(1, 1), machines=("a", "a", "b"), first_drives=2,
         new_drives=1, grow_after_seconds=1,
     )  # fmt: skip
     simulate(in_a_spread(plan, work, 1), seed=1)

@@ -186,7 +186,7 @@ def test_a_set_without_parity_has_nothing_to_hedge_with():
         store = world.lives[world.nodes[0]].store
         assert await timed(store, await store.get_bucket("sim")) > 0.2
 
-    run(work, Plan(profile=Profile(3, 0)))
+    run(work, Plan(profile=Profile(3, 0), machines=("one",) * 3))
 
 
 def test_the_arguments_of_a_listing_may_be_longer_than_any_key():

@@ -25,13 +25,11 @@ from tests.sim.cluster import NODES
 from tests.sim.content import Bytes, content, part_request, put_request
 from tests.sim.mutants import edited, replaced
 from tests.sim.run import simulate
-from tests.sim.seeds import batches, find_violation, see_all, sweep
+from tests.sim.seeds import find_violation, see_all
 from tests.sim.test_handovers import LARGE, QuietMoves, missed_by, moves, refused, without
 from tests.sim.test_moved_bodies import put_upload
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-BATCHES = 4
-SHARE = 25  # of the seeds of a single node
 
 
 class QuietRecoding(QuietMoves):
@@ -389,12 +387,6 @@ def test_the_mutant_is_caught(name):
     scenario, mutant, words = MUTANTS[name]
     with mutant():
         find_violation(scenario, [1], words)
-
-
-@pytest.mark.parametrize("batch", batches(BATCHES, usual=0))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds") // SHARE
-    sweep(recoding.scenario, range(batch, seeds, BATCHES), "recoding")
 
 
 @pytest.mark.long

@@ -24,7 +24,7 @@ from tests.sim.checkers import ViolationError
 from tests.sim.content import put_request
 from tests.sim.recovering import DISASTERS, KEYS, NEW_NODE, Recovering, scenario
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep
+from tests.sim.seeds import find_violation
 from tests.sim.spread import Plan
 from tests.version_1 import bodies_leave_weak_sets
 
@@ -34,7 +34,7 @@ pytestmark = pytest.mark.sim
 @pytest.mark.parametrize(
     "name",
     [
-        "one of two nodes",
+        "one of two large nodes",
         "three of six drives",
         "one side of a mirror",
         "most of a moving system set",
@@ -42,11 +42,6 @@ pytestmark = pytest.mark.sim
 )
 def test_what_a_recovery_promises_holds(name):
     simulate(partial(scenario, disaster=DISASTERS[name]), seed=1)
-
-
-@pytest.mark.long
-def test_what_a_recovery_promises_holds_with_many_seeds():
-    sweep(scenario, range(200), "recovering")
 
 
 def test_a_majority_of_the_survivors_is_no_read_quorum(monkeypatch):
@@ -162,7 +157,11 @@ async def garbage_waits(rng, trace):
                 for one in (*world.drives_on(1), *world.new_drives):
                     await one.collect()
             index = drive.disk.index
-            return len(drive.disk.shards), len(index.rows), len(index.control().dead)
+            return (
+                len(drive.disk.shards),
+                len(stored & index.rows.keys()),
+                len(index.control().dead),
+            )
 
         doomed = await store.create_bucket("doomed", "root", b"")
         for bucket in (world.bucket, doomed):
@@ -170,7 +169,8 @@ async def garbage_waits(rng, trace):
             await store.delete(bucket, b"garbage")
         await store.delete_bucket(doomed)
         await trio.sleep(1)
-        rows = len(drive.disk.index.rows)
+        stored = set(drive.disk.index.rows)  # the rebalancer may add one for its progress
+        rows = len(stored)
         world.crash(1)
         world.start(1)
         assert await collect() == (2, rows, 1)

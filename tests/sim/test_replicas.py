@@ -13,10 +13,9 @@ from s3.objects import merging
 from tests.sim.mutants import edited
 from tests.sim.replicas import Side, scenario
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep
+from tests.sim.seeds import find_violation
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-SHARE = 16  # of the seeds of the other worlds
 
 # The function, the text that is replaced in it, its replacement, and what the checks then say.
 MUTANTS = {
@@ -38,11 +37,6 @@ MUTANTS = {
     ),
     "the-last-to-arrive-wins": (merging.merge_changes, "meta.changed.tags_ms, sorted(meta.tags.items())", "0", "differ"),
 }  # fmt: skip
-
-
-@pytest.mark.long
-def test_seeds(request):
-    sweep(scenario, range(max(2, request.config.getoption("--seeds") // SHARE)), "replicas")
 
 
 def test_a_history_that_arrives_in_any_order_fills_registers_of_bounded_size():

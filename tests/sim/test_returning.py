@@ -22,11 +22,10 @@ pytestmark = pytest.mark.sim
 
 
 @pytest.mark.long
-def test_histories_stay_linearizable_while_any_number_of_drives_fail_and_return(request):
-    seeds = max(3, request.config.getoption("--seeds") // 20)
+def test_histories_stay_linearizable_while_any_number_of_drives_fail_and_return():
     see_all(
-        scenario, range(seeds + 20), {"all returned"},
-        lambda world: ["all returned"] * (world.returned >= len(world.drives)), "returning", at_least=seeds,
+        scenario, range(20), {"all returned"},
+        lambda world: ["all returned"] * (world.returned >= len(world.drives)), "returning",
     )  # fmt: skip
 
 

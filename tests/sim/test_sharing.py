@@ -24,13 +24,12 @@ from cluster.objects.sharing import references, referrers
 from cluster.objects.sharing.spaces import Savings, read_savings
 from cluster.register.keys import object_key
 from cluster.register.shared import SpacePart
-from tests.sim import sharing_world
-from tests.sim.away_world import LIMITS, AwayWorld, make_plan
+from tests.sim.away_world import LIMITS, make_plan
 from tests.sim.checkers import ViolationError
 from tests.sim.content import content, part_request, put_request, tag_of
 from tests.sim.mutants import edited, replaced
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep
+from tests.sim.seeds import find_violation
 from tests.sim.sharing_world import (
     check_space,
     copy_request,
@@ -45,7 +44,6 @@ from tests.version_1 import move_body
 pytestmark = pytest.mark.sim
 SIZE = 5000
 VALUE = (1, SIZE)
-BATCHES, SHARE = 2, 64  # a run takes SHARE times as long as one of a single node
 _STEPS = contextvars.ContextVar("steps", default=None)
 
 
@@ -93,8 +91,6 @@ def _stepped(usual):
 
 class Scene(Spread):
     """Three nodes without faults, and a bucket that deduplicates."""
-
-    upkeep, drives = AwayWorld.upkeep, AwayWorld.drives
 
     @property
     def store(self):
@@ -402,10 +398,3 @@ def test_a_missing_safeguard_is_noticed(name):
     run, said, edit = MUTANTS[name]
     with edited(*edit):
         find_violation(run, [1], said)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds(request, batch):
-    seeds = max(1, request.config.getoption("--seeds") // SHARE)
-    sweep(sharing_world.scenario, range(batch, seeds, BATCHES), "sharing")

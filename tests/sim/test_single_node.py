@@ -5,17 +5,9 @@ import pytest
 from tests.sim.checkers import ViolationError
 from tests.sim.mutants import MUTANTS, Forgetful
 from tests.sim.run import simulate
-from tests.sim.seeds import sweep
 from tests.sim.single_node import scenario
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-BATCHES = 10
-
-
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds")
-    sweep(scenario, range(batch, seeds, BATCHES))
 
 
 def test_one_seed_is_one_run():

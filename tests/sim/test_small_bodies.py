@@ -9,7 +9,7 @@ import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.erasure.shard_format import block_crc
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import FIRST_LEVEL
 from cluster.metadata.queries import OvertakenDrives, QuorumQuery
 from cluster.metadata.table import Table
 from cluster.objects.read.chunk_read import decode_small
@@ -18,22 +18,21 @@ from cluster.rpc.node import RemoteNode
 from cluster.rpc.transfers import store_small_shard
 from cluster.transport.base import Traffic
 from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES, second_level_scenario
+from tests.sim.cluster import NODES
 from tests.sim.content import content, put_request
 from tests.sim.mutants import edited, replaced
 from tests.sim.quiet import QuietWorld, quiet_world
 from tests.sim.run import simulate
-from tests.sim.seeds import batches, find_violation, sweep
+from tests.sim.seeds import find_violation
 from tests.sim.workload import Workload
 
 pytestmark = pytest.mark.sim
 DELAY, COMMIT = 0.010, 0.003
 TRIP = 2 * DELAY
-BATCHES, SHARE = 4, 8
 
 
-class UpgradedWorld(QuietWorld):
-    feature_level = SECOND_LEVEL
+class FirstLevelWorld(QuietWorld):
+    feature_level = FIRST_LEVEL
 
 
 class Client:
@@ -55,7 +54,7 @@ class Client:
         return trio.current_time() - begun
 
 
-def in_world(work, make_world=UpgradedWorld):
+def in_world(work, make_world=QuietWorld):
     async def main(rng, trace):
         async with quiet_world(
             rng, trace, delay=DELAY, commit=COMMIT, make_world=make_world
@@ -193,12 +192,12 @@ RULES = {
         "a slow drive",
     ),
     "reads wait for the feature level": (
-        in_world(work_at_the_first_level, QuietWorld),
+        in_world(work_at_the_first_level, FirstLevelWorld),
         lambda: edited(Table._count_data_shards, ">= SECOND_LEVEL", ">= 1"),
         "level 2",
     ),
     "writes wait for the feature level": (
-        in_world(work_at_the_first_level, QuietWorld),
+        in_world(work_at_the_first_level, FirstLevelWorld),
         lambda: replaced(RemoteNode, "takes_small_shards", lambda _: True),
         "level 2",
     ),
@@ -211,10 +210,3 @@ def test_the_rule_holds_and_its_mutant_is_caught(rule):
     simulate(scenario, seed=0)
     with mutant():
         find_violation(scenario, [0], said)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("batch", batches(BATCHES, usual=2))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds") // SHARE
-    sweep(second_level_scenario, range(batch, seeds, BATCHES), "cluster-level-2")

@@ -54,7 +54,9 @@ async def test_those_of_a_node_that_is_down_are_missing(world, core):
     assert core.describe_lost_quorum() == ""
     world.processes[NODES[2]].die()
     await trio.sleep(5)
-    assert core.describe_lost_quorum() == "set 0: read and write quorum lost (2 of 6 drives vote)"
+    assert (
+        core.describe_lost_quorum() == "the store: read and write quorum lost (2 of 6 drives vote)"
+    )
 
 
 async def kill_between_pings(world, core, node):
@@ -102,7 +104,7 @@ async def test_without_the_system_set_nothing_is_ready(world, core):
     await trio.sleep(5)
     assert (
         core.describe_lost_quorum()
-        == "the system set: read and write quorum lost (0 of 1 drives vote)"
+        == "the cluster's configuration: read and write quorum lost (0 of 1 drives vote)"
     )
 
 

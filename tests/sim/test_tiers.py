@@ -20,23 +20,17 @@ from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import content, value_of
 from tests.sim.mutants import edited, replaced
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, see_all, sweep
+from tests.sim.seeds import find_violation, see_all
 from tests.sim.tier_world import TIERS, SimStorage, id_of, scenario, tier_world
 from tests.sim.world import persist
 
 pytestmark = pytest.mark.sim
-SHARE = 40  # a run takes so many times as long as one of a single node
-
-
-@pytest.mark.long
-def test_seeds(request):
-    sweep(scenario, range(max(1, request.config.getoption("--seeds") // SHARE)), "tiers")
 
 
 @pytest.mark.long  # a search through random runs
 def test_the_runs_do_what_they_are_for():
     wanted = {"tier", "STARTED", "EXTENDED", "IN_PROGRESS", "read", "delete", "hide"}
-    see_all(scenario, range(40), wanted, lambda world: world.done, "tiers", at_least=20)
+    see_all(scenario, range(40), wanted, lambda world: world.done, "tiers")
 
 
 async def current(world, bucket, key, version):

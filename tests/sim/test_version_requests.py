@@ -10,12 +10,10 @@ from cluster.register import spill
 from s3.ops import acl, copying, delete_objects, object_lock, updates
 from tests.sim.mutants import edited
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, see_all, sweep
-from tests.sim.version_requests import cluster_scenario, scenario
+from tests.sim.seeds import find_violation, see_all
+from tests.sim.version_requests import scenario
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-BATCHES = 2
-SHARE, CLUSTER_SHARE = 10, 40  # of the seeds of the other worlds
 UNEXPLAINED = "no order explains"
 
 # For each bug: the function, the right text, the wrong text, and what the checker says.
@@ -45,15 +43,6 @@ BUGS = {
     "a deletion overtakes a lock": (object_lock.remove, "(*expect, unchanged)", "expect", UNEXPLAINED),
     "a listing mixes two moments": (spilled_listing.read_versions, "spills == before", "True", UNEXPLAINED),
 }  # fmt: skip
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds")
-    sweep(scenario, range(batch, seeds // SHARE, BATCHES), "requests")
-    in_clusters = max(1, seeds // CLUSTER_SHARE)
-    sweep(cluster_scenario, range(batch, in_clusters, BATCHES), "requests-cluster")
 
 
 def test_one_seed_is_one_run():

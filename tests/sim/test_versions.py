@@ -11,39 +11,14 @@ from cluster.register import mutations
 from cluster.register.proposer import Proposer
 from tests.sim.checkers import ViolationError
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep
+from tests.sim.seeds import find_violation
 from tests.sim.version_checker import ModeChange, Observations, modes_of
 from tests.sim.versions import (
     cluster_scenario,
     scenario,
-    spill_cluster_scenario,
-    spill_scenario,
 )
 
-BATCHES = 4
-SHARE, CLUSTER_SHARE = 4, 16  # of the seeds of the other worlds
 MUTANT_SEEDS = 300
-
-
-@pytest.mark.sim
-@pytest.mark.slow
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds(request, batch):
-    seeds = range(batch, request.config.getoption("--seeds") // SHARE, BATCHES)
-    worlds = (scenario, seeds, "versions"), (spill_scenario, seeds, "spill")
-    sweep(*worlds[batch % 2])
-
-
-@pytest.mark.sim
-@pytest.mark.slow
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds_on_three_nodes(request, batch):
-    seeds = range(batch, request.config.getoption("--seeds") // CLUSTER_SHARE, BATCHES)
-    worlds = (
-        (cluster_scenario, seeds, "versions-cluster"),
-        (spill_cluster_scenario, seeds, "spill-cluster"),
-    )
-    sweep(*worlds[batch % 2])
 
 
 @pytest.mark.sim

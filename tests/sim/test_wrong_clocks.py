@@ -10,11 +10,9 @@ from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import QuietWorld, quiet_world
 from tests.sim.run import simulate
-from tests.sim.seeds import sweep
-from tests.sim.wrong_clocks import DAY_MS, HOUR_MS, WrongClocksWorld, scenario
+from tests.sim.wrong_clocks import DAY_MS, HOUR_MS, WrongClocksWorld
 
 pytestmark = pytest.mark.sim
-BATCHES = 4
 FIRST, SECOND, THIRD = NODES
 
 
@@ -28,13 +26,6 @@ def run(story):
             await story(*made)
 
     simulate(main, seed=1)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("batch", range(BATCHES))
-def test_seeds(request, batch):
-    seeds = request.config.getoption("--seeds")
-    sweep(scenario, range(batch, 3 + seeds, BATCHES), "wrong-clocks")
 
 
 async def overwrite(world, bucket):

@@ -15,10 +15,11 @@ from cluster.objects.model import NULL_VERSION, Cause, PartChoice, Seal, Version
 from cluster.objects.tier_storage import TierUnavailableError
 from cluster.register import spill
 from cluster.register.tiering import TaskQueue
-from tests.sim.away_world import LIMITS, AwayWorld
+from tests.sim.away_world import LIMITS, SHAPES, AwayWorld
 from tests.sim.checkers import ViolationError
 from tests.sim.content import content, part_request, put_request, tag_of, value_of
 from tests.sim.mutants import replaced
+from tests.sim.shapes import Shape
 from tests.sim.world import persist
 
 TIERS = ("COLD", "ICE")
@@ -26,6 +27,7 @@ KEYS = (b"a", b"b")
 TRANSFER = TransferSettings(block=8192, seconds=3.0, slowest_rate=1 << 30)
 TASKS = TaskSettings(poll_seconds=0.5, grace_seconds=0.5, retry_seconds=1.0)
 DAY_MS = 2_000  # of restores
+SMALLEST = Shape()
 FOREIGN = ("COLD", b"of someone else!")
 
 
@@ -108,13 +110,13 @@ class _Pieces:
 class TierWorld(AwayWorld):
     """The nodes and faults of AwayWorld, with tiers and their workers."""
 
-    def __init__(self, rng, nursery, say) -> None:
+    def __init__(self, rng, nursery, say, shape) -> None:
         self.tiers = SimTiers()
         self.only_worker = (
             None  # the node that runs the tasks; by default, all nodes run all of them
         )
         self.done: list[str] = []
-        super().__init__(rng, nursery, say)
+        super().__init__(rng, nursery, say, shape)
 
     def start(self, node):
         life = super().start(node)
@@ -292,14 +294,14 @@ def _expiry(context, days: int) -> int:
 
 
 @asynccontextmanager
-async def tier_world(rng, trace, versioning=Versioning.ENABLED, *, spills=False):
+async def tier_world(rng, trace, versioning=Versioning.ENABLED, *, spills=False, shape=SMALLEST):
     """Provides a world and its bucket, and checks the world afterwards. With `spills`, a record has two versions."""
     with ExitStack() as stack:
         if spills:
             stack.enter_context(replaced(spill, "MOST_VERSIONS", lambda _: 2))
             stack.enter_context(replaced(spill, "KEPT_VERSIONS", lambda _: 1))
         async with trio.open_nursery() as nursery:
-            world = TierWorld(rng, nursery, trace.say)
+            world = TierWorld(rng, nursery, trace.say, shape)
             await world.settle()
             nursery.start_soon(world.upkeep)
             create = partial(world.store.create_bucket, "sim", "root", b"", versioning)
@@ -312,9 +314,10 @@ async def tier_world(rng, trace, versioning=Versioning.ENABLED, *, spills=False)
 async def scenario(rng, trace, *, turns=12):
     """One seed: clients and faults together, then calm, then the checks. Sometimes the bucket is deleted first."""
     versioning = rng.choice([Versioning.UNVERSIONED, Versioning.ENABLED, Versioning.ENABLED])
-    async with tier_world(rng, trace, versioning, spills=rng.random() < 0.5) as (world, bucket):
+    spills, shape = rng.random() < 0.5, rng.choice(SHAPES)
+    async with tier_world(rng, trace, versioning, spills=spills, shape=shape) as (world, bucket):
         async with trio.open_nursery() as faults:
-            for fault in (world.chaos, world.upset_tiers, *[world.change_room] * rng.randrange(2)):
+            for fault in (world.chaos, world.upset_tiers, *[world.fill_drives] * rng.randrange(2)):
                 faults.start_soon(fault)
             async with trio.open_nursery() as clients:
                 for _ in range(rng.randint(2, 4)):

@@ -13,6 +13,7 @@ from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state
 from tests.sim.bucket_checker import check_buckets, check_refusals, seals
 from tests.sim.checkers import ViolationError, by_key, check_linearizable, check_page
+from tests.sim.partition_oracle import locate
 from tests.sim.workload import LIVE_SECONDS, Workload
 
 
@@ -24,18 +25,6 @@ class World:
     space_seconds = (
         200  # that this may take: a seed may have healing look at one row in two seconds
     )
-
-    @property
-    def sets(self):
-        """For each erasure set its drives, in the order of the positions. Where nothing else is said, there is one."""
-        return [self.drives]
-
-    def home_of(self, row):
-        """The set that holds a row of an object or a part."""
-        for set_id, drives in enumerate(self.sets):
-            if any(row in drive.disk.index.rows for drive in drives):
-                return set_id
-        raise LookupError(f"no drive has {row!r}")
 
     async def look(self):
         """The oracle, every now and then."""
@@ -109,6 +98,10 @@ class World:
 
         return {row: head for row, head in best.items() if not is_part(row) or is_open(row)}
 
+    def drives_for(self, row, part):
+        """Returns the drives that should have the shards of a body, by position."""
+        return self.oracle.drives_at(locate(self.oracle.layout(), part.set_id, row).positions)
+
     def owes(self, drive):
         """Whether it missed a shard while it was away: nothing repairs it here, so it cannot be counted on."""
         return any(
@@ -116,7 +109,7 @@ class World:
             for head in self.newest().values()
             for version in decode_state(head.state).versions
             for part in version.parts
-            for position, member in enumerate(self.sets[part.set_id])
+            for position, member in enumerate(self.drives_for(head.row, part))
         )
 
     # -- what must hold afterwards
@@ -211,7 +204,7 @@ class World:
         self.oracle.look()
         rows = self.newest().keys()
         spare = 0 if any(is_harmed(drive) for drive in self.drives) else 1
-        for drives in self.sets:
+        for drives in self.oracle.sets():
             for row, (head, index) in self.oracle.newest(drives).items():
                 if row in rows and head.flags & CHOSEN:
                     for part in self.oracle.parts_of(head, index):

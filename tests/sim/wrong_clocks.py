@@ -1,5 +1,7 @@
 """The cluster with clocks that are wrong by hours or years: one or all, ahead or behind, from a start on or later."""
 
+from collections import defaultdict
+
 import trio
 
 from cluster.base.clock import BALLOT_ZERO
@@ -14,7 +16,7 @@ class WrongClocksWorld(ClusterWorld):
     """Each node's drives go by its clock, and the error of a clock survives a restart."""
 
     def __init__(self, rng, nursery, trace):
-        self.errors_ms = dict.fromkeys(self.nodes, 0)
+        self.errors_ms = defaultdict(int)
         super().__init__(rng, nursery, trace)
 
     def start(self, node):
@@ -41,7 +43,7 @@ class WrongClocksWorld(ClusterWorld):
         """Clocks go wrong and are corrected, each with or without a restart."""
         rng = self.rng
         while True:
-            nodes = rng.sample(self.nodes, rng.choice([1, 1, 2, 3, 3]))
+            nodes = rng.sample(self.nodes, rng.choice([1, 1, 2, *[len(self.nodes)] * 2]))
             for error_ms in (rng.choice((1, 1, -1)) * rng.choice(ERRORS_MS), 0):
                 await trio.sleep(rng.uniform(0.05, 1.5))
                 self.set_clocks(nodes, error_ms)

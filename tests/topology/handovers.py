@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import ConfigError
 from cluster.base.ids import UploadId
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.votes import voters_of
 from cluster.register import proposer
 from cluster.register.acceptor import Acceptor, Control, GivePromise, WriteRow
@@ -101,7 +101,9 @@ class Partition:
     """The drives and layouts of one partition, and the events that can happen to them. Drives are given by number."""
 
     def __init__(self, k, m, spares=2):
-        layout = replace(with_system_apart(make_layout(k + m, 1, k, m)), feature_level=SECOND_LEVEL)
+        layout = replace(
+            with_system_apart(make_layout(k + m, 1, k, m)), feature_level=SUPPORTED_LEVEL
+        )
         self.layouts = {layout.epoch: layout}
         self.refs = [one.ref for one in layout.partitions[0].positions]
         self.refs += [drive_ref(self.refs[0].node, 100 + number) for number in range(spares)]

@@ -10,7 +10,7 @@ from cluster.admin.layout_plan import plan_layout
 from cluster.base.errors import ConfigError
 from cluster.drives.drive import DriveState
 from cluster.layout.document import Code, DriveEntry, decode_layout, encode_layout
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.votes import voters_of
 from cluster.topology.changes import code, resize
 from cluster.topology.changes.positions import PositionRef, change_positions, next_epoch
@@ -26,7 +26,7 @@ def store(nodes, drives, k, m):
     refs = [drive_ref(node + 1, index) for node in range(nodes) for index in range(drives)]
     entries = tuple(DriveEntry(ref.drive, ref.node, TB) for ref in refs)
     layout = make_layout(nodes, drives, k, m)
-    return list_system_drives(replace(layout, feature_level=SECOND_LEVEL, drives=entries))
+    return list_system_drives(replace(layout, feature_level=SUPPORTED_LEVEL, drives=entries))
 
 
 def with_partition(layout, partition):

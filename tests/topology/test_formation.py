@@ -10,7 +10,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile, parse_profile
 from cluster.layout.document import NodeEntry, check_layout
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
+from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
 from cluster.topology.formation import first_layout, interleave
 from cluster.topology.tolerance import tolerates
 from tests.topology.layouts import CLUSTER, drive, drive_ref
@@ -23,7 +23,7 @@ def shelves(*counts):
     }
 
 
-def formed(counts, code=None, machines=None, level=SECOND_LEVEL):
+def formed(counts, code=None, machines=None, level=SUPPORTED_LEVEL):
     nodes = {
         NodeEntry(node, "", machine=machine, supported_level=level): drives
         for (node, drives), machine in zip(

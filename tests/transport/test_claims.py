@@ -11,7 +11,7 @@ from cluster.base.meters import METERS
 from cluster.drives.drive import CommitWatermark
 from cluster.erasure.codec import CODEC
 from cluster.layout.document import Layout, NodeEntry
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.membership.addresses import AddressBook
 from cluster.node.copy_guard import CopyGuard
 from cluster.transport.base import PeerDownError, PeerRefusedError
@@ -31,7 +31,7 @@ class Pair:
         self._stack, self._nursery, self._prefer, self._shared = stack, nursery, prefer, Cluster()
         self.addresses = {node: f"127.0.0.1:{free_port()}" for node in (ONE, TWO)}
         nodes = tuple(NodeEntry(node, address) for node, address in self.addresses.items())
-        self.layout = Layout(1, CLUSTER, nodes, (), 0, 1, 0, CODEC, feature_level=SECOND_LEVEL)
+        self.layout = Layout(1, CLUSTER, nodes, (), 0, 1, 0, CODEC, feature_level=SUPPORTED_LEVEL)
         self.drive = MemoryDrive(DRIVE, self._shared.runtime, nursery)
         self.seen = {DRIVE: self.drive.watermark}
 

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import BucketId, DataId
 from cluster.engine.index.sets import BodySets, sets_of_bodies
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.register.holdings import Holdings
 from cluster.register.keys import object_row
 from tests.drives.memory.index import MemoryIndex
@@ -15,7 +15,7 @@ OWNERS = {BODY: object_row(BucketId(b"b" * 16), b"key")}
 
 
 def holdings_in(sets):
-    layout = replace(make_layout(3, 2, 2, 1, sets=sets), feature_level=SECOND_LEVEL)
+    layout = replace(make_layout(3, 2, 2, 1, sets=sets), feature_level=SUPPORTED_LEVEL)
     drive = layout.partitions[-1].positions[0].drive
     return Holdings.formatted_for(0, 0).under(drive, layout)
 

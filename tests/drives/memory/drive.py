@@ -92,9 +92,11 @@ class MemoryDrive:
         limits: Limits | None = None,
         grace_ms: int = 900_000,
         cache_bytes: int = 24 << 20,
+        capacity: int = 1 << 40,
         on_write: Callable[[RowKey], None] = lambda _: None,
     ) -> None:
         self.drive_id = drive_id
+        self.capacity = capacity  # bytes, of which half are reported as free
         self._runtime, self._nursery = runtime, nursery
         self._set_id, self._position = set_id, position
         self._forgiven: Collection[DataId] = ()
@@ -479,9 +481,10 @@ class MemoryDrive:
     async def status(self) -> DriveStatus:
         """See Drive."""
         await self._rows.commit_deferred()
+        free = self.capacity // 2
         return DriveStatus(
             drive=self.drive_id, path="memory", set_id=self._set_id, position=self._position, state=self.state,
-            reason=self.reason, usage=DriveUsage(total=1 << 40, free=1 << 39, available=1 << 39),
+            reason=self.reason, usage=DriveUsage(total=self.capacity, free=free, available=free),
             missing_shards=self.disk.index.count_missing_shards(self._forgiven),
             holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
             backlog=measure_backlog(self.disk.index, self._acceptor.holdings, self._forgiven),

@@ -8,7 +8,7 @@ from cluster.engine.index.rows import Batch, HeadRow
 from cluster.engine.rows.queues import undecided_rows
 from cluster.engine.rows.queues.undecided_rows import UNDECIDED_SECONDS
 from cluster.layout.document import Partition, Position, encode_layout
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.register.anti_entropy import GetBallots, HeldBallots, ListMissing, MissingRows, RowAt
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, Accepted, Done, Value
@@ -119,7 +119,7 @@ async def test_the_search_for_undecided_rows_goes_on_after_a_restart_and_then_st
     async with bench.open() as drive:
         only = Partition(0, (Position(drive.drive_id, NodeId(1)),))
         layout = replace(
-            make_layout(1, 1, 1, 0), epoch=2, partitions=(only,), feature_level=SECOND_LEVEL
+            make_layout(1, 1, 1, 0), epoch=2, partitions=(only,), feature_level=SUPPORTED_LEVEL
         )
         await drive.layout.keep(2, encode_layout(layout))
         rows = {object_row(BUCKET, b"%d" % n): CHOSEN for n in range(8000)} | {first: 0, last: 0}
