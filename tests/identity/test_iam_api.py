@@ -267,6 +267,7 @@ def test_the_aws_cli_creates_and_assumes_a_role(node, tmp_path):
             "AWS_SECRET_ACCESS_KEY": node.secret_key,
             "AWS_DEFAULT_REGION": "eu-central-1",
             "AWS_CONFIG_FILE": str(tmp_path / "config"),
+            "HOME": str(tmp_path),  # it caches the sessions of roles there
         }
         return run(in_environment("awscli", "aws"), *line.split(), *arguments, env=environment)
 
