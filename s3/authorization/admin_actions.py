@@ -46,12 +46,18 @@ def may_always_administer(identity: Identity, action: str) -> bool:
 
 
 def is_denied(identity: Identity, action: str, *, remote: str, is_secure: bool, now: float) -> bool:
-    """Returns whether a Deny in any policy of the caller, its key or its session covers an action."""
+    """Returns whether a Deny in any policy of the caller, its key or its session covers an action.
+
+    Only a pattern that begins with "sts:" denies a web identity or a person of the directory a session of its own. A
+    Deny by "*" or NotAction was written for S3, and applies to the requests of that session.
+    """
     question = Question(action, ARN, caller_facts(identity, action, remote, is_secure, now))
     grants = identity.grants
     denials = [
         s for statements in (grants.statements, *grants.limits) for s in statements.denials()
     ]
+    if action in {ASSUME_WITH_WEB_IDENTITY, ASSUME_WITH_LDAP_IDENTITY}:
+        denials = [s for s in denials if attrs.evolve(s, allow=True).names(action)]
     denying = attrs.evolve(grants, statements=denials, limits=(), everything=True)
     return evaluate(question, denying, _NO_STATEMENTS, is_foreign=False) is not Decision.ALLOW
 

@@ -216,7 +216,10 @@ def test_a_web_identity_that_is_locked_out_neither_gets_nor_keeps_a_role(node, s
         ann.get_object(**OBJECT)
         assert code(eve.get_object, **OBJECT) == "InvalidAccessKeyId"
         assert code(assume, sub="eve") == "AccessDenied"
-    assert code(assume, sub="eve", arn="arn:aws:iam::123456789012:role/any") == "AccessDenied"
+    placeholder = "arn:aws:iam::123456789012:role/any"
+    assert code(client_of(assume("eve", placeholder), node).get_object, **OBJECT) == "AccessDenied"
+    store.send(iam.SetPolicy("of-staff", allowing("sts:*", **of_eve)))
+    assert code(assume, sub="eve", arn=placeholder) == "AccessDenied"
     store.send(RemoveProvider("corp"))
 
 
