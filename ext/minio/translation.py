@@ -20,8 +20,9 @@ from ext.minio.conditions import translate_condition
 from ext.minio.differences import describe_differences, describe_pattern, describe_scope
 from s3.authorization.defects import KnownActions, find_defects
 from s3.policies.actions import NO_ACTION
-from s3.policies.conditions import PolicyError
+from s3.policies.conditions import PolicyError, parse_condition
 from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy, refuse_duplicates, uses_ldap_keys
+from s3.policies.patterns import NO_FACTS
 
 _Json = dict[str, Any]
 _VERSION = "2012-10-17"
@@ -59,6 +60,7 @@ _KEYS_OF_PEOPLE = {
     "aws:username": "ldap:username",
     "aws:groups": "ldap:groups",
 }
+_PREFIX = "s3:prefix"
 _PERSON = "ldap:user"  # a condition key that exactly the people of the directory have
 _LDAP_ATTRIBUTE = re.compile(r"\$\{(ldap:(?!user\}|username\})[^}]*)", re.IGNORECASE)
 _ALL_OBJECTS = re.compile(re.escape(ARN) + r"[^/]+/\*+")
@@ -98,9 +100,7 @@ class TranslatedPolicy:
     document: _Json
     losses: tuple[str, ...]
     differences: tuple[str, ...]
-    idle: tuple[
-        str, ...
-    ]  # a sentence for each part of a Deny that matches nothing, and is left out
+    idle: tuple[str, ...]  # a sentence for each restriction that matches nothing, and is left out
 
 
 def translate_policy(
@@ -178,6 +178,7 @@ def _translate(original: object, *, for_ldap: bool) -> TranslatedPolicy:
             kept
             for part in _split(statement, losses)
             if (active := without_idle_elements(part, idle))
+            and (active := _without_idle_prefix(active, idle, statement))
             and (kept := _make_valid(active, losses, for_ldap=for_ldap))
         ]
         statements += parts
@@ -204,6 +205,34 @@ def without_idle_elements(statement: _Json, notes: list[str]) -> _Json | None:
         if name in statement
     }
     return statement | kept if all(kept.values()) else None
+
+
+def _without_idle_prefix(
+    statement: _Json, notes: list[str], original: MinioStatement
+) -> _Json | None:
+    """Resolves the restrictions by s3:prefix in a statement on objects, which have no effect on MinIO, either."""
+    resources = statement.get("Resource", ["*"])
+    if "Condition" not in statement or not all("/" in one for one in resources):
+        return statement
+    named = as_sorted_list(original.action or original.not_action)
+    lists = _matches(named, "s3:ListBucket") == bool(original.action)
+    is_allow, kept = statement["Effect"] == "Allow", {}
+    for operator, comparisons in statement["Condition"].items():
+        is_idle = (
+            _PREFIX in comparisons
+            and "String" in operator
+            and parse_condition(operator, _PREFIX, []).holds(NO_FACTS) == is_allow
+        )
+        if is_idle:
+            if not (lists and _buckets_of(original.resource)):  # or another part has the listings
+                notes.append(
+                    f"A condition on {_PREFIX} has no effect for objects: select them by the Resource."
+                )
+            if not is_allow:
+                return None
+        if rest := {key: one for key, one in comparisons.items() if not is_idle or key != _PREFIX}:
+            kept[operator] = rest
+    return statement | {"Condition": kept}
 
 
 def inherits_policy(policy: _Json | None) -> bool:

@@ -247,6 +247,20 @@ def test_a_part_of_a_deny_that_matches_nothing_is_left_out_and_not_widened():
         accept_policy(given, for_ldap=False)
 
 
+@pytest.mark.parametrize(
+    ("effect", "operator"), [("Allow", "StringNotLike"), ("Deny", "StringLike")]
+)
+def test_a_prefix_that_did_not_restrict_objects_is_reported_and_takes_no_access_away(
+    effect, operator
+):
+    idle = statement(effect, "s3:*", "b/in/*", Condition={operator: {"s3:prefix": ["in/*"]}})
+    translated = translate_policy(policy(idle, *(EVERYTHING if effect == "Deny" else ())))
+    grants = grants_of((json.dumps(translated.document),))
+    question = Question("s3:GetObject", f"{ARN}b/in/k", NO_FACTS)
+    assert evaluate(question, grants, Statements(), is_foreign=False) is Decision.ALLOW
+    assert (len(translated.idle), translated.losses) == (1, ())
+
+
 def test_two_comparisons_that_would_become_one_are_refused():
     condition = {"StringNotEquals": {"aws:userid": ["ann"], "aws:username": ["bob"]}}
     with pytest.raises(PolicyError, match="twice"):
