@@ -1,13 +1,12 @@
 """Encrypts again, with the current master key, the secrets of all records that the previous one has encrypted."""
 
 from contextlib import suppress
-from functools import partial
 
 from cluster.access.directory import Directory
 from cluster.access.editor import RecordEditor, rewrap_record
 from cluster.access.records import RECORD_PREFIXES, Record, record_type
 from cluster.access.registers import list_names, read_record
-from cluster.base.errors import NotFoundError
+from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import run_for_each
 
@@ -19,11 +18,26 @@ _REWRAPPED = CounterMeter(
 
 
 async def rewrap_records(directory: Directory) -> None:
-    """Rewraps the root key pair and all other records. It is idempotent. Raises the errors of RecordEditor."""
+    """Rewraps the root key pair and all other records. It is idempotent.
+
+    Raises ClusterError. If records fail, it first rewraps the others, and the error names one of them.
+    """
+    problems: list[str] = []
+
+    async def rewrap(name: bytes) -> None:
+        try:
+            await _rewrap(directory.editor, name)
+        except ClusterError as error:
+            problems.append(f"{name.decode(errors='replace')}: {error}")
+
     await directory.access_keys.rewrap_root()
     for prefix in RECORD_PREFIXES.values():
         names = await list_names(directory.editor.table, prefix)
-        await run_for_each(names, partial(_rewrap, directory.editor), _AT_ONCE)
+        await run_for_each(names, rewrap, _AT_ONCE)
+    if problems:
+        raise UnavailableError(
+            f"{min(problems)} (records that were not rewrapped: {len(problems)})"
+        )
 
 
 async def _rewrap(editor: RecordEditor, name: bytes) -> None:

@@ -3,6 +3,7 @@
 ClusterError
   UnavailableError        a retry may succeed; the request is never partially visible
     QuorumError           too few drives responded
+      CorruptRowError     a scan has met a row of which too many copies are corrupt
     OutcomeUnknownError   the write may or may not have taken effect
     MovedError            the version is in, or is moving to, another register
     SupersededError       the version was replaced or deleted while it was being read
@@ -40,6 +41,13 @@ class QuorumError(UnavailableError):
 
     def __init__(self, needed: int, answered: int, what: str = "answered") -> None:
         super().__init__(f"{answered} of {needed} needed drives {what}")
+
+
+class CorruptRowError(QuorumError):
+    """A scan has met a row that has no quorum because copies of it are corrupt."""
+
+    def __init__(self) -> None:
+        UnavailableError.__init__(self, "some metadata is corrupt: see `storectl heal status`")
 
 
 class OutcomeUnknownError(UnavailableError):

@@ -16,6 +16,7 @@ from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError
 from cluster.base.ids import PartitionId, RowKey
+from cluster.base.supervision import run_for_each
 from cluster.drives.drive import DriveError
 from cluster.engine.rows.queues.outbox import Outbox
 from cluster.feed.model import FeedSettings
@@ -28,6 +29,7 @@ from cluster.register.records import Register, decode_state
 _READY_ROWS = 16_384  # further rows wait in the outboxes
 _QUEUED_BYTES = 2 * MIB
 _ENTRY_BYTES = 250  # memory for a row in that cache, without its key
+_READS_AT_ONCE = 32
 _DRIVE_SECONDS = 10.0
 
 
@@ -104,7 +106,13 @@ class ChangeCollector:
                 known[copy.row] = ChosenChanges(through, ())  # the drive may have missed the drop
             elif copy.row not in self._ready:
                 unknown.append(copy.row)
-        await self._queue(known | await read_changes(self._table, self._set_id, unknown))
+
+        async def read(row: RowKey) -> None:
+            with suppress(ClusterError):  # it stays in the outbox, and must not block the others
+                known.update(await read_changes(self._table, self._set_id, [row]))
+
+        await run_for_each(unknown, read, _READS_AT_ONCE)
+        await self._queue(known)
 
     async def _queue(self, rows: Mapping[RowKey, ChosenChanges]) -> None:
         unqueued = {row: self._without_queued(row, chosen) for row, chosen in rows.items()}

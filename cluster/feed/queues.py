@@ -84,8 +84,9 @@ class ChangeQueue:
         With `skips_deferred`, the result may be empty before the end.
         """
         span = Span(
-            start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH, owner=self.first_row
-        )
+            start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH, owner=self.first_row,
+            skips_corrupt=True,
+        )  # fmt: skip
         found, following = await Scanner(self._table).scan([self._set_id], span, _SEGMENTS_AT_ONCE)
         segments, count = list[QueueSegment](), 0
         for item in found:
@@ -152,7 +153,7 @@ async def first_segments(table: Table, set_id: int) -> list[RowKey]:
     cursor: RowKey | None = RowKey(QUEUES)
     stop = end_of(QUEUES)
     while cursor is not None and cursor < stop:
-        span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH)
+        span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH, skips_corrupt=True)
         found, cursor = await Scanner(table).scan([set_id], span, 1)
         if found:
             if is_segment(found[0].row):

@@ -24,6 +24,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.supervision import run_together
 from cluster.metadata.cover import CoverQuery
@@ -72,6 +73,8 @@ class Span(msgspec.Struct, frozen=True, kw_only=True):
     delimiter: bytes = b""
     prefix_len: int = 0
     owner: RowKey | None = None  # if given, all rows of the range are in the partition of this one
+    # Omits the rows that would raise CorruptRowError. Only for work that is repeated, and concludes nothing from absence.
+    skips_corrupt: bool = False
 
 
 class Scanner:
@@ -187,16 +190,24 @@ class Scanner:
                 if merged.rolled_up:
                     items[at] = await self._resolve_prefix(set_id, span, merged)
                 else:
-                    items[at] = await self._read_row(set_id, span, merged.row, only_live=only_live)
+                    items[at] = await self._read_row(set_id, span, merged, only_live=only_live)
 
         if unknown:
             await run_together(*[resolve] * min(len(unknown), _RESOLVED_AT_ONCE))
         return items
 
     async def _read_row(
-        self, set_id: int, span: Span, row: RowKey, *, only_live: bool
+        self, set_id: int, span: Span, merged: "_MergedRow", *, only_live: bool
     ) -> ScannedRow | None:
-        state = (await self._table.read(RegisterRef(row, set_id, span.bucket_epoch))).state
+        row = merged.row
+        try:
+            state = (await self._table.read(RegisterRef(row, set_id, span.bucket_epoch))).state
+        except QuorumError as error:
+            if merged.newest.ballot is not None:
+                raise
+            if span.skips_corrupt:
+                return None
+            raise CorruptRowError from error
         is_hidden = state.live is None if only_live else state.is_tombstone
         return None if is_hidden else ScannedRow(row, encode_state(state))
 

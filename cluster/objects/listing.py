@@ -58,6 +58,7 @@ async def list_versions(
     delimiter: bytes,
     start: VersionPosition,
     limit: int,
+    skips_corrupt: bool = False,
 ) -> VersionListing:
     """Lists a page of versions and delete markers, newest first within each key.
 
@@ -71,7 +72,7 @@ async def list_versions(
     entries: list[VersionEntry] = []
     scanner = Scanner(context.table)
     while cursor is not None and cursor < stop:
-        span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch)
+        span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt)
         rows = min(_PAGE_ROWS, limit - len(entries) + 1)
         found, cursor = await scanner.scan(bucket.placement_sets, span, rows, only_live=False)
         # The first key after the common prefix that was listed last, or None if no key can follow it.

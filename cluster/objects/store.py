@@ -347,12 +347,20 @@ class ObjectStore:
         )
 
     async def list_versions(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPosition, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        delimiter: bytes,
+        start: VersionPosition,
+        limit: int,
+        skips_corrupt: bool = False,
     ) -> VersionListing:
         """See Objects."""
         return await self._run(
-            list_versions, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit
-        )
+            list_versions, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
+            skips_corrupt=skips_corrupt,
+        )  # fmt: skip
 
     # -- multipart uploads
 

@@ -120,7 +120,7 @@ class Transitions:
     async def _scan(self, scan: BucketScan) -> None:
         core, store = self._node.core, self._node.store
         first = await store.get_bucket(scan.name)
-        pages = KeyPages(store, first, self._rules_of(first).prefixes)
+        pages = KeyPages(store, first, self._rules_of(first).prefixes, skips_corrupt=True)
         while pages.has_more and scan.failures_in_a_row < _FAILURES_IN_A_ROW:
             await core.wait_until_expiry_runs()
             began = trio.current_time()
@@ -151,9 +151,12 @@ class Transitions:
             except ClusterError as error:
                 if isinstance(error, TierUnavailableError):
                     scan.skipped_tiers.add(error.tier)
+                    problem = str(error)
+                else:
+                    problem = f"{move.key.decode()!r}: {error}"
                 scan.failures_in_a_row += 1
                 scan.progress = replace(
-                    scan.progress, failed=scan.progress.failed + 1, problem=str(error)
+                    scan.progress, failed=scan.progress.failed + 1, problem=problem
                 )
                 continue
             scan.failures_in_a_row, so_far = 0, scan.progress

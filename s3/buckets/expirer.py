@@ -7,8 +7,8 @@ Each node scans a share of the buckets. It is safe for two nodes to scan the sam
 conditional on the exact version that was examined.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from random import Random
 
 import attrs
@@ -65,7 +65,7 @@ class ObjectsExpired(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ExpiryFailed(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: the scan of a bucket did not finish. The next scan tries again."""
+    """Event: the scan of a bucket did not finish, or could not remove a key. The next scan tries again."""
 
     bucket: str  # empty if the buckets could not be listed, in which case the scan is retried soon
     reason: str
@@ -205,7 +205,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         """Removes expired versions page by page, and returns their number."""
         rules = settings_of(bucket).lifecycle
         prefixes = [rule.prefix for rule in rules if rule.enabled and rule.expires_versions]
-        removed, pages = 0, KeyPages(self.objects, bucket, prefixes)
+        removed, pages = 0, KeyPages(self.objects, bucket, prefixes, skips_corrupt=True)
         while pages.has_more and rules:
             await self.wait_running()
             began = trio.current_time()
@@ -336,13 +336,22 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         version_id: bytes | None,
     ) -> bool:
         same = AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes)
-        try:
+        with self._passing_over(bucket, key), suppress(PreconditionError):
             await self.objects.delete(
                 bucket, key, (same, head), version_id=version_id, cause=caused_by(CauseName.EXPIRY)
             )
-        except PreconditionError:
-            return False
-        return True
+            return True
+        return False
+
+    @contextmanager
+    def _passing_over(self, bucket: Bucket, key: bytes) -> Iterator[None]:
+        """Reports the failure of one key, which would otherwise end every scan before the keys that follow it."""
+        try:
+            yield
+        except NotFoundError:
+            raise
+        except ClusterError as error:
+            self.emit(ExpiryFailed(bucket=bucket.name, reason=f"{key.decode()!r}: {error}"))
 
     async def _expire_uploads(self, bucket: Bucket) -> int:
         """Aborts abandoned multipart uploads, and returns their number."""
@@ -359,7 +368,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
                 begun = self._date_of(info.upload.mtime_ms, info.upload.created.hlc, now)
                 days, default = self.settings.day_seconds, self.settings.upload_days
                 if expired_upload(rules, key, begun, now, days, default):
-                    with suppress(NotFoundError):  # completed or aborted meanwhile
+                    # It may have been completed or aborted meanwhile.
+                    with self._passing_over(bucket, info.key), suppress(NotFoundError):
                         await self.objects.abort_upload(bucket, info.key, info.upload.upload_id)
                         removed += 1
             if uploads:

@@ -12,8 +12,15 @@ _PAGE = 1000
 class KeyPages:
     """A cursor over the keys of a bucket that begin with any of `prefixes`. Other keys are not read."""
 
-    def __init__(self, objects: Objects, bucket: Bucket, prefixes: Iterable[str] = ("",)) -> None:
-        self._objects, self._bucket = objects, bucket
+    def __init__(
+        self,
+        objects: Objects,
+        bucket: Bucket,
+        prefixes: Iterable[str] = ("",),
+        *,
+        skips_corrupt: bool = False,
+    ) -> None:
+        self._objects, self._bucket, self._skips_corrupt = objects, bucket, skips_corrupt
         self._prefixes = deque[bytes]()  # in order, and none begins with another
         for prefix in sorted(prefix.encode() for prefix in prefixes):
             if not self._prefixes or not prefix.startswith(self._prefixes[-1]):
@@ -31,8 +38,9 @@ class KeyPages:
         prefix = self._prefixes[0]
         start = VersionPosition(prefix) if self._position is None else self._position
         page = await self._objects.list_versions(
-            self._bucket, prefix=prefix, delimiter=b"", start=start, limit=_PAGE
-        )
+            self._bucket, prefix=prefix, delimiter=b"", start=start, limit=_PAGE,
+            skips_corrupt=self._skips_corrupt,
+        )  # fmt: skip
         entries, self._position = [*self._held, *page.entries], page.resume
         if page.resume is None:
             self._prefixes.popleft()

@@ -248,6 +248,23 @@ def test_a_person_who_leaves_the_trusted_group_loses_the_role(world):
     assert not may_write(world.node, session)
 
 
+def test_a_group_that_cannot_be_looked_up_is_named_and_holds_up_no_other(world):
+    slapd, deep = world.slapd, GROUPS
+    world.connect()
+    member = slapd.add_person("ulla")
+    buried, gone = (slapd.add_group(name, member) for name in ("buried", "gone"))
+    for group in (buried, gone):
+        world.send(ldap.SetLdapGroup(group, ("readwrite",)))
+    for letter in "uvwxyz":
+        deep = f"ou={letter * 200},{deep}"
+        slapd.add(deep, "organizationalUnit")
+    slapd.rename(buried, "cn=buried", deep)
+    slapd.delete(gone)
+    with pytest.raises(AdminError, match="group cn=buried"):
+        world.sync()
+    assert [one.is_missing for one in world.send(ldap.GetLdap()).groups] == [False, True]
+
+
 def test_nobody_escapes_the_synchronization_through_a_name_that_cannot_be_used(world):
     slapd, deep = world.slapd, GROUPS
     world.connect(user_filter="(mail=%s)")

@@ -364,7 +364,14 @@ class FakeObjects:
         return Listing(entries=tuple(entries.values()), resume=None)
 
     async def list_versions(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPosition, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        delimiter: bytes,
+        start: VersionPosition,
+        limit: int,
+        skips_corrupt: bool = False,
     ) -> VersionListing:
         assert limit >= 1
         entries: dict[tuple[bytes, bytes | None], VersionEntry] = {}

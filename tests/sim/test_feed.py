@@ -19,7 +19,7 @@ from cluster.objects.buckets.deletion import Deletions
 from cluster.objects.model import Resubscribe
 from cluster.register import proposer
 from cluster.register.acceptor import Acceptor
-from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.keys import AFTER_SYSTEM, is_segment, object_row
 from cluster.register.messages import Accept, Failed, Scan
 from cluster.register.records import decode_state
 from cluster.topology.changes.positions import PositionRef, begin_replacement
@@ -61,6 +61,37 @@ def stalled_collectors():
         await trio.lowlevel.checkpoint()
 
     return replaced(ChangeCollector, "_queue", lambda _: do_nothing)
+
+
+async def rows_are_corrupt(rng, trace):
+    async with subscribed(rng, trace) as (world, clients, store, bucket):
+
+        def corrupt(rows, drives):
+            for drive in drives:
+                drive.disk.index.corrupt.update(rows)
+                drive.drop_caches()
+
+        with replaced(SetDelivery, "add_segment", lambda _: lambda *_, **__: None):
+            await clients.put(store, bucket, b"queued")
+            await trio.sleep(2)
+        segments = {row for one in world.hosted for row in one.disk.index.rows if is_segment(row)}
+        corrupt(segments, world.hosted)
+        with stalled_collectors():
+            for key in (b"bad", b"good"):
+                await clients.put(store, bucket, key)
+            await trio.sleep(2)
+            corrupt([object_row(bucket.bucket_id, b"bad")], world.hosted[1:])
+        await trio.sleep(120)
+        assert clients.deliveries >= 2
+        queue = ChangeQueue(store.context.table, 0, STEADY)
+        assert await queue.read(queue.start) == ([], None)
+        for drive in world.hosted:
+            drive.disk.index.corrupt.clear()
+            drive.drop_caches()
+
+
+def test_a_corrupt_record_or_segment_holds_up_no_other_change():
+    simulate(rows_are_corrupt, seed=1)
 
 
 async def an_idle_store(rng, trace):

@@ -76,7 +76,8 @@ class BodyRecoder:
             ClusterError: A drive is out of service, or the register has no quorum.
         """
         context = self._context
-        parts = await StoredObject(context, self._ref, version, {}).parts()
+        with _reading():
+            parts = await StoredObject(context, self._ref, version, {}).parts()
         outdated = [part for part in parts if is_outdated(context.layout(), part)]
         at_once = 1 if version.body is None else _LISTED_AT_ONCE
         for start in range(0, len(outdated), at_once):

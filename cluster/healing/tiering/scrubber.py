@@ -193,7 +193,7 @@ class TierScrubber:
                     VersionPosition(at.key, at.behind),
                 )
                 page = await self._store.list_versions(
-                    bucket, prefix=b"", delimiter=b"", start=start, limit=_PAGE
+                    bucket, prefix=b"", delimiter=b"", start=start, limit=_PAGE, skips_corrupt=True
                 )
                 entries += page.entries
                 if page.resume is not None:

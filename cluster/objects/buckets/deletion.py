@@ -16,6 +16,7 @@ import trio
 from cluster.base.clock import Ballot
 from cluster.base.errors import (
     ClusterError,
+    CorruptRowError,
     PreconditionError,
     QuorumError,
     StaleBucketError,
@@ -100,6 +101,8 @@ class Deletions:
             epoch = self._table.layout().epoch
             try:
                 return await self._fence_and_scan(record)
+            except CorruptRowError:
+                return False  # an unfinished deletion would block every request for the bucket
             except QuorumError:
                 await self._table.read(record_ref(self._table, name))  # it fetches a newer layout
                 if self._table.layout().epoch == epoch:

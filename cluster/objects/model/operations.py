@@ -204,11 +204,19 @@ class Objects(Protocol):
         ...
 
     async def list_versions(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPosition, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        delimiter: bytes,
+        start: VersionPosition,
+        limit: int,
+        skips_corrupt: bool = False,
     ) -> VersionListing:
         """Lists the versions and delete markers, from `start` on, of the keys that begin with `prefix`.
 
-        `limit` must be at least 1, and also counts common prefixes.
+        `limit` must be at least 1, and also counts common prefixes. A key whose metadata is corrupt raises
+        CorruptRowError, unless `skips_corrupt` is set.
         """
         ...
 

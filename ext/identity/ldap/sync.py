@@ -13,13 +13,13 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.access.records import LDAP_GRANTS, LdapGrant, LdapGrants, LdapPerson, User
+from cluster.access.records import LDAP_GRANTS, LdapGrant, LdapGrants, LdapGroup, LdapPerson, User
 from cluster.access.registries import EntryKind
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.iam import RemoveUser
 from cluster.admin.api.ldap import LdapSyncResult
 from cluster.admin.service import supervise_operation
-from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
+from cluster.base.errors import ClusterError, ConfigError, NotFoundError, UnavailableError
 from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import Emit
 from cluster.layout.levels import SECOND_LEVEL
@@ -131,8 +131,7 @@ class Synchronizer:
             return _publish(status if problem else replace(status, synced_ms=runtime.wall_ms()))
 
         try:
-            result = await self._sync_people(node, access)
-            await self._sync_groups(node, access)
+            result = await self._sync_all(node, access)
         except DirectoryError as error:
             _SYNCS.add(1, ("failed",))
             runtime.emit(LdapSyncFailed(str(error)))
@@ -142,8 +141,8 @@ class Synchronizer:
         await registry.update(ENTRY_NAME, partial(record, ""))
         return result
 
-    async def _sync_people(self, node: Node, access: LdapAccess) -> LdapSyncResult:
-        """An error that concerns one person does not keep the others from being looked up."""
+    async def _sync_all(self, node: Node, access: LdapAccess) -> LdapSyncResult:
+        """An error that concerns one person keeps neither the others nor the groups from being looked up."""
         users, changed, problems = await LdapUsers(node).all(), 0, []
         for start in range(0, len(users), _BATCH):
             batch, now = users[start : start + _BATCH], node.core.runtime.wall_ms()
@@ -153,25 +152,30 @@ class Synchronizer:
                 if isinstance(answer, str):
                     problems.append(f"user {user.name}: {answer}")
                     continue
-                with suppress(NotFoundError):  # an operator has just removed it
+                try:
                     updated = await LdapUsers(node).update(user, answer)
                     changed += updated.ldap != user.ldap
                     await _remove_if_long_gone(node, updated)
+                except NotFoundError:
+                    continue  # an operator has just removed it
+                except ClusterError as error:
+                    problems.append(f"user {user.name}: {error}")
+        await self._sync_groups(node, access)
         if problems:
             raise DirectoryError(f"{problems[0]} ({len(problems)} of {len(users)} users)")
         return LdapSyncResult(len(users), changed)
 
     async def _sync_groups(self, node: Node, access: LdapAccess) -> None:
         known, runtime = (await LdapUsers(node).grants()).grants, node.core.runtime
-        found = await self._client.run(
+        found, problems = await self._client.run(
             access,
-            lambda search: {one.group: search.refresh_group(one.group) for one in known},
+            partial(_refresh_groups, [one.group for one in known]),
             now_ms=runtime.wall_ms(),
             seconds=_BATCH_SECONDS,
         )
 
         def refreshed(grant: LdapGrant) -> LdapGrant:
-            if grant.group not in found:  # an operator has just changed it
+            if grant.group not in found:  # its lookup has failed, or it was just changed
                 return grant
             group = found[grant.group]
             return replace(grant, group=group or grant.group, is_missing=group is None)
@@ -184,8 +188,25 @@ class Synchronizer:
 
         await node.directory.editor.put(LDAP_GRANTS, LdapGrants, with_names)
         for grant in known:
-            if found[grant.group] is None and not grant.is_missing:
+            if found.get(grant.group, grant.group) is None and not grant.is_missing:
                 runtime.emit(LdapGroupMissing(grant.group.dn))
+        if problems:
+            raise DirectoryError(f"{problems[0]} ({len(problems)} of {len(known)} groups)")
+
+
+def _refresh_groups(
+    groups: Sequence[LdapGroup], search: DirectorySearch
+) -> tuple[dict[LdapGroup, LdapGroup | None], list[str]]:
+    """Returns what has become of the groups that can be looked up, and why the others cannot. It blocks."""
+    found, problems = dict[LdapGroup, LdapGroup | None](), list[str]()
+    for group in groups:
+        try:
+            found[group] = search.refresh_group(group)
+        except DirectoryDownError:
+            raise
+        except (DirectoryError, ConfigError) as error:
+            problems.append(f"group {group.dn}: {error}")
+    return found, problems
 
 
 def _refresh_people(users: Sequence[User], search: DirectorySearch) -> list[LdapPerson | str]:

@@ -7,7 +7,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.base.errors import UnavailableError
+from cluster.base.errors import TooManyVersionsError, UnavailableError
 from cluster.feed.model import FeedBacklog, QueueBacklog
 from cluster.objects.model import Quota
 from s3.buckets.expirer import Expirer, ExpiryFailed, ExpirySettings, ObjectsExpired
@@ -251,6 +251,26 @@ async def test_a_round_removes_what_has_expired_and_nothing_else(autojump_clock)
     await expirer(client.objects, begun + 9 * DAY_SECONDS, events).run_once()
     assert (await client("GET", "/kept", "versions")).texts("Version/Key") == ["other"]
     assert (await client("GET", "/kept", "versions")).texts("DeleteMarker/Key") == []
+
+
+async def test_a_key_that_cannot_expire_is_named_and_holds_up_no_other(autojump_clock):
+    class Refusing(FakeObjects):
+        async def delete(self, bucket, key, *arguments, **options):
+            if key == b"0":
+                raise TooManyVersionsError(10_000)
+            return await super().delete(bucket, key, *arguments, **options)
+
+    client, objects, events = Client(), Refusing(), []
+    objects.buckets, objects.rows = client.objects.buckets, client.objects.rows
+    await client("PUT", "/bkt")
+    await client("PUT", "/bkt", "lifecycle", body=document(rule()))
+    for number in range(40):
+        await client("PUT", f"/bkt/{number}")
+    await expirer(objects, START_MS / 1000 + 3 * DAY_SECONDS, events).run_once()
+    assert events == [
+        ExpiryFailed(bucket="bkt", reason=f"'0': {TooManyVersionsError(10_000)}"),
+        ObjectsExpired(bucket="bkt", versions=39, uploads=0),
+    ]
 
 
 async def test_a_round_reads_only_the_keys_that_a_rule_can_remove(autojump_clock):
