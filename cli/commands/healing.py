@@ -5,14 +5,15 @@ import sys
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, STATE, absolute_drive
+from cli.commands.options import JSON, STATE, YES, absolute_drive, confirm
 from cli.exits import fail
-from cli.output.console import WorkLeft, follow_progress, paragraph, show
+from cli.output.console import WorkLeft, follow_progress, paragraph, print_warning, show
 from cli.output.healing import (
     describe_repairs_left,
     print_background_state,
@@ -26,7 +27,7 @@ from cluster.admin.api.status import GetClusterStatus
 
 @click.group()
 def heal() -> None:
-    """Show the repair queue, and pause, resume or throttle background work."""
+    """Show the repair queue, give up lost objects, and pause, resume or throttle background work."""
 
 
 @heal.command("status")
@@ -38,6 +39,32 @@ def heal_status(*, wait: bool, state: Path | None, as_json: bool) -> None:
     if wait:
         _wait(partial(_poll_repairs, state), "the repair queues are empty", quiet=as_json)
     show(call_node(state, api.GetRepairStatus()), print_repairs, as_json=as_json)
+
+
+@heal.command("give-up")
+@click.argument("bucket")
+@click.argument("key")
+@click.option("--version-id", default="", metavar="ID", help="The version; null if it has no id.")
+@click.option("--upload-id", default="", metavar="ID", help="The open upload of the part.")
+@click.option("--part", default=0, metavar="NUMBER", help="The part of that upload.")
+@click.option("--metadata", is_flag=True, help="All versions of a key whose metadata is corrupt.")
+@YES
+@STATE
+@JSON
+def heal_give_up(*, yes: bool, state: Path | None, as_json: bool, **item: Any) -> None:
+    """Permanently delete an object that is damaged beyond repair, even if it is locked.
+
+    `storectl heal status` lists such objects with the options that identify them. The command is refused if the data
+    can be read or repaired, or if a drive that may have it does not answer.
+    """
+    if not yes:
+        print_warning(
+            "This deletes the intact ranges of the data too, regardless of any retention or legal hold."
+        )
+    confirm(yes=yes)
+    request = api.GiveUpObject(**item)
+    call_node(state, request)
+    show(request, lambda _: paragraph("the damaged data has been given up"), as_json=as_json)
 
 
 @heal.command("pause")

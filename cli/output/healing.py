@@ -27,6 +27,7 @@ def print_repairs(report: RepairReport) -> None:
     """Prints the output of `heal status`."""
     print_background_state(report)
     _print_missing_shards(report)
+    _print_unreadable(report)
     _print_lost_copies(report)
 
 
@@ -42,15 +43,21 @@ def _print_missing_shards(report: RepairReport) -> None:
         if row.missing_shards != 0
     ]
     table(("drive", "node", "to repair", "path"), drives)
+
+
+def _print_unreadable(report: RepairReport) -> None:
     if report.lost:
         print()
         print_warning(
-            "The following objects cannot be read now, because too few of their shards can be reached. They become "
-            "readable again when their drives return. If the drives are permanently lost, upload the objects again "
-            "or delete them."
+            "The following objects cannot be read now, because too few of their shards can be reached, or their "
+            "metadata is corrupt. If no drive that has them can return, delete them, or run "
+            "`storectl heal give-up BUCKET KEY OPTIONS`, which also works under object lock."
         )
-        lost = [(f"{row.shards} of {row.needed}", row.bucket, row.key) for row in report.lost]
-        table(("shards", "bucket", "key"), lost)
+        lost = [
+            (f"{row.shards} of {row.needed}", row.bucket, row.key, ", ".join(row.holds_up) or "-", row.options)
+            for row in report.lost
+        ]  # fmt: skip
+        table(("shards", "bucket", "key", "holds up", "options"), lost)
     if not report.are_all_lost_shown:
         paragraph("There may be more unreadable objects, because the search was cut short.")
 

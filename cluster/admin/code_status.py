@@ -15,6 +15,10 @@ from cluster.topology.planner.code_advice import Rating, advise_code
 from cluster.topology.planner.model import Disk
 from cluster.topology.planning import disks_of
 
+STUCK_OBJECTS = (
+    "some objects are unreadable, or their new shards do not fit: see RecodingFailed in the log"
+)
+
 
 def describe_code_change(
     core: Core, drives: Sequence[DriveStatus], measured: RecodingProgress
@@ -61,7 +65,7 @@ def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: Recoding
     if any(state not in STAGING for state in states):
         return "a drive is out of service"
     if measured.stuck and measured.since == layout.code_since:
-        return "some objects are unreadable, or their new shards do not fit: see RecodingFailed in the log"
+        return STUCK_OBJECTS
     return ""
 
 

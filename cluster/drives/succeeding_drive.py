@@ -20,7 +20,7 @@ class SucceedingDrive:
     """A Drive that reads shards from its predecessor when it cannot supply them itself."""
 
     def __init__(self, drive: Drive, former: Drive) -> None:
-        self._drive, self.former = drive, former
+        self.successor, self.former = drive, former
         self.submit = drive.submit
         self.open_stage = drive.open_stage
         self.report_bad_shard = drive.report_bad_shard
@@ -29,17 +29,17 @@ class SucceedingDrive:
     @property
     def drive_id(self) -> DriveId:
         """See Drive."""
-        return self._drive.drive_id
+        return self.successor.drive_id
 
     @property
     def state(self) -> DriveState:
         """See Drive."""
-        return self._drive.state
+        return self.successor.state
 
     @property
     def cost(self) -> float:
         """See Drive."""
-        return self._drive.cost
+        return self.successor.cost
 
     async def read_blocks(
         self,
@@ -58,7 +58,7 @@ class SucceedingDrive:
     async def _read(self, read: Callable[[Drive], Awaitable[_T]]) -> _T:
         """Reads from the new drive, falling back to the previous one. If both fail, raises the new drive's error."""
         try:
-            return await read(self._drive)
+            return await read(self.successor)
         except DriveError:
             if self.former.state in ANSWERING:
                 with suppress(DriveError):
@@ -67,12 +67,12 @@ class SucceedingDrive:
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""
-        return await self._drive.stat_shard(data_id, position)
+        return await self.successor.stat_shard(data_id, position)
 
     async def check_references(self, checks: Sequence[ReferenceCheck]) -> None:
         """See Drive."""
-        await self._drive.check_references(checks)
+        await self.successor.check_references(checks)
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        return await self._drive.status()
+        return await self.successor.status()

@@ -39,6 +39,10 @@ class ShardFormatError(Exception):
     """The bytes are corrupt, or belong to another shard."""
 
 
+class LostBlock(bytes):
+    """Zeros in the place of a block that is unreadable. In a shard file, they get a checksum that fails."""
+
+
 class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
     """Identity and geometry of one shard."""
 
@@ -113,7 +117,7 @@ def block_crc(
     """Returns the 4-byte checksum that follows a block."""
     # Keep the GIL: a block takes 4 microseconds, and reacquiring the GIL can take a hundred times as long.
     crc = crc32c.crc32c(payload, seed(data_id, position, block_number), gil_release_mode=0)
-    return _CRC.pack(crc)
+    return _CRC.pack(crc ^ 0xFFFFFFFF if type(payload) is LostBlock else crc)
 
 
 def block_crcs(

@@ -13,6 +13,7 @@ from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
 from cluster.layout.document import SYSTEM
+from cluster.layout.levels import THIRD_LEVEL
 from cluster.metadata.queries import ask_each, ask_one
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import (
@@ -29,17 +30,19 @@ from cluster.register.messages import (
     CHOSEN,
     Accept,
     Accepted,
+    Body,
     Done,
     Learn,
     Nack,
     NeedBodies,
     NotVoting,
+    ReadBody,
     Reply,
     Request,
     StaleBucket,
 )
 from cluster.register.partitions import partition_of
-from cluster.register.records import BodyId, KeyState, decode_state
+from cluster.register.records import BodyId, BodyRef, KeyState, decode_state
 from cluster.topology.changes.positions import find_positions
 
 _T = TypeVar("_T")
@@ -84,12 +87,15 @@ class Copier(msgspec.Struct, frozen=True):
         seconds = self.settings.round_seconds
         return await ask_each(questions, self.table.timer, seconds)
 
-    async def missing_rows(self, drive: Drive, limit: int) -> MissingRows | None:
+    async def missing_rows(
+        self, drive: Drive, limit: int, *, only_corrupt: bool = False
+    ) -> MissingRows | None:
         """Returns a drive's missing rows and the version that an Install needs, or None if it does not respond."""
         start, stop = span_of(self.set_id)
         request = ListMissing(
-            limit=limit, epoch=self.epoch, start=start, stop=stop, set_id=self.set_id
-        )
+            limit=limit, epoch=self.epoch, start=start, stop=stop, set_id=self.set_id,
+            only_corrupt=only_corrupt,
+        )  # fmt: skip
         reply = await self.ask(drive, request)
         return reply if isinstance(reply, MissingRows) else None
 
@@ -101,12 +107,51 @@ class Copier(msgspec.Struct, frozen=True):
         reply = await self.ask(target, message)
         if isinstance(reply, NeedBodies):
             bodies = await self._bodies(message.row, message.state, message.bodies)
+            if bodies is None and (lost := await self._find_lost_inline(message)):
+                message = replace(message, lost=lost)
+                bodies = await self._bodies(message.row, message.state, message.bodies, lost)
             if bodies is None:
                 return False
             reply = await self.ask(target, replace(message, bodies=bodies))
         if isinstance(reply, Nack):
             return reply.low >= message.ballot
         return isinstance(reply, Done | StaleBucket)
+
+    async def survey(self, row: RowKey) -> list[SyncPage] | None:
+        """Returns what each drive of a row holds of it, or None unless all of them answer."""
+        members = self.table.members_for(healing_ref(row, self.set_id))
+        request = Sync(
+            start=row, stop=RowKey(row + b"\0"), limit=1, max_bytes=1, epoch=members.epoch,
+            is_survey=True, set_id=self.set_id,
+        )  # fmt: skip
+        replies = await self.ask_each([(drive, request) for drive in members.drives])
+        pages = [one for one in replies if isinstance(one, SyncPage)]
+        return pages if len(pages) == len(replies) else None
+
+    async def is_record_lost(self, row: RowKey) -> bool:
+        """Returns whether every copy of a row is corrupt. Below feature level 3 it is always False."""
+        if self.table.layout().feature_level < THIRD_LEVEL:
+            return False
+        copies = [one for page in await self.survey(row) or () for one in page.rows]
+        return bool(copies) and all(one.ballot is None for one in copies)
+
+    async def is_body_lost(self, row: RowKey, body: BodyRef) -> bool:
+        """Returns whether every drive of a row answers that it lacks a body row of the chosen state. Raises ClusterError."""
+        ref = healing_ref(row, self.set_id)
+        members = self.table.members_for(ref)
+        request = ReadBody(row=row, body=body.id, epoch=members.epoch)
+        replies = await self.ask_each([(drive, request) for drive in members.drives])
+        if not all(isinstance(one, Body) and one.data is None for one in replies):
+            return False
+        is_needed = body.id in (await self.table.read(ref)).state.body_ids()
+        return is_needed and self.epoch == members.epoch
+
+    async def _find_lost_inline(self, message: Install) -> tuple[BodyId, ...]:
+        """Returns the value of `Install.lost`. A part list is never left out, because its shards would not move."""
+        if self.table.layout().feature_level < THIRD_LEVEL:
+            return ()
+        inline = [one.body for one in message.state.versions if one.body and not one.body.count]
+        return tuple([one.id for one in inline if await self.is_body_lost(message.row, one)])
 
     async def install_chosen(
         self, target: Drive, row: RowKey, *, was_chosen: Ballot | None = None
@@ -214,12 +259,20 @@ class Copier(msgspec.Struct, frozen=True):
         return isinstance(reply, Accepted)
 
     async def _bodies(
-        self, row: RowKey, state: KeyState, have: Mapping[BodyId, bytes]
+        self,
+        row: RowKey,
+        state: KeyState,
+        have: Mapping[BodyId, bytes],
+        without: Sequence[BodyId] = (),
     ) -> Mapping[BodyId, bytes] | None:
         """Returns all body rows of a state, or None if one cannot be read."""
         ref, bodies = healing_ref(row, self.set_id), dict(have)
         for version in state.versions:
-            if version.body is not None and version.body.id not in bodies:
+            if (
+                version.body is not None
+                and version.body.id not in bodies
+                and version.body.id not in without
+            ):
                 try:
                     data = await self.table.read_body(ref, version.body)
                 except CorruptError:

@@ -115,10 +115,11 @@ class Core(Coordinator):
             switch.throttle(),
             count_outages=self._count_outages,
         )
-        self._completion = Completion(
-            self.agreement, self.table, self.layout_drives, own, settings.healing
-        )
         self.repair = ShardRepair(self.store.context, settings.healing, switch)
+        self._completion = Completion(
+            self.agreement, self.store.context, self.layout_drives, own, settings.healing,
+            self.repair.count.may_be_lost,
+        )  # fmt: skip
         self.recoder = Recoder(self.store.context, own, settings.healing, self.background.switch)
         notices = self.store.context.stop_notices
         self.rebalancer = Rebalancer(

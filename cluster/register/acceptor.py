@@ -353,7 +353,7 @@ class Acceptor:
                 return Done()
             return MarkChosen(register=Register(ballot=ballot, state=held.state, chosen=True))
         needed = state.body_ids()
-        if any(body not in message.bodies and body not in bodies_held for body in needed):
+        if needed.difference(message.bodies, bodies_held, message.lost):
             return NeedBodies()
         parts = (*all_parts(state), *_parts_in_new_lists(message, bodies_held))
         outdated = tuple(filter(self.holdings.is_outdated, parts))

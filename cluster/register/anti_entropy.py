@@ -62,6 +62,10 @@ class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     chosen: bool
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
     set_id: int = -1
+    # Level 3: the inline data that no drive has any more. The state is installed without it.
+    lost: Sequence[BodyId] = ()
+    # Level 3: every copy of the row is corrupt. A drive that lacks the row stores it as corrupt too (I12).
+    is_corrupt: bool = False
 
 
 class Sync(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,6 +97,7 @@ class ListMissing(msgspec.Struct, frozen=True, kw_only=True):
     start: RowKey = FIRST_ROW
     stop: RowKey | None = None
     set_id: int = -1
+    only_corrupt: bool = False  # level 3: for display, which must not postpone undecided rows
 
     def covers(self, row: RowKey, set_id: int) -> bool:
         """Returns whether a row of this set is requested."""

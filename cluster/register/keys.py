@@ -59,6 +59,12 @@ def part_upload(row: RowKey) -> UploadId:
     return UploadId(row[17:33])
 
 
+def number_of_part(row: RowKey) -> int:
+    """Returns the part number contained in a part's row key."""
+    assert row[16:17] == _PART
+    return int.from_bytes(row[33:35], "big")
+
+
 def spill_row(owner: RowKey, oldest: bytes, moved: Ballot) -> RowKey:
     """Returns the row key of a spill register of `owner`, from its oldest version's id and the move's ballot."""
     return RowKey(_spill_prefix(owner) + _complement(oldest) + moved.pack() + object_key(owner))

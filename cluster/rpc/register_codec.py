@@ -137,7 +137,7 @@ _REPLIES: dict[int, type] = {
 }
 
 
-# The fields that level 2 has appended, which version 1.0 does not send.
+# The fields that levels 2 and 3 have appended, which version 1.0 does not send.
 _APPENDED = {
     "set_id": -1,
     "partitions": (),
@@ -146,6 +146,9 @@ _APPENDED = {
     "tagged_mask": 0,
     "with_shards": False,
     "shards": {},
+    "lost": (),
+    "is_corrupt": False,
+    "only_corrupt": False,
 }
 
 
@@ -178,6 +181,7 @@ for _item in (ScanRow, SyncRow, BucketFence, MissingRow, MissingShard, Reference
     _FIELDS[Sequence[_item]] = tuple[_item, ...]  # type: ignore[valid-type]
 _FIELDS[Sequence[RowAt]] = Annotated[tuple[RowAt, ...], msgspec.Meta(max_length=MAX_NAMED_ROWS)]
 _FIELDS[Sequence[DataId]] = Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_PAGE_ROWS)]
+_FIELDS[Sequence[BodyId]] = tuple[Bytes16, ...]
 _FIELDS[Sequence[BucketId]] = Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_PAGE_ROWS)]
 _FIELDS[Sequence[counts.Counts]] = tuple[counts.Counts, ...]
 _FIELDS[Sequence[int]] = Annotated[tuple[int, ...], msgspec.Meta(max_length=MAX_PARTITIONS + 1)]

@@ -100,6 +100,10 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
         "cluster_unreadable_objects", "Objects that are known to have too few reachable shards."
     ): lambda status: status.unreadable.objects,
     GaugeMeter(
+        "cluster_blocking_objects",
+        "Unreadable objects because of which a move or a change of the erasure code cannot end.",
+    ): lambda status: status.unreadable.blocking,
+    GaugeMeter(
         "cluster_warnings", "The number of warnings that `storectl cluster status` shows."
     ): lambda status: len(status.warnings),
     GaugeMeter(
@@ -134,9 +138,9 @@ _OF_MOVES: Measures[MoveInfo] = {
         "move_left_seconds",
         "The time that the moves still need, at the rate of the last ten minutes.",
     ): lambda moves: moves.seconds_left,
-    GaugeMeter(
-        "move_waiting", "Whether the moves are paused, or wait for a drive or for free space."
-    ): lambda moves: bool(moves.waits_because),
+    GaugeMeter("move_waiting", "Whether the moves are paused, or cannot go on."): lambda moves: (
+        bool(moves.waits_because)
+    ),
 }
 _OF_CODE_CHANGE: Measures[MoveInfo] = {
     GaugeMeter(

@@ -92,3 +92,24 @@ def test_an_advised_code_is_planned_and_its_change_shows_its_progress(console, t
         assert metrics.checked == {name for name in MOVE_FAMILIES if name.startswith("recod")}
         expect(page.get_by_text("No shard is missing")).to_be_visible()
         page.goto("about:blank")
+
+
+def test_an_object_that_holds_up_a_change_is_named_and_given_up(console, tmp_path):
+    with running_node(tmp_path, drives=3, arguments=(*ADMIN_LISTENER, "--erasure=3+0")) as node:
+        page, metrics = console.page, Scraper(node, create_token(node, "admin:GetMetrics"))
+        ask(node, "PUT", "/bucket")
+        ask(node, "PUT", "/bucket/lost", bytes(SIZE))
+        next(node.drive(1).glob("shards/*/*")).unlink()
+        run(node, "layout", "code", "2+1", "--yes", "--no-wait")
+        metrics.has("cluster_blocking_objects", 1)
+        console.sign_in(node)
+        console.visit("/nodes")
+        expect(page.get_by_text("It waits, because 'bucket/lost' is unreadable")).to_be_visible()
+        console.press("List them")
+        expect(page.get_by_role("dialog")).to_contain_text("code change")
+        console.check("unreadable")
+        console.press("Give up…")
+        page.get_by_role("button", name="Give up", exact=True).click()
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        metrics.has("cluster_blocking_objects", 0)
+        page.goto("about:blank")  # it would poll the stopped node

@@ -51,7 +51,7 @@ from cluster.register.messages import (
     StaleEpoch,
     Value,
 )
-from cluster.register.records import BOTTOM, BodyId, Register, decode_state
+from cluster.register.records import BOTTOM, EMPTY, BodyId, Register, decode_state
 from tests.contracts.benches import (
     BUCKET,
     ROW,
@@ -270,6 +270,22 @@ async def test_install_is_refused_for_a_deleted_bucket_and_for_a_corrupt_row(ben
         await expect(drive, Fence(bucket=DEAD[:16], bucket_epoch=3, dead=True), Done)
         refused = await ask(drive, install(later, live(later), version, DEAD))
         assert refused == StaleBucket(3)
+
+
+async def test_a_row_that_is_installed_as_corrupt_stays_so_and_replaces_no_intact_one(bench):
+    ballot = at(bench, 1)
+    async with bench.open() as drive:
+        await expect(drive, accept(ballot, live(ballot), OTHER), Accepted)
+        await give_position(bench.drive, voting=False)
+        version = await version_of(drive)
+        corrupt = replace(install(BALLOT_ZERO, EMPTY, version, chosen=False), is_corrupt=True)
+        await expect(drive, corrupt, Done)
+        await expect(drive, replace(corrupt, row=OTHER), Nack)
+        await give_position(bench.drive, voting=True)
+        bench.crash()
+    async with bench.open() as drive:
+        page = await expect(drive, sync(), SyncPage)
+        assert {one.row: one.ballot for one in page.rows} == {ROW: None, OTHER: ballot.pack()}
 
 
 async def test_only_a_rebuilding_drive_installs_states_not_known_to_be_chosen(bench):

@@ -98,7 +98,10 @@ def test_what_is_beyond_repair_is_named_until_it_comes_back(tmp_path):
             assert time.monotonic() < deadline
             time.sleep(0.2)
         (lost,) = found
-        assert lost == {"bucket": "photos", "key": "summer/1.jpg", "shards": 3, "needed": 4}
+        assert lost == {
+            "bucket": "photos", "key": "summer/1.jpg", "shards": 3, "needed": 4, "version_id": "null",
+            "upload_id": "", "part": 0, "metadata": False, "holds_up": [],
+        }  # fmt: skip
         assert "summer/1.jpg" in node.storectl("heal", "status").stdout
         for path, data in zip(files, sound, strict=True):
             path.write_bytes(data)

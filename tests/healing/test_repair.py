@@ -9,9 +9,11 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
 from cluster.base.ids import DataId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
+from cluster.healing.repair.giving_up import GivingUp
 from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
@@ -271,3 +273,51 @@ def test_the_most_endangered_bodies_come_first():
 def test_only_a_queue_that_stays_expensive_delays_the_next_round(rounds, delay):
     pacing = RoundPacing(2.0)
     assert [pacing.delay_after(spent, is_idle=idle) for spent, idle in rounds][-1] == delay
+
+
+async def put_damaged(w: World, data: bytes, offsets: list[int]) -> None:
+    """Stores an object that cannot be read, because a byte has changed in each of its first shards."""
+    await w.local.store.put(w.bucket, b"key", put_request(data))
+    await w.wait_for_writes()
+    for directory, offset in zip(w.local.paths, offsets, strict=False):
+        ((_, _, path),) = list_shards(directory)
+        content = bytearray(path.read_bytes())
+        content[offset] ^= 1
+        path.write_bytes(content)
+    with pytest.raises(UnavailableError):
+        await read_all(w.local.store, w.bucket, b"key")
+
+
+@pytest.mark.parametrize("offsets", [[1000, 70_000, 140_000], [-1] * 6], ids=["stripes", "footers"])
+async def test_damage_in_more_shards_than_the_parity_may_still_be_repaired(tmp_path, offsets):
+    async with world(tmp_path) as w:
+        data = noise(5 << 20)
+        await put_damaged(w, data, offsets)
+        with pytest.raises(ConfigError, match="can be read or repaired"):
+            await GivingUp(w.local.store, w.bucket, b"key", ()).delete_version(None)
+        await w.repair_all()
+        await w.require_readable({b"key": data}, 4, 5)
+
+
+@pytest.mark.parametrize("mode", ["gone", "broken-reads"])
+async def test_an_object_is_given_up_only_when_all_its_drives_have_answered(tmp_path, mode):
+    async with world(tmp_path) as w:
+        await put_damaged(w, noise(600_000), [1000] * 3)
+        key = GivingUp(w.local.store, w.bucket, b"key", ())
+        w.set(mode, 0)
+        with pytest.raises(UnavailableError, match="does not answer"):
+            await key.delete_version(None)
+        w.set("fine")
+        await key.delete_version(None)
+        with pytest.raises(NotFoundError):
+            await read_all(w.local.store, w.bucket, b"key")
+
+
+async def test_an_object_that_is_replaced_during_the_check_is_not_given_up(tmp_path):
+    async with world(tmp_path) as w:
+        await put_damaged(w, noise(600_000), [1000] * 3)
+        store = w.local.store
+        w.drives[0].before_next_read = lambda: store.put(w.bucket, b"key", put_request(b"new"))
+        with pytest.raises(UnavailableError, match="has changed"):
+            await GivingUp(store, w.bucket, b"key", ()).delete_version(None)
+        await w.require_readable({b"key": b"new"})

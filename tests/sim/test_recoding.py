@@ -5,18 +5,27 @@ from functools import partial
 
 import pytest
 import trio
+from msgspec.structs import replace
 
-from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
+from cluster.admin.unreadable import find_unreadable
+from cluster.base.errors import ClusterError, NotEmptyError, NotFoundError, UnavailableError
 from cluster.drives.drive import DriveFullError
+from cluster.engine.index.rows import Batch, unpack_bodies
 from cluster.engine.rows.outdated_rows import OutdatedRows
 from cluster.healing.anti_entropy import scan
 from cluster.healing.rebalance import code_changes
 from cluster.healing.recoding.recoder import Recoder
+from cluster.healing.repair.damaged_body import find_written_off
+from cluster.healing.repair.giving_up import GivingUp
 from cluster.layout import votes
 from cluster.layout.document import Code, Layout
+from cluster.layout.levels import THIRD_LEVEL
 from cluster.objects.model import PartChoice, Seal, Versioning
 from cluster.objects.sharing.spaces import set_dedup
+from cluster.register.keys import object_row
 from cluster.topology.changes import code as code_steps, resize
+from cluster.topology.changes.drive_list import set_drive_state
+from s3.buckets.key_pages import KeyPages
 from tests.drives.memory.drive import MemoryDrive
 from tests.objects.local_store import read_all
 from tests.sim import recoding
@@ -160,6 +169,92 @@ async def body_that_cannot_be_read(rng, trace):
 
 def test_an_unreadable_body_holds_up_only_the_end_of_a_change_until_it_is_deleted():
     simulate(body_that_cannot_be_read, seed=1)
+
+
+def at_third_level(layout):
+    nodes = tuple(replace(one, supported_level=THIRD_LEVEL) for one in layout.nodes)
+    return replace(layout, epoch=layout.epoch + 1, nodes=nodes, feature_level=THIRD_LEVEL)
+
+
+async def rows_that_no_drive_can_supply(rng, trace):
+    async with changing(rng, trace, 1, 0) as (world, bucket):
+        await world.core.agreement.propose(world.core.table, at_third_level)
+        store, (old,) = world.store, world.hosted
+        for key, value in ((b"corrupt", LARGE), (b"good", LARGE), (b"inline", (1, 100))):
+            await store.put(bucket, key, put_request(value, rng))
+        await trio.sleep(5)
+        world.oracle.look = lambda: None  # it would report the losses
+        index, row = old.disk.index, partial(object_row, bucket.bucket_id)
+        index.corrupt.add(row(b"corrupt"))
+        bodies = unpack_bodies(index.rows[row(b"inline")].bodies)
+        index.apply(Batch(drop_bodies=set(bodies.values())))
+        old.drop_caches()
+
+        await world.begin_move(old)
+        await world.until_clean(old)
+        await world.use([old])
+        await world.begin_change(2, 1)
+        await world.until_step("recoding")
+        await world.until_step(None)
+        assert [(one.k, one.m) for one in await (await store.get(bucket, b"good")).parts()] == [
+            (2, 1)
+        ]
+        with pytest.raises(NotEmptyError):
+            await store.delete_bucket(bucket)
+        keys = await KeyPages(store, bucket, skips_corrupt=True).read()
+        assert [key for key, _ in keys] == [b"good", b"inline"]
+        for key in (b"corrupt", b"inline"):
+            with pytest.raises(UnavailableError):
+                await read_all(store, bucket, key)
+        lost, _ = await find_unreadable(world.core, 10, with_shards=True)
+        assert {one.key: one.options for one in lost} == {
+            "corrupt": "--metadata",
+            "inline": "--version-id null",
+        }
+
+        corrupt, inline = (GivingUp(store, bucket, key, ()) for key in (b"corrupt", b"inline"))
+        await corrupt.delete_record(corrupt.key_ref)
+        await inline.delete_version(None)
+        assert [key for key, _ in await KeyPages(store, bucket).read()] == [b"good"]
+        assert await find_unreadable(world.core, 10, with_shards=True) == ([], True)
+
+
+def test_corrupt_rows_hold_up_nothing_and_can_be_given_up():
+    simulate(rows_that_no_drive_can_supply, seed=1)
+
+
+async def damage_beside_a_dead_drive(rng, trace):
+    async with changing(rng, trace, 2, 1) as (world, bucket):
+        for key in (b"good", b"bad"):
+            version = await world.store.put(bucket, key, put_request(LARGE, rng))
+        await trio.sleep(5)
+        world.oracle.look = lambda: None  # it would report the loss
+        damaged, dead = world.drives_at(0, 1)
+        del damaged.disk.shards[version.parts[0].data_id, 0]
+        dead.fail("it has died")
+
+        async def set_state(state):
+            change = partial(set_drive_state, drives=[dead.drive_id], state=state)
+            await world.core.agreement.propose(world.core.table, change)
+
+        async def give_up():
+            written_off = find_written_off(world.core.layout, ())
+            await GivingUp(world.store, bucket, b"bad", written_off).delete_version(None)
+
+        await set_state("failed")
+        await world.use([world.add_drive(world.node_of(dead))])
+        await trio.sleep(60)
+        (lost,), _ = await find_unreadable(world.core, 10, with_shards=True)
+        assert (lost.key, lost.holds_up) == ("bad", ["move"])
+        with pytest.raises(UnavailableError, match="does not answer"):
+            await give_up()
+        await set_state("retiring")
+        await world.until_left(dead)
+        await give_up()
+
+
+def test_a_dead_drive_that_could_save_an_object_is_awaited_until_it_is_retired():
+    simulate(damage_beside_a_dead_drive, seed=1)
 
 
 async def upload_that_outlasts_the_change(rng, trace):

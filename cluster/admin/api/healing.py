@@ -1,13 +1,15 @@
 """Messages about background work: the repair of missing shards, and scrubbing."""
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, Literal, TypeAlias
 
 import msgspec
 
-from cluster.admin.api.base import AdminRequest, AdminResponse
+from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.drives import ScrubProgress
 from cluster.admin.api.tiers import LostCopyInfo, TierScrub
+
+HeldUpWork: TypeAlias = Literal["move", "code change"]
 
 
 class BackgroundState(AdminResponse, frozen=True):
@@ -18,12 +20,28 @@ class BackgroundState(AdminResponse, frozen=True):
 
 
 class UnreadableObject(AdminResponse, frozen=True):
-    """A key with a version or part of which too few shards are reachable to decode it."""
+    """A version, or a part of an open upload, that has too few reachable shards or corrupt metadata."""
 
     bucket: str  # its id in hexadecimal, if the name cannot be read
     key: str
     shards: int
     needed: int
+    # These four identify it in GiveUpObject.
+    version_id: str = ""
+    upload_id: str = ""
+    part: int = 0
+    metadata: bool = False
+    holds_up: Sequence[HeldUpWork] = ()  # the work that cannot end because of it
+
+    @property
+    def options(self) -> str:
+        """The options of `storectl heal give-up` that identify it."""
+        options = (
+            self.version_id and f"--version-id {self.version_id}",
+            self.upload_id and f"--upload-id {self.upload_id} --part {self.part}",
+            "--metadata" if self.metadata else "",
+        )
+        return " ".join(filter(None, options))
 
 
 class DriveRepairs(AdminResponse, frozen=True):
@@ -51,6 +69,23 @@ class GetRepairStatus(AdminRequest[RepairReport], frozen=True):
     """Returns the repair queues of all drives, and searches them for unreadable objects for up to ten seconds."""
 
     route = "GET /heal"
+
+
+class GiveUpObject(AdminRequest[None], frozen=True):
+    """Permanently deletes a version that is damaged beyond repair, even under a retention or a legal hold.
+
+    The node first reads the data. It refuses with 400 if that can be read or repaired, and with 503 if a drive that may
+    have it does not answer. `upload_id` and `part` name a part of an open upload instead of a version. `metadata` gives
+    up all versions of the key, or that part, if every copy of the metadata is corrupt.
+    """
+
+    route = "POST /heal/give-up"
+    bucket: Name
+    key: Name
+    version_id: Annotated[str, msgspec.Meta(pattern=r"^(|null|[0-9a-f]{32})$")] = ""
+    upload_id: Annotated[str, msgspec.Meta(pattern=r"^(|[0-9a-f]{32})$")] = ""
+    part: Annotated[int, msgspec.Meta(ge=0, le=10_000)] = 0
+    metadata: bool = False
 
 
 class PauseBackgroundWork(AdminRequest[BackgroundState], frozen=True):

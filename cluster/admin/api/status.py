@@ -38,6 +38,7 @@ class UnreadableCount(AdminResponse, frozen=True):
 
     objects: int
     may_be_more: bool
+    blocking: int = 0  # those because of which a move or a change of the code cannot end
 
 
 class SetHealth(AdminResponse, frozen=True):

@@ -1,10 +1,8 @@
 """Handles the operations on background work: repair and scrubbing."""
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 
-import trio
 from msgspec.structs import asdict, replace
 
 from cluster.admin.api import healing as api
@@ -12,25 +10,23 @@ from cluster.admin.api.drives import DriveInfo
 from cluster.admin.known_drives import describe_drives, find_known_drive, known_drives
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, list_lost_copies, read_tier_health
-from cluster.base.errors import ClusterError, ConfigError
+from cluster.admin.unreadable import find_unreadable
+from cluster.base.errors import ConfigError
+from cluster.base.ids import UploadId
 from cluster.drives.drive import ANSWERING
 from cluster.drives.throttle import BackgroundSettings
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
-from cluster.healing.repair.lost_data import LostData, find_lost_data
-from cluster.healing.row_repair import Copier
-from cluster.healing.settings import HealingSettings
-from cluster.node.core import Core
+from cluster.healing.repair.damaged_body import find_written_off
+from cluster.healing.repair.giving_up import GivingUp
 from cluster.node.running import Node
-from cluster.register.keys import BUCKET_ID_BYTES, bucket_of
 
 _SEARCH_SECONDS = 10.0
-_MAX_UNREADABLE = 100
 
 
 async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> api.RepairReport:
     core, drives = context.node.core, await _drives_in_sets(context.node)
     counts = [drive.missing_shards for drive in drives]
-    lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS) if any(counts) else ([], True)
+    lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS, with_shards=any(counts))
     tiers = await read_tier_health(core)
     return api.RepairReport(
         **asdict(describe_background(core.background.switch.settings)),
@@ -53,33 +49,22 @@ async def _drives_in_sets(node: Node) -> list[DriveInfo]:
     ]
 
 
-async def find_unreadable(core: Core, seconds: float) -> tuple[list[api.UnreadableObject], bool]:
-    """Searches the repair queues of all drives for at most `seconds`, and returns at most 100 unreadable objects.
-
-    The flag is False if there may be more, because the search has reached one of these limits or has lacked a quorum.
-    """
-    lost: list[LostData] = []
-    names: dict[bytes, str] = {}
-    is_complete = False
-    with trio.move_on_after(seconds), suppress(ClusterError):
-        layout = core.layout
-        for set_id in layout.by_set:
-            copier = Copier(core.table, set_id, HealingSettings())
-            await find_lost_data(copier, core.layout_drives.drives_of, _MAX_UNREADABLE, lost)
-        is_complete = len(lost) < _MAX_UNREADABLE
-    if lost:
-        with trio.move_on_after(seconds), suppress(ClusterError):
-            names = {bucket.bucket_id: bucket.name for bucket in await core.store.list_buckets()}
-    found = [
-        api.UnreadableObject(
-            bucket=names.get(bucket_of(body.owner), bucket_of(body.owner).hex()),
-            key=body.owner[BUCKET_ID_BYTES + 1 :].decode(errors="replace"),
-            shards=body.shards,
-            needed=body.needed,
+async def _give_up(context: AdminContext, request: api.GiveUpObject) -> None:
+    core, version, upload = context.node.core, request.version_id.strip(), request.upload_id.strip()
+    if bool(upload) != bool(request.part) or bool(version) == bool(upload or request.metadata):
+        raise ConfigError(
+            "name a version, a part of an upload, or the metadata, as `storectl heal status` lists it"
         )
-        for body in {body.owner: body for body in lost}.values()
-    ]
-    return found, is_complete
+    bucket = await core.store.get_bucket(request.bucket)
+    written_off = find_written_off(core.layout, core.layout_drives.find_dropped())
+    key = GivingUp(core.store, bucket, request.key.encode(), written_off)
+    ref = key.part_ref(UploadId(bytes.fromhex(upload)), request.part) if upload else key.key_ref
+    if request.metadata:
+        await key.delete_record(ref)
+    elif upload:
+        await key.delete_part(ref)
+    else:
+        await key.delete_version(None if version == "null" else bytes.fromhex(version))
 
 
 def describe_background(settings: BackgroundSettings | None) -> api.BackgroundState:
@@ -150,6 +135,7 @@ def summarize_scrubs(drives: Sequence[DriveInfo], now_ms: int) -> api.ScrubSumma
 
 HEALING_OPERATIONS = (
     AdminOperation(api.GetRepairStatus, _get_repair_status),
+    AdminOperation(api.GiveUpObject, _give_up),
     AdminOperation(api.PauseBackgroundWork, _pause_or_resume),
     AdminOperation(api.ResumeBackgroundWork, _pause_or_resume),
     AdminOperation(api.ThrottleBackgroundWork, _throttle),

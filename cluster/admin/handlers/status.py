@@ -6,11 +6,12 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import asdict, astuple, replace
 
 from cluster.admin.api import status as api
+from cluster.admin.api.healing import UnreadableObject
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import describe_queues
 from cluster.admin.code_status import describe_code_change, find_code_advice
 from cluster.admin.handlers.forks import describe_fork
-from cluster.admin.handlers.healing import describe_background, find_unreadable, summarize_scrubs
+from cluster.admin.handlers.healing import describe_background, summarize_scrubs
 from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
 from cluster.admin.known_drives import describe_drives
@@ -18,6 +19,7 @@ from cluster.admin.moves import describe_moves, read_move_progress
 from cluster.admin.redundancy import has_parity
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
+from cluster.admin.unreadable import find_unreadable, with_unreadable
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import run_together
@@ -36,6 +38,7 @@ from cluster.register.records import Part, decode_parts
 from cluster.topology.remaining import RemainingTolerance, count_missing_shards, remaining_tolerance
 
 _SEARCH_SECONDS = 3.0  # for unreadable objects; GetRepairStatus searches longer
+_Unreadable = tuple[list[UnreadableObject], bool]  # and whether these are all
 
 
 async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.ClusterStatus:
@@ -61,8 +64,8 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     remaining = remaining_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
-    unreadable, queues, tiers, moves = await _read_registers(node, statuses, remaining)
-    return api.ClusterStatus(
+    (lost, is_complete), queues, tiers, moves = await _read_registers(node, statuses, remaining)
+    status = api.ClusterStatus(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
         code=", ".join(dict.fromkeys(one.code for one in sets)),
@@ -73,7 +76,9 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         reason=reason,
         has_quorum=not node.core.describe_lost_quorum(),
         tolerates=api.FaultTolerance(**asdict(remaining)),
-        unreadable=unreadable,
+        unreadable=api.UnreadableCount(
+            len(lost), not is_complete, sum(bool(one.holds_up) for one in lost)
+        ),
         nodes=describe_nodes(node),
         sets=sets,
         drives=drives,
@@ -91,18 +96,19 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         code_advice=await find_code_advice(node.core, statuses),
         has_parity=has_parity(layout),
     )
+    return with_unreadable(status, lost)
 
 
 async def _read_registers(
     node: Node, statuses: Sequence[DriveStatus], remaining: RemainingTolerance
-) -> tuple[api.UnreadableCount, api.QueueReport | None, list[TierScrub] | None, MoveProgress]:
+) -> tuple[_Unreadable, api.QueueReport | None, list[TierScrub] | None, MoveProgress]:
     """Finds the parts of the status that need a quorum. They run concurrently, and each has its own time limit."""
-    unreadable, queues, tiers = api.UnreadableCount(0, may_be_more=True), None, None
+    unreadable, queues, tiers = (list[UnreadableObject](), False), None, None
     moves = MoveProgress()
 
     async def count_unreadable() -> None:
         nonlocal unreadable
-        unreadable = await _count_unreadable(node, remaining)
+        unreadable = await _search_unreadable(node, remaining)
 
     async def measure_queues() -> None:
         nonlocal queues
@@ -120,11 +126,12 @@ async def _read_registers(
     return unreadable, queues, tiers, moves
 
 
-async def _count_unreadable(node: Node, remaining: RemainingTolerance) -> api.UnreadableCount:
-    if remaining.read_drives is not None:  # enough drives are complete, or too few answer at all
-        return api.UnreadableCount(0, may_be_more=remaining.read_drives < 0)
-    found, is_complete = await find_unreadable(node.core, _SEARCH_SECONDS)
-    return api.UnreadableCount(len(found), may_be_more=not is_complete)
+async def _search_unreadable(node: Node, remaining: RemainingTolerance) -> _Unreadable:
+    """The repair queues can be long, so they are searched only if too few drives are complete, or a repair fails."""
+    if remaining.read_drives == -1:
+        return [], False
+    with_shards = remaining.read_drives is None or bool(node.core.repair.count.lost)
+    return await find_unreadable(node.core, _SEARCH_SECONDS, with_shards=with_shards)
 
 
 def _describe_set(

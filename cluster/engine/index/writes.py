@@ -191,7 +191,8 @@ def _set_state(head: HeadRow) -> _Change:
 
 
 def _put_head(head: HeadRow, body: tuple[int, bytes] | None) -> _Change:
-    stored = head.row, head.ballot.pack(), head.flags, head.state, head.bodies, head.crc
+    crc = head.crc if head.state else head.crc ^ 1  # see RegisterRows.write_corrupt
+    stored = head.row, head.ballot.pack(), head.flags, head.state, head.bodies, crc
     change = _PUT_HEAD, *stored, *pack_counts(head.counts)
     return change if body is None else (*change, *body, body_crc(*body))
 

@@ -29,7 +29,7 @@ from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.reconciler import Reconciler
 from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.local.settings import DriveSettings
-from cluster.engine.local.shards.files import shard_path
+from cluster.engine.local.shards.files import set_aside, shard_path
 from cluster.engine.local.shards.lease import ShardLease
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
@@ -206,6 +206,9 @@ class LocalDrive(IndexedDrive):
     def begin_check(self, row: ShardRow) -> ShardCheck:
         """See IndexedDrive."""
         return self._shards.begin_check(row)
+
+    async def _set_aside(self, shards: Sequence[ShardKey]) -> None:
+        await self._threads.run(lambda: set_aside(self.directory.root, shards, self._files))
 
     async def _unlink(self, shards: Sequence[ShardKey]) -> None:
         def work() -> None:

@@ -21,12 +21,13 @@ class GarbageCollector:
         self,
         rows: ShardRows,
         unlink: Callable[[Sequence[ShardKey]], Awaitable[None]],
+        set_aside: Callable[[Sequence[ShardKey]], Awaitable[None]],
         space: FreeSpace,
         settings: DriveSettings,
         throttle: Throttle,
     ) -> None:
         self._rows, self._unlink, self._throttle = rows, unlink, throttle
-        self._space, self._settings = space, settings
+        self._set_aside, self._space, self._settings = set_aside, space, settings
 
     async def run(self) -> None:
         """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError."""
@@ -50,5 +51,7 @@ class GarbageCollector:
         """
         settings, is_short = self._settings, self._space.is_short
         early_ms = max(0, settings.read_grace_ms - settings.short_grace_ms) if is_short else 0
-        late = await self._rows.collect(settings.collect_batch, self._unlink, early_ms=early_ms)
+        late = await self._rows.collect(
+            settings.collect_batch, self._unlink, early_ms=early_ms, set_aside=self._set_aside
+        )
         return math.inf if is_short and late is not None else late

@@ -50,7 +50,7 @@ class RowBodies:
         rowids = row.body_rowids
         for version in write.register.state.versions:
             body = version.body
-            if body is not None and body.id not in rowids:
+            if body is not None and body.id not in rowids and body.id in write.message.bodies:
                 data = row.body_data[body.id] = write.message.bodies[body.id]
                 rowid = rowids[body.id] = self.new_rowid()
                 self._commits.batch.bodies[rowid] = data

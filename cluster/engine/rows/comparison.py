@@ -183,7 +183,8 @@ class RowComparison:
         """Lists missing and undecided rows, dropping those of deleted buckets, which can never be repaired."""
         dead, found = self._acceptor.control.dead, []
         # Half of the page for each kind, so that neither starves the other.
-        undecided = self._rows.undecided.due(request, (request.limit + 1) // 2, trio.current_time())
+        half = 0 if request.only_corrupt else (request.limit + 1) // 2
+        undecided = self._rows.undecided.due(request, half, trio.current_time())
         missing = self._rows.missing.first(request, request.limit - len(undecided))
         for item in undecided + missing:
             if bucket_of(item.row) in dead:
@@ -355,8 +356,14 @@ class RowComparison:
         decision = self._acceptor.install(
             request, held, row.body_rowids.keys(), changed=changed_at > request.version
         )
-        if isinstance(decision, WriteRow):
+        if request.is_corrupt and (row.register is None or isinstance(decision, Done)):
+            if row.register == BOTTOM:
+                self._rows.write_corrupt(request.row, row, request.set_id)
+            self._rows.reply_when_durable(row.seq, reply, Done())
+        elif isinstance(decision, WriteRow):
             self._rows.write(request.row, row, decision)
+            if request.lost:
+                self._rows.missing.add(request.row, decision.holding.set_id, None)
             self._rows.reply_when_durable(row.seq, reply, Done())
         elif isinstance(decision, MarkChosen):
             self._rows.mark_chosen(request.row, row, decision)

@@ -256,6 +256,20 @@ class RegisterRows:
         self.cache.put_again(key, row, len(encoded) + sum(map(len, row.body_data.values())))
         commits.schedule()
 
+    def write_corrupt(self, key: RowKey, row: Row, set_id: int) -> None:
+        """Adds a row that fails its checksum to the open batch, in the place of one that no drive can supply."""
+        self._on_write(key)
+        holdings = self._acceptor.holdings
+        row.register, row.seq = None, self._commits.seq
+        row.tag = holdings.tag_of(holdings.locate(set_id, key))
+        self._commits.batch.heads[key] = HeadRow(
+            key, BALLOT_ZERO, CHOSEN | LIVE | row.tag, b"", b""
+        )
+        self._gaps.add_row(key)
+        self.missing.add(key, set_id, None)
+        self.cache.put_again(key, row, 0)
+        self._commits.schedule()
+
     def _write_dependents(self, key: RowKey, row: Row, old: KeyState, write: WriteRow) -> None:
         """Updates the other tables for a row whose old or new state references shards or open uploads."""
         batch, register = self._commits.batch, write.register

@@ -189,8 +189,21 @@ class Registers:
         self._comparison.forget_purges()
 
     def _read_body(self, request: ReadBody, reply: ReplyTo, row: Row) -> None:
+        """Replies without data only if the body is certainly missing or corrupt, and then has the row repaired."""
+
         def on_read(data: bytes | None) -> None:
+            rowid = row.body_rowids.get(request.body)
+            if data is None and rowid is not None:
+                self._reads.submit(lambda index: index.body(rowid), partial(on_reread, rowid))
+                return
+            if data is None and row.register and request.body in row.register.state.body_ids():
+                self.rows.missing.add(request.row, self.rows.set_of(row), None)
             self.rows.reply_when_durable(row.seq, reply, Body(data))
+
+        def on_reread(rowid: int, data: bytes | None, error: str) -> None:
+            if data is None and not error:
+                self.rows.drop_bad_body(request.row, rowid)
+            self.rows.reply_when_durable(row.seq, reply, Failed(error) if error else Body(data))
 
         self._cache.note_use(request.row)
         self.rows.bodies.read(request.row, row, request.body, on_read)

@@ -179,12 +179,14 @@ class ShardRows:
         unlink: Callable[[Sequence[ShardKey]], Awaitable[None]],
         *,
         early_ms: int = 0,
+        set_aside: Callable[[Sequence[ShardKey]], Awaitable[None]] | None = None,
     ) -> float | None:
         """Removes up to `limit` garbage bodies that are due within `early_ms`, and some other data that is not needed.
 
         That is the rows of deleted buckets, and the rows and shards of partitions that have left the drive.
 
         `unlink` is called to remove the shard files before their rows are deleted. Errors from it propagate.
+        Before that, `set_aside` gets the corrupt files of partitions that have left, which may be the only originals.
 
         Returns:
             The number of seconds by which garbage collection is behind, or None if nothing more is due.
@@ -192,8 +194,16 @@ class ShardRows:
         Raises:
             DriveError: The index could not be read or written.
         """
+
+        async def remove_strays(shards: Sequence[ShardRow]) -> None:
+            if set_aside is not None:
+                files = {one.data_id: one.position for one in shards if one.body is None}
+                if corrupt := await self.read(lambda index: index.lacking(list(files))):
+                    await set_aside([(one, files[one]) for one in corrupt])
+            await self._remove(shards, unlink)
+
         is_more = await self._registers.sweep()
-        is_more |= await self.cleanup.step(partial(self._remove, unlink=unlink))
+        is_more |= await self.cleanup.step(remove_strays)
         if self._registers.is_gc_paused:
             return 0.0 if is_more else None
         now = self._registers.clock.now_ms() + early_ms

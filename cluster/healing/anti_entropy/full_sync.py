@@ -9,7 +9,7 @@ quorum of an earlier epoch included Qw - 1 of these drives, which intersect any 
 
 The sources must have adopted the epoch in which the drive got its position, because from then on they refuse ACCEPTs of
 earlier epochs (the activation rule in cluster.topology.changes). A row that is corrupt at a source is repaired there
-first. It is never treated as absent (I12).
+first. It is never treated as absent (I12). If all its copies are corrupt, the new drive stores it as corrupt too.
 
 The predecessor's promises are lost, so the new drive also copies all fences, and raises its floor to the sources'
 floors and ceilings. Otherwise a proposal that was prepared with a lost promise and accepted by a minority could outrank
@@ -23,12 +23,14 @@ from itertools import islice
 import attrs
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
+from cluster.base.errors import QuorumError
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier, for_each, make_install
 from cluster.healing.settings import span_of
-from cluster.register.anti_entropy import BucketFence, RaiseFloor, Sync, SyncPage, SyncRow
+from cluster.register.anti_entropy import BucketFence, Install, RaiseFloor, Sync, SyncPage, SyncRow
 from cluster.register.messages import CHOSEN, Done, Fence
+from cluster.register.records import EMPTY
 
 _TRIES = 3  # attempts to copy a row that keeps changing
 _RECENT_KEPT = 8192  # rows; more than one page from each source
@@ -192,11 +194,19 @@ async def _copy_row(
 ) -> bool:
     for _ in range(_TRIES):
         if row.ballot is None:
-            await copier.repair(source, row.row)
+            try:
+                await copier.repair(source, row.row)
+            except QuorumError:
+                corrupt = Install(
+                    row=row.row, ballot=BALLOT_ZERO, epoch=epoch, version=version, state=EMPTY,
+                    chosen=False, set_id=copier.set_id, is_corrupt=True,
+                )  # fmt: skip
+                is_lost = await copier.is_record_lost(row.row)
+                return is_lost and isinstance(await copier.ask(drive, corrupt), Done)
         else:
             message = make_install(row, copier.set_id, version, epoch)
             if message is None:
-                return False  # the source's state cannot be decoded
+                break  # the source's state cannot be decoded
             if await copier.install(drive, message):
                 return True
             # A voting drive installs only chosen states.

@@ -30,6 +30,7 @@ from cluster.topology.safe_steps import SafeSteps
 _PERIOD_SECONDS = 5.0
 _RATE_SAMPLES = 120  # the rate is that of the last ten minutes
 _RATE_SECONDS = 10.0  # no rate is given for a shorter time
+_STALLED_SAMPLES = 12  # nor after a minute without progress
 
 # Why no position is moving although some should. It is empty if they are moving, or are about to.
 Obstacle: TypeAlias = Literal["", "drives", "space"]
@@ -142,6 +143,8 @@ class _Rate:
             return 0
         self._samples.append((trio.current_time(), done_bytes))
         (first_time, first_bytes), (time, done) = self._samples[0], self._samples[-1]
+        if len(self._samples) > _STALLED_SAMPLES and self._samples[-_STALLED_SAMPLES][1] >= done:
+            return 0
         seconds = time - first_time
         return max(0, round((done - first_bytes) / seconds)) if seconds >= _RATE_SECONDS else 0
 

@@ -8,6 +8,8 @@ remaining shards to its repair queue.
 The previous drive deletes its shards once the position is complete (I32). In a handover it was the only source of rows,
 and it may have a shard without its row, if neither that nor a hint has reached it. So the new drive finally goes
 through the shards of the previous one, and looks up each that it does not have.
+
+A body that is damaged beyond repair does not keep a position incomplete. Its shard moves as it is (ADR 80).
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -18,7 +20,7 @@ from typing import TypeAlias
 import msgspec
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import ClusterError, StaleBucketError, UnavailableError
+from cluster.base.errors import ClusterError, QuorumError, StaleBucketError, UnavailableError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey, data_id_hlc
 from cluster.drives.drive import ANSWERING, SHARD_MISSING, Drive, DriveError
 from cluster.engine.hosted_drive import HostedDrive
@@ -26,14 +28,17 @@ from cluster.engine.rows.queues.reference_checks import CHECKS_AT_A_TIME
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.anti_entropy.missing_rows import find_missed_rows
 from cluster.healing.references import find_queued_part, is_in_set
+from cluster.healing.repair.damaged_body import DamagedBody, find_written_off
 from cluster.healing.repair.undecodable import Survey
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveRef, Layout, Position, set_of
 from cluster.layout.quorum import fewest_shards
-from cluster.metadata.table import Table
+from cluster.objects.context import StoreContext
 from cluster.register.anti_entropy import (
     CheckPage,
+    FindLacking,
+    Lacking,
     ListChecks,
     ListMissingShards,
     ListShards,
@@ -41,6 +46,7 @@ from cluster.register.anti_entropy import (
     MissingShardPage,
 )
 from cluster.register.partitions import partition_of
+from cluster.register.records import Part
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import (
     PositionRef,
@@ -53,6 +59,7 @@ from cluster.topology.changes.positions import (
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
 
+_SALVAGED_KEPT = 100_000  # further lost bodies are examined again in each step
 _Cursors: TypeAlias = dict[
     tuple[DriveId, int, DriveId], tuple[set[tuple[PositionRef, int]], DataId | None]
 ]
@@ -92,18 +99,29 @@ def _complete(layout: Layout, target: PositionRef, *, seen: Position) -> Positio
     return completed(layout, target)
 
 
+def _make_header(shard: MissingShard, part: Part, target: PositionRef) -> ShardHeader:
+    return ShardHeader(
+        data_id=part.data_id, owner=shard.owner, position=target.position, k=part.k, m=part.m,
+        block=part.block, codec=part.codec, home=shard.home,
+    )  # fmt: skip
+
+
 class Completion:
     """Tracks the new positions of one node's drives until they are complete. `step` must be called periodically."""
 
     def __init__(
         self,
         agreement: LayoutAgreement,
-        table: Table,
+        context: StoreContext,
         layout_drives: LayoutDrives,
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
+        may_be_lost: Callable[[DataId], bool],
     ) -> None:
-        self._agreement, self._table = agreement, table
+        self._agreement, self._context, self._table = agreement, context, context.table
+        self._may_be_lost = may_be_lost
+        # The lost bodies of which a drive has all that is left, with the epoch in which it got their position.
+        self._salvaged: set[tuple[DataId, DriveId, int]] = set()
         self._layout_drives, self._own, self._settings = layout_drives, own, settings
         # By (new drive, set, source drive): the positions whose checks are being copied, each with the epoch in which
         # the drive got it, and the last check that was copied, or None when all have been.
@@ -128,6 +146,7 @@ class Completion:
         if is_idle:
             self._cursors.clear()
             self._compared.clear()
+            self._salvaged.clear()
         # After a split, the keys that were searched under a partition's id may have been only a part of it.
         if steps and self._agreement.current.masks == layout.masks:
             with suppress(ClusterError):
@@ -225,17 +244,33 @@ class Completion:
             part = await find_queued_part(self._table, shard, copier.set_id)
         except StaleBucketError:  # background work gets this only for deleted buckets
             return True
-        except DriveError:
-            return False
-        if part is None or await self._is_lost_for_good(target.partition, shard):
+        except (QuorumError, DriveError):
+            return target is not None and await self._leave_behind(copier, layout, target, shard)
+        if part is None or await self._is_excused(drive, target, shard):
             return True
         if shard.home is None:  # on a drive with several sets, the row tells the set of the shard
             await copier.install_chosen(drive, shard.owner)
+        drive.report_bad_shard(_make_header(shard, part, target), SHARD_MISSING)
+        return False
+
+    async def _leave_behind(
+        self, copier: Copier, layout: Layout, target: PositionRef, shard: MissingShard
+    ) -> bool:
+        """Returns whether the record of a shard is lost, and the previous drive will set its file aside as damaged."""
+        previous = position_at(layout, target).previous
+        home = copier if shard.home is None else msgspec.structs.replace(copier, set_id=shard.home)
+        if previous is None or not await home.is_record_lost(shard.owner):
+            return False
+        source = self._layout_drives.drive(previous)
+        code = layout.code_of(target.set_id)
         header = ShardHeader(
-            data_id=part.data_id, owner=shard.owner, position=target.position, k=part.k, m=part.m,
-            block=part.block, codec=part.codec,
+            data_id=shard.data_id, owner=shard.owner, position=target.position, k=code.k, m=code.m,
+            block=layout.block, codec=layout.codec,
         )  # fmt: skip
-        drive.report_bad_shard(header, SHARD_MISSING)
+        reply = await copier.ask(source, FindLacking(data=[shard.data_id], epoch=layout.epoch))
+        if isinstance(reply, Lacking) and reply.data:
+            return True
+        source.report_bad_shard(header, "every copy of its record is corrupt")
         return False
 
     async def _copy_checks(
@@ -316,9 +351,35 @@ class Completion:
             for repair in page.repairs:
                 partition = copier.locate(repair.owner)
                 is_wanted = partition in left and repair.data_id not in unnamed
-                if is_wanted and not await self._is_lost_for_good(partition, repair):
+                if is_wanted and not await self._is_excused(drive, left[partition], repair):
                     del left[partition]
             after = page.next
+
+    async def _is_excused(self, drive: Drive, target: PositionRef, shard: MissingShard) -> bool:
+        """Returns whether a position can be complete without an intact shard. An error concerns only this position."""
+        with suppress(ClusterError, DriveError):
+            if await self._is_lost_for_good(target.partition, shard):
+                return True
+            return await self._salvage(drive, target, shard)
+        return False
+
+    async def _salvage(self, drive: Drive, target: PositionRef, shard: MissingShard) -> bool:
+        """Returns whether a body is lost, after giving the drive what is left of its shard."""
+        layout = self._agreement.current
+        key = shard.data_id, drive.drive_id, position_at(layout, target).since
+        if key in self._salvaged or not self._may_be_lost(shard.data_id):
+            return key in self._salvaged
+        part = await find_queued_part(self._table, shard, target.set_id)
+        if part is None or target.position >= part.k + part.m:
+            return False
+        written_off = find_written_off(layout, self._layout_drives.find_dropped())
+        body = DamagedBody(self._context, shard.owner, part, written_off)
+        if not await body.is_lost():
+            return False
+        await body.move_shard(_make_header(shard, part, target), drive)
+        if len(self._salvaged) < _SALVAGED_KEPT:
+            self._salvaged.add(key)
+        return True
 
     async def _is_lost_for_good(self, partition: PartitionId, repair: MissingShard) -> bool:
         """Returns whether a forced recovery has left a body with too few shards. Raises ClusterError if a drive is down.

@@ -1,56 +1,135 @@
-"""Finds data that can be neither read nor repaired at present, because too few of its shards are reachable."""
+"""Finds the objects that can be neither read nor repaired at present, for lack of shards or of an intact row."""
+
+from collections.abc import Callable
 
 import msgspec
 
-from cluster.base.ids import NO_DATA_ID, DataId, RowKey
-from cluster.healing.references import owner_ref, read_parts
+from cluster.base.errors import QuorumError
+from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
+from cluster.drives.drive import ANSWERING
+from cluster.healing.references import owner_ref
 from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import healing_ref
 from cluster.metadata.members import DrivesOf
+from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.sharing.referrers import list_referrers
-from cluster.register.records import SharedBody
+from cluster.register.keys import (
+    MAX_PART_NUMBER,
+    bucket_of,
+    is_segment,
+    owner_row,
+    part_row,
+    spills_from,
+)
+from cluster.register.records import KeyState, Part, SharedBody, Version, decode_parts
 from cluster.register.shared import is_shared
+
+_ROWS_AT_A_TIME = 64
 
 
 class LostData(msgspec.Struct, frozen=True):
-    """A body with fewer readable shards than are needed to decode it."""
+    """A version, or a part of an open upload, that cannot be read."""
 
-    owner: RowKey  # the register of its key
-    shards: int  # that can be read now
-    needed: int
+    row: RowKey  # its register, which may be a part or a spill register
+    partition: PartitionId  # of what is damaged
+    version: Version | None = None  # None if the record itself is corrupt
+    part: Part | None = None  # None if the damage is in the index
+    shards: int = 0  # that can be read now
+
+    @property
+    def owner(self) -> RowKey:
+        """The register of its key."""
+        return owner_row(self.row)
 
 
 async def find_lost_data(
     copier: Copier, drives_of: DrivesOf, limit: int, lost: list[LostData]
 ) -> None:
-    """Appends the unreadable bodies in a set's repair queues to `lost`, until it has `limit` entries.
+    """Appends what needs the unreadable bodies in a set's repair queues to `lost`, until it has `limit` entries.
 
     If the call is cancelled, `lost` holds the results so far. Raises ClusterError.
     """
     after: DataId | None = NO_DATA_ID
+    table = copier.table
 
     async def check(body: LackingBody) -> None:
         ref = owner_ref(body.repair, copier.set_id)
-        state = (await copier.table.read(ref)).state
-        for part in await read_parts(copier.table, ref, state, {body.repair.data_id}):
-            is_lost = part.data_id == body.repair.data_id and body.count_intact(part) < part.k
-            if is_lost and len(lost) < limit:
-                owners = await _find_keys(copier.table, ref, limit - len(lost))
-                lost.extend(LostData(owner, body.count_intact(part), part.k) for owner in owners)
-                del lost[limit:]
+        users = await _find_users(table, ref, lambda one: one.data_id == body.repair.data_id)
+        if not users or len(lost) >= limit:
+            return
+        *_, part = users[0]
+        if (shards := body.count_intact(part)) >= part.k:
+            return
+        if is_shared(ref.row):
+            shared, users = SharedBody(ref.row, ref.set_id), []
+            for referrer in dict.fromkeys(await list_referrers(table, shared, limit)):
+                key = healing_ref(referrer.owner, referrer.home)
+                users += await _find_users(table, key, lambda one: one.shared == shared)
+        lost.extend(LostData(row, body.partition, one, part, shards) for row, one, _ in users)
+        del lost[limit:]
 
     while after is not None and len(lost) < limit:
-        drives = copier.table.directory.of_set(copier.set_id).drives
+        drives = table.directory.of_set(copier.set_id).drives
         bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
-        few = [body for body in bodies if body.may_be_unreadable(copier.table.layout())]
+        few = [body for body in bodies if body.may_be_unreadable(table.layout())]
         await for_each(few, copier.settings.at_once, check)
 
 
-async def _find_keys(table: Table, ref: RegisterRef, limit: int) -> list[RowKey]:
-    """Returns the rows of the keys that need the data of a register. Those of a shared body are its referrers."""
-    if not is_shared(ref.row):
-        return [ref.row]
-    return [
-        one.owner for one in await list_referrers(table, SharedBody(ref.row, ref.set_id), limit)
+async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> None:
+    """Like `find_lost_data`, for the rows that drives have found corrupt, and that the others cannot supply."""
+    table, rows = copier.table, dict[RowKey, None]()
+    drives = [one for one in table.directory.of_set(copier.set_id).drives if one.state in ANSWERING]
+
+    async def collect(at: int) -> None:
+        if listed := await copier.missing_rows(drives[at], limit, only_corrupt=True):
+            rows.update({one.row: None for one in listed.rows if not is_segment(one.row)})
+
+    async def check(row: RowKey) -> None:
+        try:
+            state = (await table.read(healing_ref(row, copier.set_id))).state
+        except QuorumError:
+            lost.append(LostData(row, copier.locate(row)))
+        else:
+            for version in state.versions:
+                if version.body is not None and await copier.is_body_lost(row, version.body):
+                    lost.append(LostData(row, copier.locate(row), version))  # noqa: PERF401 - it may be cancelled
+        del lost[limit:]
+
+    await for_each(range(len(drives)), len(drives), collect)
+    await for_each(list(rows)[:limit], copier.settings.at_once, check)
+
+
+async def _find_users(
+    table: Table, ref: RegisterRef, is_wanted: Callable[[Part], bool]
+) -> list[tuple[RowKey, Version, Part]]:
+    """Returns the wanted parts of a key's versions and open uploads, each with its register and its version."""
+    found: list[tuple[RowKey, Version, Part]] = []
+
+    async def search(row: RowKey, state: KeyState) -> None:
+        for version in state.versions:
+            parts = version.parts
+            if version.body is not None and version.body.count:
+                data = await table.read_body(healing_ref(row, ref.set_id), version.body)
+                parts = () if data is None else decode_parts(data)
+            found.extend((row, version, part) for part in parts if is_wanted(part))
+
+    own, bucket = (await table.read(ref)).state, bucket_of(ref.row)
+    await search(ref.row, own)
+    spans = [spills_from(ref.row)] if own.spilled is not None else []
+    spans += [
+        (part_row(bucket, one.upload_id, 0), part_row(bucket, one.upload_id, MAX_PART_NUMBER + 1))
+        for one in own.uploads
     ]
+    cursor: RowKey | None
+    for start, stop in spans:
+        cursor = start
+        while cursor is not None:
+            span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
+            rows, cursor = await Scanner(table).scan(
+                [ref.set_id], span, _ROWS_AT_A_TIME, only_live=False
+            )
+            for one in rows:
+                await search(one.row, one.state or KeyState())
+    return found

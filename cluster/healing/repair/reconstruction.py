@@ -14,6 +14,7 @@ from typing import TypeAlias
 import attrs
 import trio
 
+from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import PartitionId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
@@ -24,6 +25,7 @@ from cluster.engine.local.shards.files import direct_io_buffer_size
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader, digest_root
+from cluster.healing.repair.damaged_body import DamagedBody
 from cluster.layout.document import Layout
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
@@ -113,7 +115,10 @@ class Rebuilder:
         if len(shards) < part.k:
             return None
         if digests is None and not piece.is_whole:
-            digests = await ChunkRead(context, owner, piece, lost).read_digests()
+            try:
+                digests = await ChunkRead(context, owner, piece, lost).read_digests()
+            except UnavailableError:
+                return None
         buffer = context.buffers.take_buffer(
             part.k * direct_io_buffer_size([part.block] * len(piece.run))
         )
@@ -187,7 +192,15 @@ async def _compute(
     read, is_small = ChunkRead(context, owner, piece, lost), piece.held_bytes <= SMALL_WORK
     if is_small:  # many small repairs already run concurrently
         await read.read_sequentially()
-    plain, digests = await read.run(digests)
+    try:
+        plain, digests = await read.run(digests)
+    except UnavailableError as error:  # the bad blocks of the shards may be in different stripes
+        damaged = DamagedBody(context, owner, piece.part)
+        try:
+            digests = digests or await damaged.find_digests()
+            plain, _ = await damaged.decode(piece, digests)
+        except CorruptError:
+            raise error from None
     code = partial(_code, piece.part, plain, lost)
     is_quick = is_small or max(lost) < piece.part.k
     return code() if is_quick else await context.runtime.offload(code), digests

@@ -89,6 +89,10 @@ class RepairCount:
     dropped: int = 0  # queue entries for bodies to which no record refers any more
     lost: dict[DataId, RowKey] = attrs.field(factory=dict)  # unrepairable bodies and their keys
 
+    def may_be_lost(self, data_id: DataId) -> bool:
+        """Returns whether the repair of a body has failed, or so many have that not all are remembered."""
+        return data_id in self.lost or len(self.lost) >= _LOST_KEPT
+
 
 def rank_bodies(
     partition: PartitionId,
@@ -411,6 +415,7 @@ class ShardRepair:
                     lost[repair.data_id] = repair.owner
                     self._runtime.emit(BeyondRepair(repair.owner, str(error)))
             return
-        lost.pop(repair.data_id, None)
+        if done:
+            lost.pop(repair.data_id, None)
         self.count.shards += len(done)
         self.count.bytes += len(done) * -(-part.size // part.k)

@@ -531,7 +531,7 @@ class _MemoryStage:
                 self._drive.fail("a write failed: input/output error")
                 raise DriveError(self._drive.reason)
             payload = bytes(block)
-            crc = block_crc(self._header.data_id, self._header.position, len(self._blocks), payload)
+            crc = block_crc(self._header.data_id, self._header.position, len(self._blocks), block)
             self._blocks.append((payload, crc))
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:

@@ -88,6 +88,8 @@ class MemoryIndex:
 
     def _put_head(self, row: RowKey, head: HeadRow | None) -> None:
         self.corrupt.discard(row)
+        if head is not None and not head.state:
+            self.corrupt.add(row)
         self._counts.pop(row, None)
         if head is None:
             if self.rows.pop(row, None) is not None:

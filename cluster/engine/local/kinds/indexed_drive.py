@@ -132,7 +132,9 @@ class IndexedDrive(ABC):
         self._writing: set[ShardKey] = set()
         self._throttle = throttle = settings.background.throttle(opening.drive)
         throttle.load = self._measure_load
-        self._garbage = GarbageCollector(self._rows, self._unlink, self._space, settings, throttle)
+        self._garbage = GarbageCollector(
+            self._rows, self._unlink, self._set_aside, self._space, settings, throttle
+        )
         target = ScrubTarget(
             open_index=storage.open_check, saved=storage.scrub, acceptor=self._acceptor,
             registers=self._registers.rows, rows=self._rows, begin_check=self.begin_check,
@@ -156,6 +158,10 @@ class IndexedDrive(ABC):
     @abstractmethod
     async def _unlink(self, shards: Sequence[ShardKey]) -> None:
         """Removes the data of garbage shards, whose rows are deleted afterwards."""
+
+    async def _set_aside(self, shards: Sequence[ShardKey]) -> None:
+        """Keeps the corrupt shards of partitions that have left for the operator, if this kind of drive can."""
+        await self._unlink(shards)
 
     @abstractmethod
     async def check_location(self) -> None:

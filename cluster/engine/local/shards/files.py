@@ -69,6 +69,16 @@ def make_directories(root: Path, files: FileOps) -> None:
         files.sync_directory(root)
 
 
+def set_aside(root: Path, shards: Sequence[tuple[DataId, int]], files: FileOps) -> None:
+    """Durably moves the files of shards to the directory `damaged`, which only operators use. Raises OSError."""
+    for path in (shard_path(root, *shard) for shard in shards):
+        if path.exists():
+            (root / "damaged").mkdir(exist_ok=True)
+            files.sync_directory(root)
+            files.replace(path, root / "damaged" / path.name)
+            files.sync_directory(root / "damaged")
+
+
 class ShardWriter:
     """Writes one shard file. Call `begin` first."""
 

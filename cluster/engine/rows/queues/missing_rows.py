@@ -49,6 +49,10 @@ class KnownMissingRows:
         They move to the end of the queue, so that a row that no drive can supply does not block the others.
         """
         asked = (item for item in self._rows.items() if request.covers(item[0], item[1][0]))
+        if request.only_corrupt:
+            return list(
+                islice((MissingRow(row, None) for row, (_, at) in asked if at is None), limit)
+            )
         some = list(islice(asked, limit))
         for row, entry in some:
             del self._rows[row]

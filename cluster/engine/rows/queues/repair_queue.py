@@ -138,7 +138,9 @@ def read_queue_page(holdings: Holdings, after: DataId, limit: int, index: IndexR
             holdings.record is not None
             and found.shards not in holdings.sets_for_shard(owner, position)
         ):
-            page.unwanted.append((data_id, position))
+            # The entry of a stored shard tells the cleanup that it is corrupt, and is removed with it.
+            if found is None or not holdings.stale or index.shard(data_id, position) is None:
+                page.unwanted.append((data_id, position))
         else:
             home = None if found.home == found.shards else found.home
             page.wanted.append((MissingShard(data_id, owner, home), found.shards))

@@ -6,7 +6,7 @@ import { formatBytes, formatCount, formatDuration, formatPercent, plural } from 
 import { hasFailed, lostCopies } from "../../lib/health.js";
 import { may } from "../../lib/session.js";
 import { button } from "../../ui/button.js";
-import { formDialog, openDialog } from "../../ui/dialog.js";
+import { confirmDialog, formDialog, openDialog } from "../../ui/dialog.js";
 import { field } from "../../ui/form.js";
 import { badge, banner, card, facts, meter } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
@@ -171,7 +171,7 @@ function unreadableBanner({
     : "Some objects may be unreadable";
   return banner(
     "danger",
-    h("p", `${count} until more drives return.`),
+    h("p", `${count}, because drives are missing or data is damaged.`),
     may("admin:GetRepairStatus") && button("List them", { kind: "small", onclick: showUnreadable }),
   );
 }
@@ -182,8 +182,15 @@ async function showUnreadable() {
     { title: "Key", wide: true, cell: (object) => keyText(object.key) },
     { title: "Bucket", cell: (object) => object.bucket },
     { title: "Shards", numeric: true, cell: (object) => `${object.shards} of ${object.needed}` },
+    { title: "Version", cell: (object) => h("span.mono", describeItem(object)) },
+    { title: "Holds up", cell: (object) => object.holds_up.join(", ") || "Nothing" },
   ];
-  openDialog({
+  if (may("admin:GiveUpObject")) {
+    const cell = (object) =>
+      button("Give up…", { kind: "small", onclick: () => giveUp(object, dialog.close) });
+    columns.push({ title: "Action", cell });
+  }
+  const dialog = openDialog({
     title: "Unreadable objects",
     kind: "wide",
     body: [
@@ -196,6 +203,23 @@ async function showUnreadable() {
       }),
       !isComplete && h("p.hint", "There may be more, because the search was cut short."),
     ],
+  });
+}
+
+function describeItem({ version_id: version, upload_id: upload, part }) {
+  return upload ? `part ${part} of upload ${upload}` : version || "all";
+}
+
+function giveUp({ bucket, key, version_id, upload_id, part, metadata }, onDone) {
+  const request = { bucket, key, version_id, upload_id, part, metadata };
+  return confirmDialog({
+    title: "Give up this object?",
+    body: [
+      h("p", keyText(key)),
+      h("p", "It is deleted with its intact ranges, regardless of any retention or legal hold."),
+    ],
+    submit: "Give up",
+    action: () => change("/heal/give-up", request, "The object has been given up.").then(onDone),
   });
 }
 

@@ -1,0 +1,117 @@
+"""Names the objects that cannot be read, and the background work that cannot end because of them."""
+
+import shlex
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+import trio
+from msgspec.structs import replace
+
+from cluster.admin.api.healing import HeldUpWork, UnreadableObject
+from cluster.admin.api.status import ClusterStatus, MoveInfo
+from cluster.admin.code_status import STUCK_OBJECTS
+from cluster.base.errors import ClusterError
+from cluster.healing.recoding.bodies import is_outdated
+from cluster.healing.repair.lost_data import LostData, find_lost_data, find_lost_rows
+from cluster.healing.row_repair import Copier
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import Layout
+from cluster.layout.levels import THIRD_LEVEL
+from cluster.node.core import Core
+from cluster.register.keys import BUCKET_ID_BYTES, bucket_of, is_part, number_of_part, part_upload
+
+_MAX_UNREADABLE = 100
+_MAX_WARNINGS = 3
+_WORK = {"move": "the move of data", "code change": "the change of the code"}
+
+
+async def find_unreadable(
+    core: Core, seconds: float, *, with_shards: bool
+) -> tuple[list[UnreadableObject], bool]:
+    """Searches the corrupt rows, and the repair queues if `with_shards` is set, for at most 100 unreadable objects.
+
+    The flag is False if there may be more, because the search has reached that limit or `seconds`, or lacked a quorum.
+    """
+    lost: list[LostData] = []
+    names: dict[bytes, str] = {}
+    is_complete = False
+    with trio.move_on_after(seconds), suppress(ClusterError):
+        copiers = [Copier(core.table, one, HealingSettings()) for one in core.layout.by_set]
+        with trio.move_on_after(seconds / 3):  # a hung drive must not use up the time
+            for copier in copiers if core.layout.feature_level >= THIRD_LEVEL else ():
+                await find_lost_rows(copier, _MAX_UNREADABLE, lost)
+        for copier in copiers if with_shards else ():
+            await find_lost_data(copier, core.layout_drives.drives_of, _MAX_UNREADABLE, lost)
+        is_complete = len(lost) < _MAX_UNREADABLE
+    if lost:
+        with trio.move_on_after(seconds), suppress(ClusterError):
+            names = {bucket.bucket_id: bucket.name for bucket in await core.store.list_buckets()}
+    distinct = {(one.row, one.version and one.version.version_id): one for one in lost}
+    found = [_describe(core.layout, names, one) for one in distinct.values()]
+    return sorted(found, key=lambda one: (not one.holds_up, one.bucket, one.key)), is_complete
+
+
+def _describe(layout: Layout, names: Mapping[bytes, str], lost: LostData) -> UnreadableObject:
+    found = UnreadableObject(
+        bucket=names.get(bucket_of(lost.row), bucket_of(lost.row).hex()),
+        key=lost.owner[BUCKET_ID_BYTES + 1 :].decode(errors="replace"),
+        shards=lost.shards,
+        needed=1 if lost.part is None else lost.part.k,
+        metadata=lost.version is None,
+        holds_up=_find_held_up(layout, lost),
+    )
+    if is_part(lost.row):
+        return replace(found, upload_id=part_upload(lost.row).hex(), part=number_of_part(lost.row))
+    if lost.version is None:
+        return found
+    return replace(found, version_id=(lost.version.version_id or b"").hex() or "null")
+
+
+def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:
+    partition, work = layout.find_partition(lost.partition), list[HeldUpWork]()
+    if partition is None:
+        return work
+    if not all(one.is_settled for one in partition.positions):
+        work.append("move")
+    has_former_code = lost.part is not None and is_outdated(layout, lost.part)
+    if layout.code_change is not None and (has_former_code or not partition.is_settled):
+        work.append("code change")
+    return work
+
+
+def with_unreadable(status: ClusterStatus, found: Sequence[UnreadableObject]) -> ClusterStatus:
+    """Returns a status that names these objects, and predicts no end for the work that they hold up. Pure."""
+
+    def hold(progress: MoveInfo, work: HeldUpWork) -> MoveInfo:
+        first = next((one for one in found if work in one.holds_up), None)
+        if first is None:
+            return progress
+        reason = f"{_name(first)} is unreadable: see `storectl heal status`"
+        is_specific = progress.waits_because not in {"", STUCK_OBJECTS}
+        return replace(
+            progress,
+            seconds_left=None,
+            waits_because=progress.waits_because if is_specific else reason,
+        )
+
+    change = status.code_change
+    return replace(
+        status,
+        warnings=[*status.warnings, *map(_warn, found[:_MAX_WARNINGS])],
+        moves=status.moves and hold(status.moves, "move"),
+        code_change=change and replace(change, progress=hold(change.progress, "code change")),
+    )
+
+
+def _name(one: UnreadableObject) -> str:
+    """Clients choose the keys, so control characters are escaped."""
+    return repr(f"{one.bucket}/{one.key}")
+
+
+def _warn(one: UnreadableObject) -> str:
+    work = " and ".join(_WORK[kind] for kind in one.holds_up)
+    key = shlex.quote(one.key) if one.key.isprintable() and one.key[:1] != "-" else "KEY"
+    return (
+        f"{_name(one)} is unreadable{work and f', so {work} cannot end'}. If no drive that has it can return, run "
+        f"`storectl heal give-up {one.bucket} {key} {one.options}`"
+    )

@@ -1,0 +1,195 @@
+"""Reads what is left of a damaged body block by block, whereas an ordinary read drops a shard at its first bad block.
+
+A block counts as lost only if its drive answers that it is missing or corrupt, or the operator has written that drive
+off. Any other drive that does not answer is assumed to have its blocks (I35).
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import combinations, islice
+from typing import TypeVar
+
+import trio
+
+from cluster.base.errors import CorruptError, UnavailableError
+from cluster.base.ids import DriveId, RowKey
+from cluster.drives.drive import ANSWERING, Drive, DriveError, ShardCorruptError, ShardMissingError
+from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.erasure.geometry import Geometry
+from cluster.erasure.shard_format import DIGEST_BYTES, LostBlock, ShardHeader, digest_root
+from cluster.layout.document import Layout
+from cluster.objects.context import StoreContext
+from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, Plain, assemble
+from cluster.register.records import Part
+
+_T = TypeVar("_T")
+
+
+def find_written_off(layout: Layout, dropped: Collection[DriveId]) -> set[DriveId]:
+    """Returns the drives whose shards are not awaited if they do not answer. Pure.
+
+    An operator has replaced them (`dropped`), abandoned them in a forced recovery, or retired them, after which they
+    were rebuilt from parity. A drive that is being emptied by handovers is not among them.
+    """
+    draining = {one.node for one in layout.nodes if one.state == "draining"}
+    retired = {
+        one.drive for one in layout.drives if one.state == "retiring" or one.node in draining
+    }
+    for position in (p for one in layout.representatives for p in one.positions):
+        retired.discard(position.drive)
+        if position.was_handed_over and position.previous is not None:
+            retired.discard(position.previous.drive)
+    return {*dropped, *layout.given_up, *retired}
+
+
+class DamagedBody:
+    """One examination of the shards of `part`, on the present and the previous drives of their positions."""
+
+    def __init__(
+        self,
+        context: StoreContext,
+        owner: RowKey,
+        part: Part,
+        written_off: Collection[DriveId] = (),
+    ) -> None:
+        self._context, self._owner, self._part = context, owner, part
+        self._shape = Geometry(
+            size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk
+        )
+        self._sources = [
+            (one.successor, one.former) if isinstance(one, SucceedingDrive) else (one,)
+            for one in context.drives_for(part.set_id, owner)[: part.k + part.m]
+        ]
+        self._written_off = written_off
+        self._silent: set[DriveId] = set()
+
+    async def is_lost(self) -> bool:
+        """Returns whether some stripe cannot be decoded. It reads all shards up to that stripe.
+
+        Raises UnavailableError if the answer depends on a drive that does not respond.
+        """
+        try:
+            digests = await self.find_digests()
+            for piece in self._chunks():
+                await self.decode(piece, digests)
+        except CorruptError:
+            self._require_answers()
+            return True
+        return False
+
+    async def find_digests(self) -> bytes:
+        """Returns the verified stripe digests, computed from the data if no shard has them. Raises CorruptError."""
+        digests = await self._read_digests()
+        if digests is None:
+            digests = b"".join([(await self.decode(one, None))[1] for one in self._chunks()])
+            if digest_root(digests) != self._part.digest_root:
+                raise CorruptError("the shards do not match the checksum of the object")
+        return digests
+
+    async def decode(self, piece: Piece, digests: bytes | None) -> tuple[Plain, bytes]:
+        """Returns the plaintext of a chunk and its digests, verified if `digests` are given. Raises CorruptError."""
+        shards = [await self._read_position(piece, at) for at in range(len(self._sources))]
+        return await self._context.runtime.offload(partial(_decode, piece, shards, digests))
+
+    async def move_shard(self, header: ShardHeader, drive: Drive) -> None:
+        """Stores the intact blocks of a position, if any, on its new drive, which must be one of this node.
+
+        The other blocks fail their checksums there too. Raises UnavailableError or DriveError.
+        """
+        digests, position = await self._read_digests(), header.position
+        intact = 0
+        stage = drive.open_stage(header, self._part.size // header.k + 1, for_repair=True)
+        try:
+            for piece in self._chunks():
+                found = await self._read_position(piece, position)
+                self._require_answers()
+                intact += len(found)
+                await stage.write(
+                    [found.get(at) or LostBlock(self._shape.block_bytes(at)) for at in piece.run]
+                )
+            if intact:
+                await stage.close(digests or bytes(DIGEST_BYTES * self._shape.stripes))
+                if intact < self._shape.stripes or digests is None:
+                    drive.report_bad_shard(header, "it was damaged before it moved to this drive")
+        finally:
+            stage.abort()
+
+    def _chunks(self) -> Iterator[Piece]:
+        size = self._part.size
+        for run in self._shape.chunks_for(0, size) if size else ():
+            yield Piece(self._part, self._shape, run, 0, size)
+
+    def _require_answers(self) -> None:
+        if awaited := self._silent.difference(self._written_off):
+            raise UnavailableError(
+                f"drive {min(awaited).hex()[:8]} does not answer, and may have the missing data. Bring it back, or "
+                "if it is permanently lost, run `storectl drive replace` or `storectl drive retire`"
+            )
+
+    async def _read_digests(self) -> bytes | None:
+        whole = Piece(self._part, self._shape, range(self._shape.stripes), 0, self._part.size)
+        for position, drives in enumerate(self._sources):
+            for drive in drives:
+                read = partial(
+                    drive.read_digests, whole.shard(self._owner, position), len(whole.run)
+                )
+                with suppress(DriveError):
+                    digests = await self._ask(drive, read)
+                    if digest_root(digests) == self._part.digest_root:
+                        return digests
+        return None
+
+    async def _read_position(self, piece: Piece, position: int) -> dict[int, memoryview]:
+        """Returns the intact blocks of a chunk at one position, by stripe."""
+        header, found = piece.shard(self._owner, position), dict[int, memoryview]()
+        for drive in self._sources[position]:
+            if len(found) < len(piece.run):
+                found |= await self._read_run(drive, header, piece.run)
+        return found
+
+    async def _read_run(
+        self, drive: Drive, header: ShardHeader, run: range
+    ) -> dict[int, memoryview]:
+        """Finds the intact blocks by bisection."""
+        lengths = self._shape.block_lengths(run.start, run.stop)
+        try:
+            blocks = await self._ask(drive, partial(drive.read_blocks, header, run.start, lengths))
+        except DriveError as error:
+            if len(run) == 1 or not isinstance(error, ShardCorruptError):
+                return {}
+            first = await self._read_run(drive, header, run[: len(run) // 2])
+            return first | await self._read_run(drive, header, run[len(run) // 2 :])
+        return dict(zip(run, blocks, strict=True))
+
+    async def _ask(self, drive: Drive, read: Callable[[], Awaitable[_T]]) -> _T:
+        """Raises DriveError. A drive that has once failed to give a definite answer is not asked again."""
+        if drive.state in ANSWERING and drive.drive_id not in self._silent:
+            with trio.move_on_after(self._context.settings.stage_seconds):
+                try:
+                    return await read()
+                except DriveError as error:
+                    if isinstance(error, ShardMissingError | ShardCorruptError):
+                        raise
+        self._silent.add(drive.drive_id)
+        raise DriveError("the drive does not answer")
+
+
+def _decode(
+    piece: Piece, shards: Sequence[Mapping[int, memoryview]], digests: bytes | None
+) -> tuple[Plain, bytes]:
+    """Decodes each stripe from its own choice of k blocks. Raises CorruptError."""
+    plain: Plain = []
+    found = b""
+    for number in piece.run:
+        stripe = Piece(piece.part, piece.shape, range(number, number + 1), piece.low, piece.high)
+        blocks = [(at, [shard[number]]) for at, shard in enumerate(shards) if number in shard]
+        for chosen in islice(combinations(blocks, piece.part.k), MOST_COMBINATIONS):
+            data, digest = assemble(stripe, dict(chosen))
+            if digests is None or stripe.is_right(digest, digests):
+                plain += data
+                found += digest
+                break
+        else:
+            raise CorruptError(f"stripe {number} has too few intact blocks")
+    return plain, found
