@@ -202,6 +202,8 @@ def _fails_open(statement: Statement, condition: Condition) -> bool:
 def _missing_key(condition: Condition, named: Mapping[str, frozenset[str]]) -> Iterator[Defect]:
     key = condition.key
     family = next((tag for tag in (EXISTING_TAG, REQUEST_TAG) if key.startswith(tag)), key)
+    if condition.operator == "Null" and True in condition.values and family != EXISTING_TAG:
+        return  # An Allow forbids an argument, which an action that cannot take it fulfils.
     having = _ACTIONS_WITH_KEY.get(family, _ALL)
     lacking = [text for text, actions in named.items() if actions.isdisjoint(having)]
     if len(lacking) < len(named):

@@ -58,6 +58,7 @@ def rule(effect, actions, resources="b b/*", condition=(), **more):
         (("Allow", "GetObject", "b/*", ("StringNotLike", "s3:prefix", "private/*")), "does not exist"),
         (("Deny", "DeleteObject", "b/*", ("StringEquals", "s3:ExistingObjectTag/keep", "yes")), "does not exist"),
         (("Deny", "GetObject", "b/*", ("Null", "s3:VersionId", False)), "does not exist"),
+        (("Allow", "DeleteObject", "b/*", ("Null", "s3:ExistingObjectTag/keep", True)), "does not exist"),
         (("Deny", "admin:*", "*", ("StringEquals", "s3:authType", "POST")), "does not exist"),
     ],
 )  # fmt: skip
@@ -114,6 +115,7 @@ def test_an_impossible_value_is_refused_only_where_it_would_restrict(
         ("Deny", "*", "b/*", ("NumericLessThan", "s3:TlsVersion", 1.2)),
         ("Deny", "PutObject", "b/*", ("Null", "s3:x-amz-server-side-encryption", True)),
         ("Deny", "PutObject PutObjectAcl", "b/*", ("StringLike", "s3:x-amz-grant-read", "*AllUsers*")),
+        ("Allow", "DeleteObject", "b/*", ("Null", "s3:VersionId", True)),
         ("Deny", "ListBucket", "b", PRIVATE),
         ("Deny", "deleteobject", "b b/ b/*"),
         ("Deny", "DeleteBucket", "b-* ${aws:username}"),
