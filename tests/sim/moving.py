@@ -1,4 +1,4 @@
-"""The cluster at feature level 2, while the rebalancer splits, moves and rebuilds its partitions.
+"""A new or an upgraded store, while the rebalancer splits, moves and rebuilds its partitions.
 
 An operator only adds, retires and destroys drives and nodes, and changes their mind. Beside the clients' buckets there
 is one that nobody writes to, so its listing, its usage and its objects must be exact at every moment.
@@ -14,7 +14,7 @@ from cluster.base.errors import ClusterError, NotFoundError
 from cluster.drives.drive import ANSWERING
 from cluster.erasure.profile import Profile
 from cluster.layout.document import SYSTEM, NodeEntry
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.votes import voters_of
 from cluster.objects.model import VersionPosition
 from cluster.objects.write import sharded_put
@@ -30,6 +30,7 @@ from tests.sim.content import content, put_request
 from tests.sim.mutants import replaced
 from tests.sim.network import LinkSettings
 from tests.sim.partition_oracle import PartitionOracle
+from tests.sim.shapes import Shape
 from tests.sim.workload import STILL_BUCKET
 from tests.sim.world import persist
 from tests.topology.layouts import list_positions
@@ -42,6 +43,7 @@ PROFILES = (
     Profile(1, 1),
     Profile(1, 0),
 )
+SHAPES = (Shape(), Shape(3, (2, 2, 2, 1, 2, 2, 1)), Shape(3, (2, 2, 2, 1, 1, 2, 1, 1), zones="abc"))
 CHANGES = ("add", "add", "retire", "retire", "keep", "keep", "kill", "kill", "join", "empty")
 STILL = {b"%d" % number: (number, size) for number, size in enumerate((100, 70_000) * 4)}
 MOST_ADDED = 4  # drives beyond those that the code needs
@@ -51,8 +53,8 @@ HARM_SHARE = 0.25  # of the seeds with parity, in which a drive is damaged and n
 
 def upgraded(layout):
     """Returns the layout after all nodes were upgraded, and then the cluster."""
-    nodes = tuple(replace(one, supported_level=SECOND_LEVEL) for one in layout.nodes)
-    return raise_feature_level(replace(layout, nodes=nodes), SECOND_LEVEL)
+    nodes = tuple(replace(one, supported_level=SUPPORTED_LEVEL) for one in layout.nodes)
+    return raise_feature_level(replace(layout, nodes=nodes), SUPPORTED_LEVEL)
 
 
 class MovingWorld(ChangingWorld):
@@ -60,11 +62,15 @@ class MovingWorld(ChangingWorld):
 
     make_oracle = PartitionOracle
     profiles = PROFILES
+    new_share = 0.75  # of the seeds; in the others, version 1.0 has created the store
     grow_after_seconds = 0.5
     rebuild_seconds = 5.0  # shorter than some faults last, so that drives fail and return
 
     def __init__(self, rng, nursery, trace, mutate=None):
         self.profile = rng.choice(self.profiles)
+        if self.new_share and rng.random() < self.new_share:
+            self.feature_level = SUPPORTED_LEVEL
+            self.shapes = SHAPES if self.profile.m else SHAPES[:1]
         super().__init__(rng, nursery, trace, mutate)
         self.oracle.layout = lambda: self.newest_layout
         self.oracle.sets = lambda: [self.oracle.drives]
@@ -98,7 +104,7 @@ class MovingWorld(ChangingWorld):
     # -- the store before the faults begin
 
     async def prepare(self, *, has_two_sets):
-        """Fills the still bucket at level 1, as version 1.0 did, and upgrades the cluster."""
+        """Fills the still bucket, and then upgrades a store of version 1.0."""
         self.network.use(LinkSettings())
         rates = [face.rate for face in self.faces]
         self.calm()
@@ -115,7 +121,7 @@ class MovingWorld(ChangingWorld):
                 await persist(partial(self._put_still, store, key))
         await trio.sleep(3)  # until every drive has every row
         self._still_usage = await persist(partial(store.usage, [self.still]))
-        while self.follow().feature_level < SECOND_LEVEL:
+        while self.follow().feature_level < SUPPORTED_LEVEL:
             await self.change("upgrade", upgraded)
         for face, rate in zip(self.faces, rates, strict=True):
             face.rate = rate
@@ -216,7 +222,7 @@ class MovingWorld(ChangingWorld):
         if GUEST not in self.processes:
             self.start(GUEST)
         if GUEST not in layout.members:
-            entry = NodeEntry(GUEST, "n4", supported_level=SECOND_LEVEL)
+            entry = NodeEntry(GUEST, "n4", supported_level=SUPPORTED_LEVEL)
             if await self.change("join", lambda now: add_node(now, entry)):
                 self.nodes = (*NODES, GUEST)
                 self.add_drive(GUEST)
@@ -290,7 +296,8 @@ async def scenario(rng, trace, *, make_world=MovingWorld):
     """One seed: clients, faults and an operator together, then calm, then the checks."""
     async with trio.open_nursery() as nursery:
         world = make_world(rng, nursery, trace)
-        has_two_sets, positions = rng.random() < 0.3, rng.choice([2, 4, 8])
+        has_two_sets = world.feature_level < SUPPORTED_LEVEL and rng.random() < 0.6
+        positions = rng.choice([2, 4, 8])
         trace.say("code", world.profile, "two sets" if has_two_sets else "one set", world.links)
         trace.say("nasty", *world.nasty.turned)
         with world.nasty.applied(), replaced(assignment, "POSITIONS_PER_DISK", lambda _: positions):

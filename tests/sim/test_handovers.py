@@ -54,6 +54,7 @@ LARGE = (1, 70_000)
 class QuietMoves(MovingWorld):
     """No faults, and only the test adds and retires drives."""
 
+    new_share = 0
     shares = (0.0,)
     grow_after_seconds = rebuild_seconds = math.inf
     kept = ()  # the drives that put off their cleanup

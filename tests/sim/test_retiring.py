@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from cluster.layout.document import NodeEntry
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.topology.changes.members import add_node, is_in_use, remove_node, set_node_state
 from cluster.topology.changes.positions import PositionRef
 from tests.objects.local_store import read_all
@@ -21,7 +21,7 @@ from tests.topology.layouts import list_positions
 
 pytestmark = pytest.mark.sim
 FIRST, SECOND, THIRD = NODES
-GUEST_ENTRY = NodeEntry(GUEST, "n4", supported_level=SECOND_LEVEL)
+GUEST_ENTRY = NodeEntry(GUEST, "n4", supported_level=SUPPORTED_LEVEL)
 VALUES = [(number, size) for number, size in enumerate((100, 70_000, 300_000) * 4)]
 
 

@@ -8,7 +8,7 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.document import NodeEntry
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.commit import TableSettings
 from cluster.topology.changes.members import add_node, change_node
 from cluster.topology.planner import assignment
@@ -28,6 +28,7 @@ ZONES = {"a": NODES, "b": (NodeId(4),), "c": (NodeId(5),)}
 class ZonedWorld(MovingWorld):
     """Three machines with one drive each and no faults, which do not rebuild the drives of a lost zone."""
 
+    new_share = 0
     profiles = (Profile(2, 1),)
     shares, rebuild_seconds = QuietWorld.shares, QuietWorld.rebuild_seconds
 
@@ -48,7 +49,7 @@ async def grow(world, *, names_zones_last):
         for node in nodes:
             if node not in NODES:
                 world.start(node)
-                entry = NodeEntry(node, f"n{node}", supported_level=SECOND_LEVEL)
+                entry = NodeEntry(node, f"n{node}", supported_level=SUPPORTED_LEVEL)
                 await propose(core, lambda now, entry=entry: add_node(now, entry))
                 world.add_drive(node)
             if not names_zones_last:
