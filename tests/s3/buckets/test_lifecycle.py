@@ -381,7 +381,7 @@ async def test_an_object_that_loses_its_tag_while_it_expires_stays(autojump_cloc
     assert (await client("GET", "/bkt/k")).body == b"kept"
 
 
-async def test_a_deletion_that_fails_ends_the_round_of_its_bucket_only(autojump_clock):
+async def test_a_deletion_that_fails_is_reported_with_its_key(autojump_clock):
     client = Client()
     await client("PUT", "/bkt")
     await client("PUT", "/bkt", "lifecycle", body=document(rule()))
@@ -390,7 +390,7 @@ async def test_a_deletion_that_fails_ends_the_round_of_its_bucket_only(autojump_
     async def fail():
         raise UnavailableError("no quorum")
 
-    assert await expire_after(client, fail) == [ExpiryFailed(bucket="bkt", reason="no quorum")]
+    assert await expire_after(client, fail) == [ExpiryFailed(bucket="bkt", reason="'k': no quorum")]
 
 
 async def test_a_round_reviews_the_quota_of_every_bucket(autojump_clock):
