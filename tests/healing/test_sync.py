@@ -110,7 +110,8 @@ async def test_it_takes_the_highest_ballot_also_where_nobody_knows_it_chosen(aut
         new, progress = await replace_last(w)
         await sync(w.copier, new, w.drives[:3], progress, pages=PAGES)
         await go_on(w, progress)
-        held = Register(ballot=ballot, state=state, chosen=False)
+        # A state that the drive has only copied does not count as accepted (I11).
+        held = Register(ballot=ballot, state=state, chosen=False, is_below_floor=True)
         assert await w.held(3) == Value(held)
 
 

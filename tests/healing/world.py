@@ -5,6 +5,7 @@ from random import Random
 
 import trio
 import xxhash
+from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, HybridClock
 from cluster.base.ids import BucketId, DataId, NodeId, UploadId, new_data_id
@@ -12,6 +13,7 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.keys import object_row
@@ -33,7 +35,7 @@ class World:
     def __init__(self, nursery, **settings):
         self.nursery = nursery
         self.runtime = SimRuntime(Random(1))
-        self.layout = make_layout(K + M, 1, K, M)
+        self.layout = replace(make_layout(K + M, 1, K, M), feature_level=SUPPORTED_LEVEL)
         self.drives = [
             self.make(p.drive, i) for i, p in enumerate(self.layout.partitions[0].positions)
         ]
@@ -129,5 +131,7 @@ class World:
 @contextlib.asynccontextmanager
 async def world(**settings):
     async with trio.open_nursery() as nursery:
-        yield World(nursery, **settings)
+        made = World(nursery, **settings)
+        await made.adopt(made.layout)
+        yield made
         nursery.cancel_scope.cancel()

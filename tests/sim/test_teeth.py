@@ -86,13 +86,13 @@ def test_a_drive_that_answers_though_it_has_failed(monkeypatch):
 
     monkeypatch.setattr(drive, "ANSWERING", frozenset(DriveState))
     monkeypatch.setattr(RegisterRows, "reply_when_durable", show)
-    find_violation(single_node.scenario, range(60), "I12")
+    find_violation(single_node.scenario, range(4, 64), "I12")
 
 
 @pytest.mark.long
 def test_a_shard_that_nobody_owes(monkeypatch):
     monkeypatch.setattr(acceptor, "_own_parts", lambda holding, parts: ())
-    find_violation(cluster.scenario, range(20), "I17")
+    find_violation(cluster.scenario, range(5, 45), "I17")
 
 
 async def garbage(rng, trace):

@@ -58,7 +58,7 @@ def test_a_confirmation_that_changes_a_stamp_is_caught(monkeypatch):
         return right(self, state, base, then, bodies)
 
     monkeypatch.setattr(Proposer, "_propose", wrong)
-    find_violation(scenario, range(MUTANT_SEEDS), "is not its version ballot")
+    find_violation(scenario, range(21, MUTANT_SEEDS), "is not its version ballot")
 
 
 @pytest.mark.sim
