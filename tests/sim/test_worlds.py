@@ -13,7 +13,7 @@ from tests.sim.mutants import replaced
 from tests.sim.run import simulate
 from tests.sim.seeds import sweep
 from tests.sim.spread import Plan, Spread, in_a_spread
-from tests.sim.worlds import CURRENT, VERSION_1, WORLDS
+from tests.sim.worlds import CURRENT, RESHAPED, VERSION_1, WORLDS
 
 pytestmark = pytest.mark.sim
 BATCH_SECONDS = 20  # so that the workers finish at about the same time
@@ -68,6 +68,12 @@ def test_a_world_has_the_current_level_and_soon_more_drives_than_its_code_needs(
             if len(layout.all_drives()) > layout.n:
                 return
     pytest.fail("no seed has one set that is spread over more than k + m drives")
+
+
+@pytest.mark.parametrize("name", RESHAPED)
+def test_most_stores_that_change_their_shape_begin_at_the_current_level(name):
+    levels = [find_first_layout(RESHAPED[name].scenario, seed).feature_level for seed in range(9)]
+    assert levels.count(SUPPORTED_LEVEL) > len(levels) / 2
 
 
 def test_most_clusters_have_several_partitions_and_some_have_zones_or_mixed_drives():
