@@ -52,7 +52,7 @@ class Sweep:
 
 # These stores grow and shrink. The risk is highest here, because data moves and the old copy is deleted.
 RESHAPED = {
-    "reshaping":        Sweep(reshaping.scenario,                minutes=8.0, seconds=15),
+    "reshaping":        Sweep(reshaping.scenario,                minutes=8.0, seconds=10),
     "moving":           Sweep(moving.scenario,                   minutes=5.0, seconds=10, quick=[0]),
     "recoding":         Sweep(recoding.scenario,                 minutes=5.0, seconds=14, quick=[2]),
     "feed-moving":      Sweep(feed.moving_scenario,              minutes=1.0, seconds=12),
