@@ -257,6 +257,10 @@ class NodeEntry(_Document, frozen=True):
     zone: str = ""  # level 2: the failure domain above the machine, such as a rack
     in_maintenance: bool = False  # level 2: its drives are not rebuilt, however long it is away
 
+    def at_level(self, level: int) -> "NodeEntry":
+        """Returns the entry of a new member, as a layout of this feature level may store it."""
+        return self if level >= SECOND_LEVEL else msgspec.structs.replace(self, zone="")
+
     def pinned_key(self, authority: bytes) -> bytes:
         """Returns the fingerprint of the only key accepted for the node under this CA, or b"" if any key is.
 

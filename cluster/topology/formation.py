@@ -40,7 +40,8 @@ def first_layout(
     Raises:
         ConfigError: There are too few drives, or there are several machines and the code survives the loss of none.
     """
-    entries = tuple(nodes)
+    level = min(entry.supported_level for entry in nodes)
+    entries = tuple(entry.at_level(level) for entry in nodes)
     machines = machines_of(entries)
     refs = interleave({entry.node: drives for entry, drives in nodes.items()}, machines)
     sizes = Counter(machines[ref.node] for ref in refs)
@@ -59,7 +60,7 @@ def first_layout(
         k=profile.k,
         m=profile.m,
         codec=CODEC,
-        feature_level=min(entry.supported_level for entry in entries),
+        feature_level=level,
     )
     if layout.feature_level < SECOND_LEVEL or len(refs) == profile.n:
         return layout

@@ -11,6 +11,7 @@ import json
 import os
 import subprocess
 import sys
+import threading
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
@@ -40,13 +41,15 @@ class Forks:
         self._process = subprocess.Popen(
             [sys.executable, "-m", "tests.e2e.forking"], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )  # fmt: skip
+        self._lock = threading.Lock()
         atexit.register(self.close)
 
     def ask(self, *request: Any) -> Any:
         """Send a request, and return the answer."""
-        self._process.stdin.write(json.dumps(request).encode() + b"\n")
-        self._process.stdin.flush()
-        return json.loads(self._process.stdout.readline())
+        with self._lock:
+            self._process.stdin.write(json.dumps(request).encode() + b"\n")
+            self._process.stdin.flush()
+            return json.loads(self._process.stdout.readline())
 
     def close(self) -> None:
         """End the process. Those that it forked go on."""

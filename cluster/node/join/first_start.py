@@ -181,7 +181,7 @@ async def bootstrap_cluster(
             node=name.node, address=peer_address(config, port), machine=config.machine,
             fingerprint=key_fingerprint(identity.credentials.certificate), name=config.node_name,
             authority=fingerprint(identity.authority.certificate),
-            version=__version__, supported_level=SUPPORTED_LEVEL,
+            version=__version__, supported_level=SUPPORTED_LEVEL, zone=config.zone,
         )  # fmt: skip
         drives = _drive_ids(identity.credentials.key, paths)
         bootstrap = ClusterBootstrap(
@@ -263,7 +263,7 @@ async def _open_request(
         yield JoinRequest(
             protocol=PROTOCOL, token="", signing_request=signing_request,
             address=peer_address(config, port), machine=config.machine, drives=drives, now_ms=0,
-            name=config.node_name, version=__version__, supported_level=SUPPORTED_LEVEL,
+            name=config.node_name, version=__version__, supported_level=SUPPORTED_LEVEL, zone=config.zone,
         )  # fmt: skip
 
 

@@ -32,6 +32,7 @@ class JoinRequest(_JoinMessage, frozen=True):
     name: str = ""  # the setting node.name
     version: str = ""  # of its storectl
     supported_level: int = FIRST_LEVEL  # the highest feature level of that version
+    zone: str = ""  # an older seed ignores it, and the node then publishes it after its start
 
 
 class JoinPending(_JoinMessage, frozen=True):
@@ -79,7 +80,14 @@ def decode_request(data_untrusted: bytes) -> JoinRequest:
             f"the seed speaks version {PROTOCOL} of the joining protocol and this node {request.protocol}: "
             "install the same version of storectl on both"
         )
-    texts = (request.token, request.address, request.machine, request.name, request.version)
+    texts = (
+        request.token,
+        request.address,
+        request.machine,
+        request.name,
+        request.version,
+        request.zone,
+    )
     drives = request.drives
     if len(drives) > MAX_DRIVES or any(len(text) > _MAX_TEXT for text in texts):
         raise JoinError("the request to join is too long")

@@ -164,7 +164,7 @@ class JoinServer:
         entry = NodeEntry(
             node=node, address=request.address, fingerprint=key, machine=request.machine,
             name=request.name, authority=fingerprint(secrets.authority.certificate),
-            version=request.version, supported_level=request.supported_level,
+            version=request.version, supported_level=request.supported_level, zone=request.zone,
         )  # fmt: skip
         drives = tuple(DriveId(drive) for drive in request.drives)
         layout = await self.admit(JoiningNode(entry=entry, drives=drives, token=token))

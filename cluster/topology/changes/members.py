@@ -45,7 +45,7 @@ def add_node(layout: Layout, node: NodeEntry) -> Layout:
         raise DriveInUseError(REMOVED if node.node in layout.revoked else EXCLUDED)
     if any(node.node == known.node for known in layout.nodes):
         raise DriveInUseError(f"node {node.node} is a member already: remove it first")
-    return next_epoch(layout, nodes=(*layout.nodes, node))
+    return next_epoch(layout, nodes=(*layout.nodes, node.at_level(layout.feature_level)))
 
 
 def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
