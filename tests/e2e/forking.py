@@ -11,8 +11,8 @@ import json
 import os
 import subprocess
 import sys
-import threading
 import tempfile
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,6 +1,7 @@
 """The simulator over versioned buckets, and its checker: it explains what may happen, and nothing else."""
 
 import pytest
+import trio
 from msgspec.structs import replace
 
 from cli.chaos.versions.model import Outcome, Put
@@ -11,12 +12,9 @@ from cluster.register import mutations
 from cluster.register.proposer import Proposer
 from tests.sim.checkers import ViolationError
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation
+from tests.sim.seeds import find_violation, sweep
 from tests.sim.version_checker import ModeChange, Observations, modes_of
-from tests.sim.versions import (
-    cluster_scenario,
-    scenario,
-)
+from tests.sim.versions import VersionedNode, cluster_scenario, scenario
 
 MUTANT_SEEDS = 300
 
@@ -61,14 +59,29 @@ def test_a_confirmation_that_changes_a_stamp_is_caught(monkeypatch):
     find_violation(scenario, range(21, MUTANT_SEEDS), "is not its version ballot")
 
 
+async def write_with_a_stale_bucket(rng, trace):
+    """A coordinator goes on using the bucket record that it had before versioning was enabled."""
+    async with trio.open_nursery() as nursery:
+        world = VersionedNode(rng, nursery, trace)
+        first, second = world.coordinator(nursery), world.coordinator(nursery)
+        world.calm()
+        stale = await first.create_bucket("sim", "root", b"")
+        await world.clients.change(second, Versioning.ENABLED)
+        for _ in range(12):
+            await trio.sleep(0.01)
+            await world.clients.one(first, stale, "client")
+        await world.clients.check(second)
+        nursery.cancel_scope.cancel()
+
+
 @pytest.mark.sim
-@pytest.mark.long
 def test_a_change_of_mode_without_its_fence_is_caught(monkeypatch):
     async def wrong(members, fence, watch):
         return members
 
+    sweep(write_with_a_stale_bucket, range(2))
     monkeypatch.setattr(buckets, "fence_set", wrong)
-    find_violation(scenario, range(5000), "no order explains")  # one in some hundreds shows it
+    find_violation(write_with_a_stale_bucket, range(2), "no order explains")
 
 
 # -- modes and stamps
