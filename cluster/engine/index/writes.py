@@ -191,7 +191,7 @@ def _set_state(head: HeadRow) -> _Change:
 
 
 def _put_head(head: HeadRow, body: tuple[int, bytes] | None) -> _Change:
-    crc = head.crc if head.state else head.crc ^ 1  # see RegisterRows.write_corrupt
+    crc = head.crc ^ 1 if head.is_corrupt else head.crc
     stored = head.row, head.ballot.pack(), head.flags, head.state, head.bodies, crc
     change = _PUT_HEAD, *stored, *pack_counts(head.counts)
     return change if body is None else (*change, *body, body_crc(*body))

@@ -263,7 +263,7 @@ class RegisterRows:
         row.register, row.seq = None, self._commits.seq
         row.tag = holdings.tag_of(holdings.locate(set_id, key))
         self._commits.batch.heads[key] = HeadRow(
-            key, BALLOT_ZERO, CHOSEN | LIVE | row.tag, b"", b""
+            key, BALLOT_ZERO, CHOSEN | LIVE | row.tag, b"", b"", is_corrupt=True
         )
         self._gaps.add_row(key)
         self.missing.add(key, set_id, None)

@@ -88,7 +88,7 @@ class MemoryIndex:
 
     def _put_head(self, row: RowKey, head: HeadRow | None) -> None:
         self.corrupt.discard(row)
-        if head is not None and not head.state:
+        if head is not None and head.is_corrupt:
             self.corrupt.add(row)
         self._counts.pop(row, None)
         if head is None:
