@@ -2,7 +2,13 @@
 
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { formatBytes, formatCount, formatDuration, formatPercent, plural } from "../../lib/format.js";
+import {
+  formatBytes,
+  formatCount,
+  formatDuration,
+  formatPercent,
+  plural,
+} from "../../lib/format.js";
 import { hasFailed, lostCopies } from "../../lib/health.js";
 import { may } from "../../lib/session.js";
 import { button } from "../../ui/button.js";

@@ -164,7 +164,10 @@ async function retireDrive(drive) {
           warningNote(plan.old.removal_warning),
         ];
       return [
-        h("p", "Its data moves to the other drives. It serves that data until they have all of it."),
+        h(
+          "p",
+          "Its data moves to the other drives. It serves that data until they have all of it.",
+        ),
         h("p.hint", "If you stop the retirement, the data moves back."),
         warningNote(plan.old.removal_warning),
       ];
