@@ -13,7 +13,7 @@ import attrs
 
 from s3.answered import RequestTrace
 from s3.authorization.roles import RoleRequest
-from s3.authorization.validation import validate_limit_policy
+from s3.authorization.validation import validate_session_policy
 from s3.policies.conditions import PolicyError
 from s3.protocol.messages import RequestBody, RequestHead, Response, read_short_body
 from s3.protocol.router import QueryString, Route
@@ -191,7 +191,7 @@ def _policy(fields: Mapping[str, str]) -> str:
             "PackedPolicyTooLarge", f"the Policy has more than {MAX_SESSION_POLICY} characters"
         )
     try:
-        validate_limit_policy(document, ())
+        validate_session_policy(document)
     except PolicyError as error:
         raise StsError("MalformedPolicyDocument", str(error)) from None
     return document

@@ -32,6 +32,18 @@ def exact_dn(text: str) -> str:
     return _respell(text, str)
 
 
+def is_lookalike(text: str) -> bool:
+    """Returns whether `normalize_dn` turns characters of a name, such as superscripts, into others that resemble them.
+
+    It is False for a text that is not a distinguished name.
+    """
+    try:
+        exact = exact_dn(text)
+    except ConfigError:
+        return False
+    return unicodedata.normalize("NFKC", exact) != unicodedata.normalize("NFC", exact)
+
+
 def _respell(text: str, spell: Callable[[str], str]) -> str:
     invalid = ConfigError(
         f"{text[:80]!r} is not a distinguished name such as cn=staff,ou=groups,dc=example,dc=com"

@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from cluster.base.distinguished_names import normalize_dn
 from s3.authorization.admin_actions import ASSUME_ACTIONS, ASSUME_ROLE, ASSUME_WITH_WEB_IDENTITY
 from s3.authorization.facts import ARGUMENT_KEYS
 from s3.policies.actions import (
@@ -110,6 +111,9 @@ def find_defects(statement: Statement, known: KnownActions) -> Iterator[Defect]:
         return
     if statement.principals and statement.principals.everybody and statement.principals.excluded:
         yield Defect('NotPrincipal "*" exempts everybody')
+    exempted = statement.resources if statement.not_resource and not statement.allow else ()
+    if any(one.text.removeprefix(ARN) == "*" for one in exempted):
+        yield Defect('NotResource "*" exempts every resource')
     if statement.allow == statement.not_resource:
         yield from _idle_resources(statement.resources, frozenset[str]().union(*named.values()))
     if not statement.not_resource:
@@ -218,5 +222,9 @@ def _missing_key(condition: Condition, named: Mapping[str, frozenset[str]]) -> I
 
 def _idle_values(statement: Statement, is_key: Callable[[str], bool]) -> Iterator[Defect]:
     for condition in statement.conditions:
+        for name in condition.lookalikes:  # in any statement, because it would admit somebody else
+            yield Defect(
+                f"{name!a} would be mistaken for {normalize_dn(name)!a}: write that, or rename the entry"
+            )
         if statement.allow == condition.is_negated:
             yield from map(Defect, impossible_values(condition, is_key))

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from s3.authorization.defects import Defect, KnownActions, find_defects, find_trust_defects
 from s3.policies.conditions import PolicyError
-from s3.policies.language import Statement, check_cost, names_roles, parse_policy
+from s3.policies.language import ADMIN_SERVICE, Statement, check_cost, names_roles, parse_policy
 from s3.policies.trust import parse_trust_policy
 
 _MAX_WILDCARD_ACTIONS = 100  # in a tenant's policy; validation compares each with all actions
@@ -34,11 +34,30 @@ def validate_limit_policy(document: str, actions: Collection[str] | None) -> Non
     validate_policy(document, actions)
 
 
-def validate_trust_policy(document: str) -> None:
-    """Checks the trust policy of a role."""
+def validate_session_policy(document: str) -> None:
+    """Checks a session policy of STS. The S3 port does not know the admin actions, so no Deny may depend on their names."""
+    validate_limit_policy(document, ())
+    named = [
+        (statement.allow, one.text)
+        for statement in parse_policy(document)
+        for one in statement.actions
+        if not statement.not_action and one.text.lower().startswith(ADMIN_SERVICE)
+    ]
+    denied = [text for allow, text in named if not allow and text.lower() != f"{ADMIN_SERVICE}*"]
+    if denied and any(allow for allow, _ in named):
+        raise PolicyError(
+            f"STS cannot verify a Deny of {denied[0]}: allow only the admin actions that are needed, "
+            "or use `storectl token create`"
+        )
+
+
+def validate_trust_policy(document: str) -> Sequence[Statement]:
+    """Returns the statements of the trust policy of a role."""
     parsed = parse_trust_policy(document)
-    _check_tenant_cost([one.statement for one in parsed])
+    statements = [one.statement for one in parsed]
+    _check_tenant_cost(statements)
     _refuse_defects(map(find_trust_defects, parsed))
+    return statements
 
 
 def _check_tenant_cost(statements: Sequence[Statement]) -> None:

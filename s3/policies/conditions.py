@@ -91,6 +91,7 @@ class Condition(msgspec.Struct, frozen=True):
     if_exists: bool = False
     each: str = ""  # "ForAllValues" or "ForAnyValue", for keys with several values
     literals: frozenset[str] | None = None  # the values, if all are patterns that match one text
+    lookalikes: tuple[str, ...] = ()  # distinguished names as written, which now match other names
 
     @property
     def cost(self) -> int:

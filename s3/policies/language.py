@@ -11,9 +11,10 @@ from contextlib import suppress
 from typing import Any, TypeAlias
 
 import attrs
+from msgspec.structs import replace
 
 from cluster.base.cache import MIB, memoize
-from cluster.base.distinguished_names import normalize_dn
+from cluster.base.distinguished_names import is_lookalike, normalize_dn
 from cluster.base.errors import ConfigError
 from s3.encryption.kms import kms_key_name
 from s3.policies.conditions import Condition, PolicyError, parse_condition
@@ -41,6 +42,7 @@ ADMIN_SERVICE = "admin:"  # the prefix of the actions of admin operations
 _STS_SERVICE = "sts:"
 _NAMED_SERVICES = (ADMIN_SERVICE, _STS_SERVICE)
 CLAIM = "jwt:"  # followed by the name of a claim of a web identity
+_DN_KEYS = frozenset({"ldap:groups", "ldap:user"})
 _ACTION = re.compile(r"\*|(s3|admin|sts):[A-Za-z0-9*?]+")
 _DOCUMENT_FIELDS = frozenset({"Version", "Id", "Statement"})
 _STATEMENT_FIELDS = frozenset(
@@ -407,8 +409,11 @@ def _condition(operator: str, name: str, given: Any) -> Condition:
         if not isinstance(value, str | int | float):
             raise PolicyError(f"{operator} cannot compare {name} with a list, an object or null")
         text = str(value).lower() if isinstance(value, bool) else str(value)
-        texts.append(_normalize(key, text))
-    return parse_condition(operator, key, texts)
+        texts.append(text)
+    condition = parse_condition(operator, key, [_normalize(key, text) for text in texts])
+    if key in _DN_KEYS:
+        return replace(condition, lookalikes=tuple(filter(is_lookalike, texts)))
+    return condition
 
 
 def _normalize(key: str, text: str) -> str:
@@ -418,7 +423,7 @@ def _normalize(key: str, text: str) -> str:
     if key == "s3:x-amz-server-side-encryption-aws-kms-key-id" and text:
         name = kms_key_name(text)
         return "*" if name.startswith("arn:") and name.endswith("*") else name
-    if key in {"ldap:groups", "ldap:user"}:
+    if key in _DN_KEYS:
         with suppress(ConfigError):  # a pattern need not be a whole name
             return normalize_dn(text)
         return text.lower()

@@ -22,6 +22,7 @@ _NUMBERS = frozenset({
 })  # fmt: skip
 # The keys that each family of operators can read. Tags and claims may hold anything.
 _KEYS_BY_OPERATOR = {
+    "Binary": frozenset[str](),
     "Bool": _BOOLEANS,
     "Date": {"aws:currenttime", "aws:epochtime", "s3:object-lock-retain-until-date"},
     "IpAddress": {"aws:sourceip"},
@@ -59,7 +60,9 @@ _FORMS: Mapping[str, tuple[str, str, str]] = {
     "aws:username": (r"[\w.+=@-]+|(ldap|role):[^*]+", r"/", "the name of a user"),
     "ldap:groups": (r"[^*=]+=[^*]+", r"(?<!\\), ", _DN_FORM),
     "ldap:user": (r"[^*=]+=[^*]+", r"(?<!\\), ", _DN_FORM),
+    "ldap:username": (r"[^*]+", r"^ldap:", "a person's name in the directory"),
     "s3:x-amz-copy-source": (r"[^/:]+/.+", r"^(arn|s3):", "BUCKET/KEY"),
+    "s3:x-amz-storage-class": (r"[^a-z*]+", r"[a-z]", "a name in capitals, such as STANDARD"),
 }
 _LISTS = frozenset({"ldap:groups", f"{CLAIM}groups", "s3:requestobjecttagkeys"})
 
@@ -100,5 +103,7 @@ def _missed_form(key: str, pattern: Pattern) -> str:
         return ""
     whole, never, description = _FORMS[key]
     text = pattern.literal or pattern.text
+    if key == "s3:x-amz-storage-class" and pattern.matches(text.upper()):
+        text = text.upper()  # the operator may ignore the case
     is_possible = re.fullmatch(whole, text) if pattern.is_literal else not re.search(never, text)
     return "" if is_possible else description

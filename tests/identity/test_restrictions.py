@@ -51,6 +51,16 @@ def test_the_apis_of_aws_refuse_it(node, service, method, arguments):
         getattr(client, method)(**arguments)
 
 
+def test_sts_refuses_a_deny_of_admin_actions_that_it_cannot_verify(node):
+    client = aws_client("sts", node, node.access_key, node.secret_key)
+    deny = {"Effect": "Deny", "Action": "admin:CreateUser", "Resource": "*"}
+    allow = deny | {"Effect": "Allow", "Action": "admin:*"}
+    client.assume_role(**ROLE, Policy=policy_of(allow | {"Action": "*"}, deny))
+    client.assume_role(**ROLE, Policy=policy_of(allow, deny | {"Action": "admin:*"}))
+    with pytest.raises(ClientError, match=r"MalformedPolicy.*admin:CreateUser"):
+        client.assume_role(**ROLE, Policy=policy_of(allow, deny))
+
+
 def test_apply_refuses_it_before_any_change(node, tmp_path):
     declared = {"policies": {"earlier": json.loads(allowing("s3:*")), "idle": json.loads(IDLE)}}
     (tmp_path / "store.json").write_text(json.dumps(declared))
@@ -84,3 +94,18 @@ async def test_doctor_names_each_kind_of_stored_policy(world, new_node):
         "policy of key app",
         "policy of bucket data",
     ]
+
+
+@over_drives()
+async def test_doctor_names_a_deny_whose_meaning_changes_with_the_upgrade(world, new_node):
+    node = new_node()
+    for name, operator, key in (
+        ("changed", "StringNotEquals", "s3:RequestObjectTagKeys"),
+        ("explicit", "ForAnyValue:StringNotEquals", "s3:RequestObjectTagKeys"),
+        ("single", "StringNotEquals", "aws:username"),
+    ):
+        document = allowing("s3:PutObject", Effect="Deny", Condition={operator: {key: "team"}})
+        await node.directory.set_policy(name, document)
+    assert not await check_policies(node, ())
+    (finding,) = await check_policies(node, (), is_upgrading=True)
+    assert finding.message.startswith("policy changed: statement 1 denies less")

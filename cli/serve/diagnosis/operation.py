@@ -24,6 +24,7 @@ from cluster.admin.handlers.status import describe_cluster
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.space_warnings import describe_unequal, list_narrow_sets
 from cluster.drives.drive import ANSWERING, Drive
+from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import Node
@@ -62,7 +63,11 @@ def diagnosis_operation(
         if context.caller.via:
             return Diagnosis(findings, systems)
         findings += [*compare_systems(systems, silent), *await _examine_cluster(node)]
-        findings += await check_policies(node, [*s3_actions, *admin_actions(context.operations)])
+        findings += await check_policies(
+            node,
+            [*s3_actions, *admin_actions(context.operations)],
+            is_upgrading=node.core.layout.feature_level < THIRD_LEVEL,
+        )
         ordered = []
         for check in get_args(CheckName):
             found = [finding for finding in findings if finding.check == check]

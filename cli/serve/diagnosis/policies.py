@@ -12,21 +12,30 @@ from cluster.node.running import Node
 from s3.authorization.validation import validate_policy, validate_trust_policy
 from s3.buckets.settings import settings_of
 from s3.policies.conditions import PolicyError
-from s3.policies.language import check_cost
+from s3.policies.language import Statement, check_cost
 
 _READ_SECONDS = 10.0
 _MAX_FINDINGS = 100
-_Checks = dict[str, Callable[[], object]]  # by the description of the policy
+# The ends of the condition keys, including claims, that usually have several values.
+_LISTS = (":amr", ":aud", ":groups", ":policy", ":requestobjecttagkeys", ":roles")
+_Checks = dict[str, Callable[[], Sequence[Statement]]]  # by the description of the policy
 
 
-async def check_policies(node: Node, actions: Sequence[str]) -> list[CheckResult]:
-    """Reads all policies, and reports the first problem of each. `actions` are those that the node checks."""
+async def check_policies(
+    node: Node, actions: Sequence[str], *, is_upgrading: bool = False
+) -> list[CheckResult]:
+    """Reads all policies, and reports the first problem of each. `actions` are those that the node checks.
+
+    With `is_upgrading`, it also names the valid policies that deny less than they did in version 1.1.
+    """
     try:
         with trio.fail_after(_READ_SECONDS):
             checks = await _collect(node, actions)
     except (ClusterError, trio.TooSlowError):
         return [CheckResult("policies", "warning", "they cannot be read now, and were not checked")]
-    problems = await node.directory.editor.runtime.offload(lambda: [*_problems(checks)])
+    problems = await node.directory.editor.runtime.offload(
+        lambda: [*_problems(checks, is_upgrading)]
+    )
     if (more := len(problems) - _MAX_FINDINGS) > 0:
         problems[_MAX_FINDINGS:] = [f"{more} more will be named when these have been corrected"]
     return [CheckResult("policies", "warning", problem) for problem in problems]
@@ -62,14 +71,29 @@ async def _collect(node: Node, actions: Sequence[str]) -> _Checks:
     return checks
 
 
-def _check_key(document: str, actions: Sequence[str]) -> None:
+def _check_key(document: str, actions: Sequence[str]) -> Sequence[Statement]:
     """Includes the cost, because the key's user may have written the policy."""
-    check_cost(validate_policy(document, actions), with_lists=True)
+    statements = validate_policy(document, actions)
+    check_cost(statements, with_lists=True)
+    return statements
 
 
-def _problems(checks: _Checks) -> Iterator[str]:
+def _problems(checks: _Checks, is_upgrading: bool) -> Iterator[str]:
     for subject, check in checks.items():
         try:
-            check()
+            statements = check()
         except PolicyError as error:
             yield f"{subject}: {error}"
+        else:
+            if is_upgrading:
+                yield from (f"{subject}: {one}" for one in _weakened_denials(statements))
+
+
+def _weakened_denials(statements: Sequence[Statement]) -> Iterator[str]:
+    for number, statement in enumerate(statements, 1):
+        for one in () if statement.allow else statement.conditions:
+            if one.is_negated and not one.each and one.key.endswith(_LISTS):
+                yield (
+                    f"statement {number} denies less than in version 1.1: only if no value of {one.key} matches. "
+                    "To deny as soon as one differs, add a statement with ForAnyValue: before the operator"
+                )

@@ -46,6 +46,8 @@ def rule(effect, actions, resources="b b/*", condition=(), **more):
         (("Deny", "GetObject", "b/* c"), "applies to arn:aws:s3:::c"),
         (("Deny", "GetObject ListBucket", "b/private/*"), "s3:ListBucket applies to none"),
         (("Deny", "*", f"{IAM}role/r"), "none of the actions"),
+        (("Deny", "*", "!*"), "exempts every resource"),
+        (("Deny", "*", "*", ("BinaryEquals", "aws:username", "ZXZl")), "cannot read"),
         (("Deny", "*", "b/"), "no bucket or object"),
         (("Deny", "*", "Data/*"), "no bucket or object"),
         (("Allow", "GetObject", "!secret"), "none of the actions"),
@@ -85,6 +87,8 @@ def test_a_restriction_without_effect_is_refused_but_still_loads(fields, why):
         ("String{}Equals", "aws:SecureTransport", "False", False),
         ("String{}Equals", "ldap:groups", "contractors", "CN=Contractors, DC=example"),
         ("String{}Like", "ldap:groups", "*, ou=external,*", "*,OU=external,*"),
+        ("String{}Equals", "ldap:username", "temp-*", "Eve Smith"),
+        ("String{}Equals", "s3:x-amz-storage-class", "standard", "GLACIER"),
         ("String{}Equals", "s3:x-amz-acl", "public", "public-read"),
         ("String{}Like", "s3:x-amz-copy-source", f"{ARN}b/*", "/b/*"),
         ("String{}Like", "s3:prefix", "${aws:PrincipalTag/team}/*", "${jwt:team}/*"),
@@ -116,6 +120,7 @@ def test_an_impossible_value_is_refused_only_where_it_would_restrict(
         ("Deny", "PutObject", "b/*", ("Null", "s3:x-amz-server-side-encryption", True)),
         ("Deny", "PutObject PutObjectAcl", "b/*", ("StringLike", "s3:x-amz-grant-read", "*AllUsers*")),
         ("Allow", "DeleteObject", "b/*", ("Null", "s3:VersionId", True)),
+        ("Deny", "PutObject", "b/*", ("StringEqualsIgnoreCase", "s3:x-amz-storage-class", "standard")),
         ("Deny", "ListBucket", "b", PRIVATE),
         ("Deny", "deleteobject", "b b/ b/*"),
         ("Deny", "DeleteBucket", "b-* ${aws:username}"),
@@ -174,3 +179,14 @@ def test_the_list_of_actions_agrees_with_the_operations():
     for one in (one for one in S3_OPERATIONS if not one.admits):
         actions = {one.action, one.version_action or one.action}
         assert actions <= (ON_OBJECTS if one.target is OBJECT else ON_BUCKETS)
+
+
+@pytest.mark.parametrize("effect", ["Allow", "Deny"])
+@pytest.mark.parametrize("name", ["\u1d43nn", r"\e1\b5\83nn"])
+def test_a_name_that_would_stand_for_its_look_alike_is_refused(effect, name):
+    usual = "StringEquals", "ldap:user", "CN=Jürgen  Groß, DC=example"
+    validate_policy(rule(effect, "*", "*", usual), ())
+    document = rule(effect, "*", "*", ("StringEquals", "ldap:user", f"uid={name},dc=example"))
+    assert parse_policy(document)
+    with pytest.raises(PolicyError, match="mistaken for 'uid=ann,dc=example'"):
+        validate_policy(document, ())
