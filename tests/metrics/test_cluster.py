@@ -228,6 +228,9 @@ def lose_nodes(nodes, metrics, prometheus):
         for shard in node.drive(1).glob("shards/*/*"):
             shard.unlink()
         done(node, "scrub", "start", path)
+    metrics.has("cluster_blocking_objects", 0)  # no move waits for them
+    for family in "cluster_revoked_nodes", "cluster_exposed_secrets":
+        metrics.has(family, 0)  # tests/rotation/test_theft.py sees them change
     with metrics.expecting(becomes("cluster_has_quorum", 0)):
         nodes[1].kill()
     prometheus.wait_for_alerts("StorectlQuorumLost", 1)
