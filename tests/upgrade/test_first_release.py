@@ -1,4 +1,4 @@
-"""A cluster that version 1.0 itself has written and serves is upgraded under load, and then grows and shrinks."""
+"""A cluster that an earlier release itself has written and serves is upgraded under load, and then grows and shrinks."""
 
 import contextlib
 import subprocess
@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from cli import exits
+from cluster.layout.levels import SUPPORTED_LEVEL
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.forking import ROOT
 from tests.e2e.ledger import filled_ledger
@@ -20,14 +21,14 @@ from tests.e2e.test_growing import holds_shards, said, wait_for
 from tests.tier.processes import ask, run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-RELEASE = "18a588ed"  # the commit of version 1.0.0
+RELEASES = {1: "18a588ed", 2: "4970029b"}  # the commits of 1.0.0 and 1.1.0, by their feature levels
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    """A checkout of version 1.0."""
+@pytest.fixture
+def release(tmp_path_factory, level):
+    """A checkout of the release with that feature level."""
     archive = subprocess.run(
-        ["git", "archive", RELEASE], cwd=ROOT, capture_output=True, check=False
+        ["git", "archive", RELEASES[level]], cwd=ROOT, capture_output=True, check=False
     )
     if archive.returncode:
         pytest.skip("this checkout lacks the history of the repository")
@@ -55,6 +56,7 @@ def add_a_set(cluster):
     wait_for(lambda: len(said(cluster.nodes[0], "layout", "show")["sets"]) == 2)
 
 
+@pytest.mark.parametrize("level", [1])
 def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, release):
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(
@@ -111,7 +113,8 @@ def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, r
             assert ask(fourth, "GET", f"/later/{key}")[1] == bytes([key]) * 100_000
 
 
-def test_a_node_that_is_lost_during_the_upgrade_can_be_replaced(tmp_path, release):
+@pytest.mark.parametrize("level", RELEASES)
+def test_a_node_that_is_lost_during_the_upgrade_can_be_replaced(tmp_path, release, level):
     with (
         running_cluster(
             tmp_path,
@@ -131,12 +134,12 @@ def test_a_node_that_is_lost_during_the_upgrade_can_be_replaced(tmp_path, releas
             ledger.use([first, second])
             lost.kill()
             assert "--without" in run(first, *upgrade[:3], status=exits.UNAVAILABLE)
-            assert "at feature level 2" in run(first, *upgrade)
-            assert first.status()["supported_level"] == 2
+            assert f"at feature level {SUPPORTED_LEVEL}" in run(first, *upgrade)
+            assert first.status()["supported_level"] == SUPPORTED_LEVEL
 
             lost.start(wait=False)  # it was not lost after all, but is too old now
             assert lost.wait_stopped() == exits.CONFIG
-            assert "supports only level 1" in lost.log.read_text()
+            assert f"supports only level {level}" in lost.log.read_text()
 
             fourth = cluster.join(tmp_path / "node3", 1, cluster.token())
             cluster.wait_ready(3)
