@@ -73,7 +73,7 @@ class Span(msgspec.Struct, frozen=True, kw_only=True):
     delimiter: bytes = b""
     prefix_len: int = 0
     owner: RowKey | None = None  # if given, all rows of the range are in the partition of this one
-    # Omits the rows that would raise CorruptRowError. Only for work that is repeated, and concludes nothing from absence.
+    # Omits the rows that would raise CorruptRowError. Only for work that concludes nothing from their absence.
     skips_corrupt: bool = False
 
 
@@ -82,6 +82,7 @@ class Scanner:
 
     def __init__(self, table: Table) -> None:
         self._table = table
+        self.skipped: set[RowKey] = set()  # by `Span.skips_corrupt`, also beyond the end of a page
 
     async def scan(
         self, sets: Sequence[int], span: Span, limit: int, *, only_live: bool = True
@@ -206,6 +207,7 @@ class Scanner:
             if merged.newest.ballot is not None:
                 raise
             if span.skips_corrupt:
+                self.skipped.add(row)
                 return None
             raise CorruptRowError from error
         is_hidden = state.live is None if only_live else state.is_tombstone

@@ -71,6 +71,12 @@ async def list_versions(
     cursor: RowKey | None = object_row(bucket.bucket_id, position.key)
     entries: list[VersionEntry] = []
     scanner = Scanner(context.table)
+
+    def make_page(resume: VersionPosition | None) -> VersionListing:
+        keys = map(object_key, sorted(scanner.skipped))
+        skipped = tuple(key for key in keys if resume is None or key < entries[-1].key)
+        return VersionListing(entries=tuple(entries), resume=resume, skipped=skipped)
+
     while cursor is not None and cursor < stop:
         span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt)
         rows = min(_PAGE_ROWS, limit - len(entries) + 1)
@@ -93,15 +99,13 @@ async def list_versions(
                 row = await _entries(context, bucket, key, state, behind, missing)
             for entry in row:
                 if len(entries) == limit:
-                    return VersionListing(
-                        entries=tuple(entries), resume=position_after(entries[-1])
-                    )
+                    return make_page(position_after(entries[-1]))
                 entries.append(entry)
         if after_prefix is None:
             break
         if after_prefix and cursor is not None:
             cursor = max(cursor, object_row(bucket.bucket_id, after_prefix))
-    return VersionListing(entries=tuple(entries), resume=None)
+    return make_page(None)
 
 
 async def list_key_versions(

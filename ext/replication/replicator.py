@@ -167,8 +167,10 @@ class Replicator:
                 delimiter=b"",
                 start=VersionPosition(scan.start),
                 limit=min(_SCAN_PAGE, self._max_waiting),
+                skips_corrupt=True,
             )
-            keys: dict[bytes, None] = {}
+            # A corrupt key may still be repaired, so it is retried like any other that fails.
+            keys = dict.fromkeys(page.skipped)
             for entry in page.entries:
                 if entry.version is None:
                     continue

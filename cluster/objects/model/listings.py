@@ -51,6 +51,7 @@ class VersionListing(msgspec.Struct, frozen=True, kw_only=True):
 
     entries: tuple[VersionEntry, ...]
     resume: VersionPosition | None
+    skipped: tuple[bytes, ...] = ()  # the keys that `skips_corrupt` has left out of this page
 
 
 class UploadInfo(msgspec.Struct, frozen=True, kw_only=True):
