@@ -1,16 +1,22 @@
 """Revokes stolen nodes, and says what is left to do afterwards (ADR 81)."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from cluster.access.rotation import RotationRecord
 from cluster.admin.api.nodes import NodeRevocation
+from cluster.admin.unreadable import find_unreadable
 from cluster.base.errors import ConfigError
+from cluster.base.ids import NodeId
 from cluster.layout.document import Layout
 from cluster.layout.names import find_node, name_of
+from cluster.node.core import Core
 from cluster.node.running import Node
 from cluster.topology.changes.members import is_in_use
 from cluster.topology.changes.revocation import RISK_REMEDY, revoke_nodes
+from cluster.topology.stopping import drives_on
+
+_SEARCH_SECONDS = 10.0
 
 
 async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRevocation:
@@ -26,13 +32,8 @@ async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRe
     secret = node.member.cluster_secret_id if node.member is not None else b""
     change = partial(revoke_nodes, nodes=targets, cluster_secret=secret, force=force)
     change(core.layout, down=core.layout_drives.find_down())
-    # The repair queues tell whether a node that still runs has shards without which an object is unreadable.
-    if (
-        not force
-        and any(map(core.is_up, targets))
-        and (obstacle := await core.stop_gate.check(targets))
-    ):
-        raise ConfigError(f"nothing was revoked, because {obstacle.reason}. {RISK_REMEDY}")
+    if not force and (risk := await _describe_risk(core, targets)):
+        raise ConfigError(f"nothing was revoked, because {risk}. {RISK_REMEDY}")
     if not is_plan:
         await core.agreement.propose(
             core.table, lambda layout: change(layout, down=core.layout_drives.find_down())
@@ -42,6 +43,20 @@ async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRe
         holds_data=any(is_in_use(core.layout, one) for one in targets),
         has_cluster_secret=bool(secret),
     )
+
+
+async def _describe_risk(core: Core, targets: Sequence[NodeId]) -> str:
+    """Returns why an object may need shards that only these nodes have, according to the repair queues, or ""."""
+    if any(map(core.is_up, targets)) and (obstacle := await core.stop_gate.check(targets)):
+        return obstacle.reason
+    # The stop gate ignores what is unreadable already, but a drive that is down could still make it readable.
+    if drives_on(core.layout, targets) & core.layout_drives.find_down():
+        found, is_complete = await find_unreadable(core, _SEARCH_SECONDS, with_shards=True)
+        if found:
+            return "objects are unreadable, and that node may have what they lack (see `storectl heal status`)"
+        if not is_complete:
+            return "the repair queues cannot be checked in time"
+    return ""
 
 
 def list_revocation_warnings(layout: Layout, record: RotationRecord | None) -> Iterator[str]:

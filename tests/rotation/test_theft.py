@@ -5,6 +5,7 @@ import secrets
 import pytest
 
 from cli import exits
+from cli.s3_client import S3Refusal, send_s3
 from tests.e2e.cluster import Place, free_port, is_ready, running_cluster
 from tests.e2e.node import NO_RESERVE
 from tests.metrics.scraping import ADMIN_LISTENER, Scraper
@@ -87,3 +88,24 @@ def test_it_cannot_join_again_with_the_cluster_secret(tmp_path):
         for node in nodes:
             if node.process is not None:
                 node.kill()
+
+
+def test_an_object_that_depends_on_it_needs_force_and_does_not_hold_up_the_rebuild(tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        stolen, one, _ = cluster.nodes
+        name = id_of(stolen)
+        ask(one, "PUT", f"/{BUCKET}")
+        send_s3(one.state, "PUT", BUCKET, "key", body=secrets.token_bytes(600_000))
+        block_until(lambda: len(list(tmp_path.rglob("shards/*/*"))) == 6)
+        stolen.kill()
+        block_until(lambda: sum(row["is_up"] for row in one.status()["nodes"]) == 2)
+        next(one.root.rglob("shards/*/*")).write_bytes(b"")
+        with pytest.raises(S3Refusal):
+            send_s3(one.state, "GET", BUCKET, "key")
+        block_until(lambda: warns(one, "is unreadable"))
+
+        assert "--force" in run(one, "node", "revoke", name, "--yes", status=exits.CONFIG)
+        run(one, "node", "revoke", name, "--yes", "--force")
+        cluster.join(tmp_path / "new", 2, cluster.token(1), 1)
+        block_until(lambda: warns(one, "is no longer needed"))
+        run(one, "heal", "give-up", BUCKET, "key", "--version-id", "null", "--yes")

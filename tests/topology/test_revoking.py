@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.healing.rebalance.absences import find_overdue
+from cluster.healing.repair.damaged_body import find_written_off
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveEntry
 from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL, FeatureLevelError
@@ -26,6 +27,7 @@ def test_a_revoked_node_keeps_its_positions_and_is_rebuilt_without_delay_even_in
     assert (after.members, after.partitions) == ([2, 3], before.partitions)
     assert describe_change(before, after).endswith("was revoked")
     assert set(find_overdue(after, {}, [], [1], HealingSettings())) == drives_on(after, [1])
+    assert find_written_off(after, ()) == drives_on(after, [1])
     with pytest.raises(WrongStepError):
         revoke_nodes(after, [1], set())
     with pytest.raises(FeatureLevelError, match="cluster upgrade"):

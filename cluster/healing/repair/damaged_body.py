@@ -22,6 +22,7 @@ from cluster.layout.document import Layout
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, Plain, assemble
 from cluster.register.records import Part
+from cluster.topology.stopping import drives_on
 
 _T = TypeVar("_T")
 
@@ -29,8 +30,8 @@ _T = TypeVar("_T")
 def find_written_off(layout: Layout, dropped: Collection[DriveId]) -> set[DriveId]:
     """Returns the drives whose shards are not awaited if they do not answer. Pure.
 
-    An operator has replaced them (`dropped`), abandoned them in a forced recovery, or retired them, after which they
-    were rebuilt from parity. A drive that is being emptied by handovers is not among them.
+    An operator has replaced them (`dropped`), abandoned them in a forced recovery, revoked their node, or retired them,
+    after which they were rebuilt from parity. A drive that is being emptied by handovers is not among them.
     """
     draining = {one.node for one in layout.nodes if one.state == "draining"}
     retired = {
@@ -40,7 +41,7 @@ def find_written_off(layout: Layout, dropped: Collection[DriveId]) -> set[DriveI
         retired.discard(position.drive)
         if position.was_handed_over and position.previous is not None:
             retired.discard(position.previous.drive)
-    return {*dropped, *layout.given_up, *retired}
+    return {*dropped, *layout.given_up, *drives_on(layout, layout.revoked), *retired}
 
 
 class DamagedBody:
