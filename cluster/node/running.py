@@ -178,6 +178,15 @@ class Node:
             return describe_doubt(self.layout, self.core.me, self.member.identity.authority)
         return self.waits.reason if self._has_retired_key else ""
 
+    def describe_unchecked_key(self) -> str:
+        """Returns a warning if this node has started without the quorum that could show an outdated key, or ""."""
+        if self.waits is None or not self.core.describe_lost_quorum():
+            return ""
+        return (
+            "without a quorum, this node cannot tell whether its master key is the current one. If it was restored, "
+            "make sure that the backup is not older than the last rotation before you give up other nodes"
+        )
+
     def describe_refusal(self) -> str:
         """Returns why all requests get 503, for the log, or an empty string if they are served."""
         if self.copy_refusal:

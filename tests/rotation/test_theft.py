@@ -109,3 +109,16 @@ def test_an_object_that_depends_on_it_needs_force_and_does_not_hold_up_the_rebui
         cluster.join(tmp_path / "new", 2, cluster.token(1), 1)
         block_until(lambda: warns(one, "is no longer needed"))
         run(one, "heal", "give-up", BUCKET, "key", "--version-id", "null", "--yes")
+
+
+def test_a_node_without_a_quorum_does_not_vouch_for_its_master_key(tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        for node in cluster.nodes:
+            node.kill()
+        node.start(wait=False)
+        block_until(lambda: "a quorum is lost" in node.storectl("doctor").stdout)
+        for command in ["doctor"], ["cluster", "recover", "--dry-run"]:
+            done = node.storectl(*command)
+            assert "cannot tell whether its master key" in " ".join(
+                (done.stdout + done.stderr).split()
+            )

@@ -98,6 +98,8 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
     findings = [*found.findings, *(CheckResult("audit", "error", problem) for problem in problems)]
     if outdated := node.describe_outdated_secrets():
         findings.append(CheckResult("backup", "error", outdated))
+    elif unchecked := node.describe_unchecked_key():
+        findings.append(CheckResult("backup", "warning", unchecked))
     return Diagnosis([replace(finding, node_name=name) for finding in findings], found.nodes)
 
 

@@ -67,7 +67,7 @@ def _describe_plan(
         rolled_back_drives=[row for drive, row in drives.items() if drive in survivors.rolled_back],
         sets=describe_risks(layout, planned),
         survivors=_fingerprint(planned),
-        warning=node.describe_outdated_secrets(),
+        warning=node.describe_outdated_secrets() or node.describe_unchecked_key(),
     )
 
 
