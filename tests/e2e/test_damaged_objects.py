@@ -39,6 +39,8 @@ def store_damaged_objects(node, client):
     created = client.ask("POST", "/kept/open", query="uploads")[2].decode()
     upload = re.findall("<UploadId>(.*)</UploadId>", created)[0]
     assert client.ask("PUT", "/kept/open", DATA, query=f"partNumber=1&uploadId={upload}")[0] == 200
+    # The shard of the duplicate is removed in the background.
+    wait_until(node, lambda: len(list(node.root.glob("drive*/shards/*/*"))) == 4)
     files = {}
     for path in node.root.glob("drive*/shards/*/*"):
         files[path.name] = content = bytearray(path.read_bytes())
