@@ -242,12 +242,14 @@ def _follow_rebuild(state: Path | None, drive_id: str, *, quiet: bool) -> bool:
                 exits.FAILED,
             )
         recent.append(row.missing_shards)
-        if row.missing_shards and recent.count(row.missing_shards) == _STALLED_POLLS:
+        # A rebuild also ends without the objects that are damaged beyond repair (ADR 80).
+        is_stalled = recent.count(row.missing_shards) == _STALLED_POLLS
+        if row.missing_shards and (is_stalled or row.is_complete):
             recent.clear()
             if call_node(state, GetRepairStatus()).lost:
                 fail(
                     "some objects cannot be repaired now: `storectl heal status` lists them. All other data is rebuilt "
-                    "in the background. The rebuild ends when their drives return, or when they are deleted",
+                    "regardless. Bring their drives back, or delete them with `storectl heal give-up`",
                     exits.FAILED,
                 )
         return None if row.is_complete else output.describe_rebuild(row)
