@@ -150,7 +150,7 @@ def test_people_and_their_service_accounts_may_do_the_same_after_a_migration(ser
         return done.stdout, {one["subject"]: one["reason"] for one in findings if one["is_loss"]}
 
     def allowed(server):
-        sessions = {name: assume(server, name) for name in ("ann", "bob", "jo")}
+        sessions = {name: assume(server, name) for name in ("ann", "bob", "eve", "jo")}
         return {
             name: [key for key in KEYS if may_write(server, credential, key)]
             for name, credential in (sessions | keys).items()
@@ -167,7 +167,7 @@ def test_people_and_their_service_accounts_may_do_the_same_after_a_migration(ser
     assert after["of-ann"] == ["home/ann/1", "shared/notes", "shared/wages"]
     assert after["bob"] == ["home/bob/1", "shared/notes", "shared/plans", "other"]
     assert (after["jo"], after["of-eve"]) == (["own/jo", "shared/plans", "shared/wages"], [])
-    assert ask_sts(node, "eve")["Code"] == "AccessDenied"  # minio-denied also denies a session
+    assert after["eve"] == []
     for form in (("ann",), ("ann", "wrong"), ("ann", ""), ("nobody",), ("unknown",), ("*",)):
         theirs, ours = ask_sts(minio, *form), ask_sts(node, *form)
         assert (ours.keys(), ours["status"], ours.get("Code")) == (
