@@ -199,6 +199,8 @@ def without_idle_elements(statement: _Json, notes: list[str]) -> _Json | None:
     defects = () if parsed.allow else find_defects(parsed, KnownActions(()))
     idle = {one.element: one.reason for one in defects if one.element}
     notes += [f"A part of a Deny has no effect ({reason})." for reason in idle.values()]
+    if any(one.removeprefix(ARN) == "*" for one in idle.keys() & statement.get("NotResource", ())):
+        return None
     kept = {
         name: [one for one in statement[name] if one not in idle]
         for name in ("Action", "Resource")

@@ -60,7 +60,7 @@ _RESOURCE_ADVICE = (
 
 
 class Defect(NamedTuple):
-    """A restriction without effect. If it is an action or a resource that matches nothing, `element` is its text."""
+    """A restriction without effect. If one action or resource is the cause, `element` is its text."""
 
     reason: str
     element: str = ""
@@ -112,8 +112,9 @@ def find_defects(statement: Statement, known: KnownActions) -> Iterator[Defect]:
     if statement.principals and statement.principals.everybody and statement.principals.excluded:
         yield Defect('NotPrincipal "*" exempts everybody')
     exempted = statement.resources if statement.not_resource and not statement.allow else ()
-    if any(one.text.removeprefix(ARN) == "*" for one in exempted):
-        yield Defect('NotResource "*" exempts every resource')
+    for one in exempted:
+        if one.text.removeprefix(ARN) == "*":
+            yield Defect('NotResource "*" exempts every resource', one.text)
     if statement.allow == statement.not_resource:
         yield from _idle_resources(statement.resources, frozenset[str]().union(*named.values()))
     if not statement.not_resource:

@@ -261,6 +261,14 @@ def test_a_prefix_that_did_not_restrict_objects_is_reported_and_takes_no_access_
     assert (len(translated.idle), translated.losses) == (1, ())
 
 
+@pytest.mark.parametrize("exempted", ["*", f"{ARN}*"])
+def test_a_deny_that_exempts_every_resource_is_reported_and_left_out(exempted):
+    idle = {"Effect": "Deny", "Action": ["s3:GetObject"], "NotResource": [exempted]}
+    translated = translate_policy(policy(idle, *EVERYTHING))
+    assert translated.document == translate_policy(policy(*EVERYTHING)).document
+    assert (bool(translated.idle), translated.losses) == (True, ())
+
+
 def test_two_comparisons_that_would_become_one_are_refused():
     condition = {"StringNotEquals": {"aws:userid": ["ann"], "aws:username": ["bob"]}}
     with pytest.raises(PolicyError, match="twice"):
