@@ -101,20 +101,33 @@ class Scanner:
         )
 
     async def scan_uploads(
-        self, sets: Sequence[int], bucket: BucketId, bucket_epoch: int, start: bytes, limit: int
+        self,
+        sets: Sequence[int],
+        bucket: BucketId,
+        bucket_epoch: int,
+        start: bytes,
+        limit: int,
+        *,
+        skips_corrupt: bool = False,
     ) -> tuple[list[ScannedRow], RowKey | None]:
-        """Returns object rows with open uploads, with their chosen states, in order of keys."""
+        """Returns object rows with open uploads, with their chosen states, in order of keys. See Span.skips_corrupt."""
+        span = Span(
+            start=object_row(bucket, start),
+            stop=None,
+            bucket_epoch=bucket_epoch,
+            skips_corrupt=skips_corrupt,
+        )
 
         async def scan_set(set_id: int, rows: int) -> _Rows:
             found: list[ScannedRow] = []
-            cursor: RowKey | None = object_row(bucket, start)
+            cursor: RowKey | None = span.start
             while cursor is not None and len(found) < rows:
                 ask = partial(_scan_uploads, set_id, bucket, bucket_epoch, cursor, rows)
                 cursor, merged_rows = _complete_rows(await self._table.query_set(set_id, ask))
                 for merged in merged_rows:
-                    reading = await self._table.read(RegisterRef(merged.row, set_id, bucket_epoch))
-                    if reading.state.uploads:
-                        found.append(ScannedRow(merged.row, encode_state(reading.state)))
+                    item = await self._read_row(set_id, span, merged, only_live=False)
+                    if item is not None and (state := item.state) is not None and state.uploads:
+                        found.append(item)
             return found, cursor
 
         return await _scan_sets(sets, scan_set, limit)

@@ -194,12 +194,18 @@ async def abort_upload(context: StoreContext, bucket: Bucket, key: bytes, upload
 
 
 async def list_uploads(
-    context: StoreContext, bucket: Bucket, *, prefix: bytes, start: bytes, limit: int
+    context: StoreContext,
+    bucket: Bucket,
+    *,
+    prefix: bytes,
+    start: bytes,
+    limit: int,
+    skips_corrupt: bool,
 ) -> tuple[Sequence[UploadInfo], bool]:
     """Returns open uploads by key and creation time, and whether more follow."""
     found, cursor = await Scanner(context.table).scan_uploads(
-        bucket.placement_sets, bucket.bucket_id, bucket.epoch, max(start, prefix), limit
-    )
+        bucket.placement_sets, bucket.bucket_id, bucket.epoch, max(start, prefix), limit, skips_corrupt=skips_corrupt
+    )  # fmt: skip
     infos: list[UploadInfo] = []
     for item in found:
         key = object_key(item.row)

@@ -407,9 +407,15 @@ class ObjectStore:
         await self._run(multipart.abort_upload, bucket, key, upload)
 
     async def list_uploads(
-        self, bucket: Bucket, *, prefix: bytes, start: bytes, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        start: bytes,
+        limit: int,
+        skips_corrupt: bool = False,
     ) -> tuple[Sequence[UploadInfo], bool]:
         """See Objects."""
         return await self._run(
-            multipart.list_uploads, bucket, prefix=prefix, start=start, limit=limit
-        )
+            multipart.list_uploads, bucket, prefix=prefix, start=start, limit=limit, skips_corrupt=skips_corrupt
+        )  # fmt: skip

@@ -360,7 +360,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             await self.wait_running()
             began = trio.current_time()
             uploads, more = await self.objects.list_uploads(
-                bucket, prefix=b"", start=start, limit=_PAGE
+                bucket, prefix=b"", start=start, limit=_PAGE, skips_corrupt=True
             )
             rules = settings_of(await self._read_again(bucket)).lifecycle if uploads else ()
             for info in uploads:

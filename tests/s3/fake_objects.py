@@ -477,7 +477,13 @@ class FakeObjects:
         self._commit(bucket, key, AbortUpload(upload_id=upload), (UploadOpen(upload_id=upload),))
 
     async def list_uploads(
-        self, bucket: Bucket, *, prefix: bytes, start: bytes, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        start: bytes,
+        limit: int,
+        skips_corrupt: bool = False,
     ) -> tuple[Sequence[UploadInfo], bool]:
         infos: list[UploadInfo] = []
         for bucket_id, key in sorted(self.rows):

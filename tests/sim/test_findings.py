@@ -9,7 +9,13 @@ import trio.testing
 from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
-from cluster.base.errors import ClusterError, NotEmptyError, QuorumError, UnavailableError
+from cluster.base.errors import (
+    ClusterError,
+    CorruptRowError,
+    NotEmptyError,
+    QuorumError,
+    UnavailableError,
+)
 from cluster.base.ids import BucketId, DataId, DriveId
 from cluster.healing import scheduler as service
 from cluster.healing.anti_entropy.missing_rows import DeliveredHints, FilledRows
@@ -247,5 +253,25 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
             with pytest.raises(QuorumError):
                 await fence_set(cover(broken), fence, table.timer)
             assert trio.current_time() - began < 7
+
+    simulate(main, seed=1)
+
+
+@pytest.mark.sim
+def test_a_corrupt_key_does_not_hide_the_uploads_of_other_keys_from_their_expiry():
+    async def main(rng, trace):
+        async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, bucket):
+            store = world.processes[world.nodes[0]].store
+            for key in b"corrupt", b"good":
+                await store.create_upload(bucket, key, b"")
+            await trio.sleep(5)
+            for drive in world.drives:
+                drive.disk.index.corrupt.add(object_row(bucket.bucket_id, b"corrupt"))
+                drive.drop_caches()
+            list_uploads = partial(store.list_uploads, bucket, prefix=b"", start=b"", limit=1)
+            with pytest.raises(CorruptRowError):
+                await list_uploads()
+            uploads, _ = await list_uploads(skips_corrupt=True)
+            assert [upload.key for upload in uploads] == [b"good"]
 
     simulate(main, seed=1)

@@ -264,10 +264,17 @@ class Objects(Protocol):
         ...
 
     async def list_uploads(
-        self, bucket: Bucket, *, prefix: bytes, start: bytes, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        start: bytes,
+        limit: int,
+        skips_corrupt: bool = False,
     ) -> tuple[Sequence[UploadInfo], bool]:
         """Returns the open uploads of the keys from `start` on, by key and creation time, and whether more follow.
 
-        The uploads of one key are never split across pages, so a page may exceed `limit`.
+        The uploads of one key are never split across pages, so a page may exceed `limit`. `skips_corrupt` is as in
+        `list_versions`.
         """
         ...
