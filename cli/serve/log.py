@@ -49,7 +49,7 @@ _WARNINGS = frozenset({
     "NodeStaysRoot", "LdapGroupMissing", "LdapSignInFailed", "LdapSyncFailed", "LowRedundancy",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",
-    "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted",
+    "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted", "DiskErrorCounted",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

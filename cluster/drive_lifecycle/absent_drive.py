@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import DataId, DriveId
 from cluster.drives.drive import CommitWatermark, DriveError, DriveState, DriveStatus, Stage
+from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.rows.layout_copy import LayoutCopy
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import NotVoting, ReplyTo, Request
@@ -33,6 +34,7 @@ class AbsentDrive:
         """`status` holds the drive's state, such as MISSING or FAULTY, and the reason for it."""
         self._status = status
         self.state_directory = ""  # see DriveStatus
+        self.errors: ErrorCounter | None = None  # only a drive of this node has them
 
     @property
     def root(self) -> DriveLocation:
@@ -102,4 +104,5 @@ class AbsentDrive:
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        return replace(self._status, state_directory=self.state_directory)
+        errors = self.errors and self.errors.summarize()
+        return replace(self._status, state_directory=self.state_directory, errors=errors)

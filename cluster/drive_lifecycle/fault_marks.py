@@ -5,7 +5,7 @@ fail together. Losing a mark is no less safe than a power failure, because every
 disk rather than from the page cache.
 
 The same file holds a recent commit number for every drive. This detects a snapshot that was restored while no peer was
-running.
+running. It also holds the errors that were counted for each drive's disk.
 """
 
 import enum
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
+from cluster.drives.disk_errors import ErrorHistory
 from cluster.engine.os_errors import INDEX_DAMAGED
 from cluster.state.durable_files import write_private
 
@@ -87,6 +88,7 @@ class _MarksFile(msgspec.Struct, frozen=True):
 
     faults: dict[str, FaultMark] = {}
     watermarks: dict[str, int] = {}
+    errors: dict[str, ErrorHistory] = {}
 
 
 _decoder = msgspec.json.Decoder(_MarksFile)
@@ -116,6 +118,10 @@ class FaultMarks:
         mark = self.get(drive)
         return max(mark.acknowledged if mark else 0, self._stored.watermarks.get(drive.hex(), 0))
 
+    def errors(self, drive: DriveId) -> ErrorHistory:
+        """Returns the errors that were counted for a drive."""
+        return self._stored.errors.get(drive.hex(), ErrorHistory())
+
     async def put(self, drive: DriveId, mark: FaultMark | None, emit: Emit) -> None:
         """Sets or clears a mark, and waits up to two seconds for it to be durable. Errors are emitted as events."""
         if mark == self.get(drive):
@@ -124,11 +130,17 @@ class FaultMarks:
         faults = others if mark is None else others | {drive.hex(): mark}
         await self._store(replace(self._stored, faults=faults), emit)
 
-    async def put_watermarks(self, commits: Mapping[DriveId, int], emit: Emit) -> None:
-        """Stores the last durable commit number of each drive, with the same guarantees as `put`."""
-        watermarks = {drive.hex(): number for drive, number in commits.items()}
-        if watermarks != self._stored.watermarks:
-            await self._store(replace(self._stored, watermarks=watermarks), emit)
+    async def put_counts(
+        self, commits: Mapping[DriveId, int], errors: Mapping[DriveId, ErrorHistory], emit: Emit
+    ) -> None:
+        """Stores the last durable commit number and the errors of each drive, with the same guarantees as `put`."""
+        content = replace(
+            self._stored,
+            watermarks={drive.hex(): number for drive, number in commits.items()},
+            errors={drive.hex(): one for drive, one in errors.items() if one.counts},
+        )
+        if content != self._stored:
+            await self._store(content, emit)
 
     async def _store(self, content: _MarksFile, emit: Emit) -> None:
         self._stored = content

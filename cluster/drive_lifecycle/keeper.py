@@ -32,17 +32,25 @@ from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMark, FaultMarks
 from cluster.drive_lifecycle.flap_damping import FlapDamping
 from cluster.drive_lifecycle.quarantine import QuarantinedDrive
 from cluster.drive_lifecycle.start_plan import Plan, Slot, find_drive
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.engine.index.schema import IndexVersionError
+from cluster.engine.local.block_devices import name_device
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.drive import open_local_drive
+from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import repair_format_copies, store_fault
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lookup import find_drive_kind
 from cluster.engine.local.kinds.storage import NO_SPACE_FOR_DELETES, DriveOpening
 from cluster.engine.local.settings import DriveSettings
-from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
+from cluster.engine.os_errors import (
+    ErrorClass,
+    classify_error,
+    describe_index_error,
+    is_write_error,
+)
 from cluster.engine.running_calls import DiskFaultInjector
 from cluster.state.locations import DriveLocation, DriveUrl
 
@@ -59,6 +67,7 @@ class DriveNotOpened(msgspec.Struct, frozen=True):
     path: str
     state: DriveState
     reason: str
+    device: str | None = None
 
 
 class DriveReturned(msgspec.Struct, frozen=True):
@@ -91,6 +100,10 @@ class SlotOwner(Protocol):
         """Routes all further requests for the drive to this object."""
         ...
 
+    def store_soon(self) -> None:
+        """Has the errors of the drives saved in the background."""
+        ...
+
     def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
         """Returns the other drives, on which a rollback of this drive can be recorded."""
         ...
@@ -112,6 +125,8 @@ class SlotKeeper:
         if slot.state is DriveState.FAULTY:
             self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
         self._acknowledged = owner.marks.acknowledged(self.drive_id)
+        history = owner.marks.errors(self.drive_id)
+        self.errors = ErrorCounter(self.drive_id, owner.runtime, history, owner.store_soon)
         self._damping = FlapDamping(owner.settings.hung_seconds)
         self._hold_seconds = self._retry_seconds = 0.0
         self._requested, self._attempted = trio.Event(), trio.Event()
@@ -189,8 +204,8 @@ class SlotKeeper:
         self._owner.publish(self.describe())
 
     def _report_not_opened(self) -> None:
-        absent = self.describe()
-        self._emit(DriveNotOpened(str(absent.root), absent.state, absent.reason))
+        absent, device = self.describe(), self.errors.device or None
+        self._emit(DriveNotOpened(str(absent.root), absent.state, absent.reason, device))
 
     # -- in service
 
@@ -211,6 +226,8 @@ class SlotKeeper:
 
     async def _serve(self) -> None:
         """Does the work of `_attempt`. Raises ConfigError if the drive is locked, or too new for this version."""
+        if not isinstance(self._slot.path, DriveUrl):
+            self.errors.device = await self._offload(partial(name_device, self._slot.path))
         begun = trio.current_time()
         drive, self._retry_seconds = None, 0.0
         try:
@@ -230,6 +247,7 @@ class SlotKeeper:
             # threads.
             await drive.wait_closed()
             if self.fault is FaultKind.HANG and drive.write_error:  # the hung write failed
+                drive.health.report_error(DiskErrorKind.WRITE, "", drive.write_error)
                 await self._set_mark(classify_failure(drive.write_error), drive.write_error)
 
     def _open(
@@ -247,6 +265,7 @@ class SlotKeeper:
                 injector=self.injector,
                 acknowledged=acknowledged,
                 quarantine=quarantine,
+                errors=self.errors,
             )
             return find_drive_kind(slot.path).open_drive(slot.path, opening)
         return open_local_drive(
@@ -260,6 +279,7 @@ class SlotKeeper:
             acknowledged=acknowledged,
             check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
             quarantine=quarantine,
+            errors=self.errors,
         )
 
     async def _enter_service(self, drive: IndexedDrive) -> None:
@@ -290,6 +310,10 @@ class SlotKeeper:
         self._slot = slot = explain_opening_error(self._slot, error)
         kind = classify_failure(slot.reason)
         if slot.state is DriveState.FAULTY and kind is not self.fault:
+            counted = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ
+            if kind is FaultKind.CORRUPTION:
+                counted = DiskErrorKind.CHECKSUM
+            self.errors.add(slot.path, counted, "", slot.reason)
             await self._set_mark(kind, slot.reason)
             if self.known.is_set():
                 self._report_not_opened()

@@ -22,6 +22,7 @@ from cluster.drive_lifecycle.drive_list import drop_from_list, format_added_driv
 from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
 from cluster.drive_lifecycle.keeper import DriveNotOpened, SlotKeeper, describe_absent
 from cluster.drive_lifecycle.start_plan import Plan, Slot
+from cluster.drives.disk_errors import ErrorHistory
 from cluster.drives.drive import DriveState
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import store_fault
@@ -34,6 +35,7 @@ _T = TypeVar("_T")
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 OPEN_SECONDS = 10.0  # longest time that startup waits for a drive
 _WATERMARK_SECONDS = 30.0
+_STORE_SECONDS = 1.0  # the shortest time between two saves of the errors
 _SEARCH_SECONDS = 2.0  # polling interval for a missing directory
 
 
@@ -67,7 +69,7 @@ class DriveSlots:
         self.by_id: Mapping[DriveId, IndexedDrive | AbsentDrive] = {}
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
-        self._changed = trio.Event()
+        self._changed, self._has_news = trio.Event(), trio.Event()
         self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
@@ -77,6 +79,8 @@ class DriveSlots:
 
     def publish(self, drive: IndexedDrive | AbsentDrive) -> None:
         """See SlotOwner."""
+        if isinstance(drive, AbsentDrive):
+            drive.errors = self.keepers[drive.drive_id].errors
         self._use({**self.by_id, drive.drive_id: drive})
 
     def _use(self, drives: Mapping[DriveId, IndexedDrive | AbsentDrive]) -> None:
@@ -89,17 +93,30 @@ class DriveSlots:
         await self._changed.wait()
 
     async def store_watermarks(self) -> None:
-        """Saves each drive's last commit number in the state directory, so that the next start detects a rollback."""
+        """Saves each drive's errors, and its last commit number so that the next start detects a rollback."""
         commits = {drive: keeper.acknowledged for drive, keeper in self.keepers.items()}
         for drive in self.drives:
             if isinstance(drive, IndexedDrive) and drive.drive_id in commits:
                 commits[drive.drive_id] = max(commits[drive.drive_id], drive.watermark.durable)
-        await self.marks.put_watermarks(commits, self.runtime.emit)
+        errors = {drive: keeper.errors.history for drive, keeper in self.keepers.items()}
+        await self.marks.put_counts(commits, errors, self.runtime.emit)
+
+    def store_soon(self) -> None:
+        """See SlotOwner."""
+        self._has_news.set()
+
+    async def clear_errors(self, drive: DriveId) -> None:
+        """Forgets the errors that were counted for a drive."""
+        self.keepers[drive].errors.history = ErrorHistory()
+        await self.store_watermarks()
 
     async def keep_watermarks(self) -> None:
         """Saves the watermarks periodically, in case the node is killed. Runs until cancelled."""
         while True:
-            await trio.sleep(_WATERMARK_SECONDS)
+            with trio.move_on_after(_WATERMARK_SECONDS):
+                await trio.sleep(_STORE_SECONDS)
+                await self._has_news.wait()
+            self._has_news = trio.Event()
             await self.store_watermarks()
 
     def find_open_roots(self, without: DriveId | None = None) -> list[DriveLocation]:
@@ -187,6 +204,10 @@ class DriveSlots:
                     raise
             keeper = self.start(self.plan.slots[-1])
             keeper.known.set()  # an error from this drive must not stop the node
+            for former in faulty:  # the disk is the same
+                errors = self.keepers[former].errors
+                keeper.errors.history, errors.history = errors.history, ErrorHistory()
+                self.store_soon()
             being_opened = self.by_id[drive_id]
         with trio.move_on_after(OPEN_SECONDS):
             while self.by_id[drive_id] is being_opened:

@@ -12,6 +12,7 @@ import msgspec
 
 from cluster.base.ids import DataId, DriveId
 from cluster.base.wire import Uint63
+from cluster.drives.disk_errors import DiskErrors
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
@@ -119,6 +120,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     scrub: ScrubStatus | None = None  # None if unknown
     is_quarantined: bool = False  # rolled back; a forced recovery can readmit it
     state_directory: str = ""  # the path of its node's state directory, if that is on the same disk
+    errors: DiskErrors | None = None  # None if unknown
 
     @classmethod
     def missing(cls, drive: DriveId, reason: str) -> "DriveStatus":

@@ -65,6 +65,13 @@ def describe_index_error(error: Exception, doing: str) -> str:
     return f"{what}: {type(error).__name__}: {error}"
 
 
+def is_write_error(error: Exception) -> bool:
+    """Returns whether an error is known to come from a write or a sync, and not from a read."""
+    writes = {apsw.SQLITE_IOERR_WRITE, apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_TRUNCATE}
+    is_read_only = isinstance(error, OSError) and error.errno == errno.EROFS
+    return is_read_only or getattr(error, "extendedresult", 0) in writes
+
+
 def is_shortage(error: OSError) -> bool:
     """Returns whether the error means that the process ran out of file descriptors, memory or threads."""
     return error.errno in {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}

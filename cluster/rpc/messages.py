@@ -23,6 +23,7 @@ from cluster.base.wire import (
     Wire,
     WireError,
 )
+from cluster.drives.disk_errors import DiskErrors
 from cluster.drives.drive import (
     Backlog,
     Blob,
@@ -350,6 +351,7 @@ class Status(Wire, frozen=True, tag=6):
     reclaimable: Uint63 = 0  # of DriveUsage
     disk: Uint63 = 0  # of DriveUsage
     state_directory: Text = ""
+    errors: DiskErrors | None = None
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
@@ -379,6 +381,7 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
         is_quarantined=status.is_quarantined,
         backlog=status.backlog,
         state_directory=status.state_directory,
+        errors=status.errors,
     )
 
 
@@ -400,6 +403,7 @@ def pack_status(status: DriveStatus) -> Status:
         0 if usage is None else usage.reclaimable,
         0 if usage is None else usage.disk,
         status.state_directory[:1024],
+        status.errors,
     )
 
 

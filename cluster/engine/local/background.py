@@ -9,6 +9,7 @@ import msgspec
 import trio
 
 from cluster.base.supervision import Emit
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import FULL, UNLIMITED, DriveError, DriveState
 from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.index.group_commit import GroupCommit
@@ -67,7 +68,9 @@ class DriveTasks:
     async def guard_directory(self) -> None:
         """Takes the drive out of service if its directory has disappeared or been replaced."""
         found = await self._threads.run(self._directory.guard.check)
-        if found is not None:
+        if found is not None and found[0] is DriveState.FAULTY:
+            self._health.fail(found[1], DiskErrorKind.READ)
+        elif found is not None:
             self._health.take_out(*found)
 
     async def follow_commits(self) -> None:

@@ -1,9 +1,12 @@
-"""Finds the disk below a file system, as far as Linux describes it in /sys. Everything here blocks."""
+"""Finds the disk below a file system, as far as Linux describes it. Everything here blocks."""
 
 import os
+import re
+from contextlib import suppress
 from pathlib import Path
 
 _BLOCK_DEVICES = Path("/sys/dev/block")
+_MOUNTS = Path("/proc/self/mounts")
 
 
 def find_disk(device: int, block_devices: Path = _BLOCK_DEVICES) -> int:
@@ -17,6 +20,25 @@ def find_disk(device: int, block_devices: Path = _BLOCK_DEVICES) -> int:
         return os.makedev(int(major), int(minor))
     except (OSError, ValueError):
         return device
+
+
+def name_device(path: Path, mounts: Path = _MOUNTS) -> str:
+    """Returns the block device of a path's file system, such as /dev/sdb1, or an empty string if it has none.
+
+    Unlike the device number of a file, the mount table also serves for Btrfs, and for a file system that has failed.
+    """
+    source = ""
+    with suppress(OSError):
+        real, depth = Path(os.path.realpath(path)), 0
+        for line in mounts.read_bytes().splitlines():
+            name, point = map(_unescape, line.split(b" ")[:2])
+            if real.is_relative_to(point) and len(point) >= depth:
+                source, depth = name, len(point)
+    return source if source.startswith("/dev/") else ""
+
+
+def _unescape(field: bytes) -> str:
+    return os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), field))
 
 
 def _descend(entry: Path) -> Path:

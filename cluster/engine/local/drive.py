@@ -19,6 +19,7 @@ from cluster.engine.index.rows import ShardRow
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.background import DriveTasks
 from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.format import NodeDrive
@@ -63,7 +64,7 @@ class LocalDrive(IndexedDrive):
         settings = opening.settings
         self._shards = ShardReads(
             directory.root, cluster, files, threads, self._rows,
-            bad_shards_allowed=settings.bad_shards_allowed, on_broken=self.health.fail,
+            bad_shards_allowed=settings.bad_shards_allowed, health=self.health,
         )  # fmt: skip
         self._reconciler = Reconciler(
             directory.root, cluster, self._rows, self._commits, threads, files,
@@ -255,6 +256,7 @@ async def open_local_drive(
     acknowledged: int = 0,
     check_index: bool = False,
     quarantine: bool = False,
+    errors: ErrorCounter | None = None,
 ) -> AsyncIterator[LocalDrive]:
     """Opens a drive and runs its threads and background tasks for the duration of the block.
 
@@ -270,6 +272,7 @@ async def open_local_drive(
         injector=injector,
         acknowledged=acknowledged,
         quarantine=quarantine,
+        errors=errors,
     )
     files = files or FileOps()
     open_directory = partial(

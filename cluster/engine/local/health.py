@@ -12,8 +12,10 @@ import trio
 
 from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, DriveState
-from cluster.engine.os_errors import ErrorClass, classify_error
+from cluster.engine.local.error_counter import ErrorCounter
+from cluster.engine.os_errors import INDEX_DAMAGED, ErrorClass, classify_error
 from cluster.state.locations import DriveLocation
 
 _OUT = frozenset(DriveState) - ANSWERING
@@ -27,6 +29,7 @@ class DriveTakenOut(msgspec.Struct, frozen=True):
     path: str
     state: DriveState
     reason: str
+    device: str | None = None
 
 
 class DriveSpaceChanged(msgspec.Struct, frozen=True):
@@ -50,7 +53,10 @@ class ShardDamaged(msgspec.Struct, frozen=True):
 class DriveHealth:
     """The state of one open drive. All parts of the drive read it, and report errors to it."""
 
-    def __init__(self, drive: DriveId, root: DriveLocation, emit: Emit) -> None:
+    def __init__(
+        self, drive: DriveId, root: DriveLocation, emit: Emit, errors: ErrorCounter
+    ) -> None:
+        self.errors = errors
         self._drive, self._root, self._emit = drive, root, emit
         self._when_out: tuple[Callable[[str], None], ...] = ()
         self.state, self.reason = DriveState.ACTIVE, ""
@@ -72,12 +78,27 @@ class DriveHealth:
         self.set_state(state, reason)
         for call in self._when_out:
             call(reason)
-        self._emit(DriveTakenOut(self._drive, str(self._root), state, reason))
+        device = self.errors.device or None
+        self._emit(DriveTakenOut(self._drive, str(self._root), state, reason, device))
         self.out_of_service.set()
 
-    def fail(self, reason: str) -> None:
-        """Takes the drive out of service as FAULTY, which it remains until it is verified or replaced."""
+    def fail(self, reason: str, kind: DiskErrorKind | None = None) -> None:
+        """Takes the drive out of service as FAULTY, which it remains until it is verified or replaced.
+
+        With `kind`, this counts as one error of the disk, however many calls fail together.
+        """
+        if kind is not None and self.state not in _OUT:
+            is_corrupt = reason.startswith(INDEX_DAMAGED)
+            self.report_error(DiskErrorKind.CHECKSUM if is_corrupt else kind, "", reason)
         self.take_out(DriveState.FAULTY, reason)
+
+    def report_error(self, kind: DiskErrorKind, place: str, error: Exception | str) -> None:
+        """Counts and logs an error of the disk, without changing the drive's state. Call it on the Trio thread.
+
+        `place` names what is damaged within the drive, such as "format.json" or "meta.db page 17". A place counts only
+        once, however often it is met. An error without a place always counts.
+        """
+        self.errors.add(self._root, kind, place, error)
 
     def set_fullness(self, state: DriveState, *, lacks_inodes: bool = False) -> None:
         """Sets ACTIVE, READONLY or OUT_OF_SPACE with advice for the operator, and emits an event on a change."""
@@ -106,5 +127,5 @@ class DriveHealth:
                 self.set_fullness(DriveState.READONLY)
             return DriveFullError(str(error))
         if kind is ErrorClass.BROKEN:
-            self.fail(f"a write failed: {error}")
+            self.fail(f"a write failed: {error}", DiskErrorKind.WRITE)
         return DriveError(str(error))

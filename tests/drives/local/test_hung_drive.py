@@ -10,6 +10,7 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveError, DriveState
+from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_threads import THREADS, FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
@@ -182,7 +183,8 @@ class LateThreads:
 async def test_a_thread_that_begins_after_the_stage_was_given_up_writes_nothing(bench):
     threads, discards = LateThreads(), []
     stage = LocalStage(
-        bench.root, bench.plan.cluster, header(), health=DriveHealth(DriveId(bytes(16)), bench.root, print),
+        bench.root, bench.plan.cluster, header(),
+        health=DriveHealth(DriveId(bytes(16)), bench.root, print, ErrorCounter(DriveId(bytes(16)), bench.runtime)),
         rows=None, threads=threads, files=bench.tools, discard_later=discards.append, writing=set(), row_bytes=0,
     )  # fmt: skip
     with trio.move_on_after(0.01):

@@ -12,6 +12,7 @@ from cluster.base.clock import Ballot
 from cluster.base.ids import DataId
 from cluster.base.supervision import TaskFailed
 from cluster.base.threads import loop_calls, start_thread
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import (
     ANSWERING,
     FULL,
@@ -31,6 +32,7 @@ from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.incarnations import Incarnations
 from cluster.engine.index.rows import Batch, ShardRow
 from cluster.engine.index.threads import ReaderThread, WriterThread
+from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.free_space import FreeSpace
 from cluster.engine.local.garbage import GarbageCollector
@@ -76,7 +78,8 @@ class IndexedDrive(ABC):
         self.storage, self.root, self.drive_id = storage, storage.root, opening.drive
         self._runtime, self._settings, self._threads = runtime, settings, threads
         threads.running.drive = opening.drive.hex()[:8]
-        self.health = DriveHealth(opening.drive, storage.root, runtime.emit)
+        errors = opening.errors or ErrorCounter(opening.drive, runtime)
+        self.health = DriveHealth(opening.drive, storage.root, runtime.emit, errors)
         self._unreferenced: Collection[DataId] = ()
         self.write_error = ""  # the first commit error, even if it came after leaving service
         self.state_directory = ""  # see DriveStatus
@@ -100,7 +103,7 @@ class IndexedDrive(ABC):
         )
         self._reads = GroupRead(
             lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
-            soon, self.health.fail,
+            soon, partial(self.health.fail, kind=DiskErrorKind.READ),
         )  # fmt: skip
         self.health.when_out(self._commits.fail, self._reads.fail, threads.fail)
         self._acceptor = Acceptor(
@@ -261,7 +264,7 @@ class IndexedDrive(ABC):
         elif self.storage.may_retry:
             self.health.take_out(DriveState.MISSING, f"{reason}; reopening the drive")
         else:
-            self.health.fail(reason)
+            self.health.fail(reason, DiskErrorKind.WRITE)
 
     def _apply_layout(self) -> None:
         """Makes the drive's state follow the votes that a new layout gives it."""
@@ -414,6 +417,7 @@ class IndexedDrive(ABC):
             backlog=backlog,
             scrub=self._scrubber.status() if self._scrubber else None,
             state_directory=self.state_directory,
+            errors=self.health.errors.summarize(),
         )
 
     @property

@@ -9,10 +9,16 @@ import trio
 
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_isolated
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
-from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
+from cluster.engine.os_errors import (
+    ErrorClass,
+    classify_error,
+    describe_index_error,
+    is_write_error,
+)
 from cluster.engine.running_calls import RunningCalls
 from cluster.state.locations import DriveLocation
 
@@ -59,7 +65,8 @@ class PeriodicJobs:
                     self._health.fail(
                         f"the drive's files: {error}"
                         if is_file
-                        else describe_index_error(error, "checked")
+                        else describe_index_error(error, "checked"),
+                        DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ,
                     )
 
         name = f"{job.__qualname__} of {self._root}"

@@ -12,6 +12,7 @@ from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK, describe_rol
 from cluster.engine.index.incarnations import INCARNATIONS
 from cluster.engine.index.queries import SqlIndex
 from cluster.engine.index.rows import Batch
+from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.rows.layout_copy import restart_commits_at
 from cluster.engine.running_calls import DiskFaultInjector
@@ -32,6 +33,7 @@ class DriveOpening:
         set_id: With `position`, what the drive was formatted for. Its layout overrides both.
         acknowledged: The last commit that the drive is known to have reported as durable.
         quarantine: Whether the drive answers requests even if it was rolled back, and does no background work.
+        errors: The errors of its disk so far, or None to count from zero.
     """
 
     drive: DriveId
@@ -42,6 +44,7 @@ class DriveOpening:
     injector: DiskFaultInjector | None = None
     acknowledged: int = 0
     quarantine: bool = False
+    errors: ErrorCounter | None = None
 
 
 class DriveStorage(Protocol):

@@ -5,10 +5,12 @@ from pathlib import Path
 from typing import TypeVar
 
 from cluster.base.ids import ClusterId, DataId
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import DriveError, ShardCorruptError, ShardMissingError
 from cluster.engine.index.rows import IndexReads, ShardRow
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads, low_priority
+from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.shards.check import check_shard
 from cluster.engine.local.shards.files import read_blocks, read_footer, shard_path
 from cluster.engine.local.shards.page_cache import CachedFileOps
@@ -32,11 +34,11 @@ class ShardReads:
         rows: ShardRows,
         *,
         bad_shards_allowed: int,
-        on_broken: Callable[[str], None],
+        health: DriveHealth,
     ) -> None:
         self._root, self._cluster, self._files = root, cluster, files
         self._threads, self._rows = threads, rows
-        self._bad_shards_allowed, self._on_broken = bad_shards_allowed, on_broken
+        self._bad_shards_allowed, self._health = bad_shards_allowed, health
         self._bad_shards: set[tuple[DataId, int]] = set()
         self.cached = CachedFileOps()
         self.reads = 0  # counts reads by clients and repairs, including cache hits
@@ -121,6 +123,11 @@ class ShardReads:
         self._rows.queue_repair(header, reason)
         return ShardCorruptError(reason)
 
+    def _count_error(self, header: ShardHeader | ShardRow, error: Exception) -> None:
+        path = shard_path(self._root, header.data_id, header.position).relative_to(self._root)
+        text = error if isinstance(error, OSError) else str(error).removeprefix(f"{path.name}: ")
+        self._health.report_error(DiskErrorKind.of_read(error), str(path), text)
+
     async def _read_file(
         self, header: ShardHeader | ShardRow, work: Callable[[], _T], *, may_take_long: bool = False
     ) -> _T:
@@ -131,6 +138,8 @@ class ShardReads:
             # Without a row, the shard was just collected or is still being written, so it needs no repair.
             if not await self._rows.find(header.data_id, header.position):
                 raise ShardMissingError(str(error)) from error
+            if isinstance(error, ShardCorruptError):
+                self._count_error(header, error)
             # A repair or a late write may also have stored the shard since the attempt to open it.
             if isinstance(error, ShardCorruptError) or (
                 await self.stat(header.data_id, header.position) is None
@@ -140,7 +149,8 @@ class ShardReads:
         except OSError as error:
             if classify_error(error) is ErrorClass.TRANSIENT:
                 raise DriveError(str(error)) from error
+            self._count_error(header, error)
             self._bad_shards.add((header.data_id, header.position))
             if len(self._bad_shards) >= self._bad_shards_allowed:
-                self._on_broken(f"reads fail: {error}")
+                self._health.fail(f"reads fail: {error}")
             raise self._report_corrupt(header, str(error)) from error

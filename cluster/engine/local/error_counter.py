@@ -1,0 +1,61 @@
+"""Records and logs the errors of a drive's disk, whether or not the drive is open."""
+
+from collections.abc import Callable
+
+import attrs
+import msgspec
+
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime
+from cluster.drives.disk_errors import DiskErrorKind, DiskErrors, ErrorHistory
+from cluster.state.locations import DriveLocation
+
+_EVENTS_PER_MINUTE = 10  # a dying disk must not flood the log
+
+
+class DiskErrorCounted(msgspec.Struct, frozen=True):
+    """Event: a disk has failed a read or a write, or has returned wrong bytes. At most ten a minute per drive."""
+
+    drive: DriveId
+    path: str
+    device: str | None
+    kind: DiskErrorKind
+    place: str | None
+    error: str
+    total: int  # the errors of all kinds
+
+
+@attrs.define
+class ErrorCounter:
+    """The errors of one drive. It outlives each opening of the drive, and belongs to the Trio thread."""
+
+    _drive: DriveId
+    _runtime: Runtime
+    history: ErrorHistory = attrs.field(factory=ErrorHistory)
+    _on_counted: Callable[[], object] = lambda: None
+    device: str = ""  # see DiskErrors
+    _minute: int = attrs.field(default=0, init=False)
+    _events: int = attrs.field(default=0, init=False)  # in that minute
+
+    def add(
+        self, root: DriveLocation, kind: DiskErrorKind, place: str, error: Exception | str
+    ) -> None:
+        """See DriveHealth.report_error."""
+        now_ms = self._runtime.wall_ms()
+        text = (isinstance(error, OSError) and error.strerror) or str(error)
+        is_known = self.history.knows(place, now_ms)
+        self.history = self.history.add(kind, place, f"{place}: {text}" if place else text, now_ms)
+        if is_known:
+            return
+        self._on_counted()
+        minute = now_ms // 60_000
+        self._minute, self._events = minute, self._events + 1 if minute == self._minute else 1
+        if self._events <= _EVENTS_PER_MINUTE:
+            device, total = self.device or None, sum(self.history.counts.values())
+            self._runtime.emit(
+                DiskErrorCounted(self._drive, str(root), device, kind, place or None, text, total)
+            )
+
+    def summarize(self) -> DiskErrors:
+        """Returns the errors for the drive's status."""
+        return self.history.summarize(self._runtime.wall_ms(), self.device)
