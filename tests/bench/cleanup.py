@@ -1,17 +1,16 @@
 """The cases of cleaning up. They wait until tombstones may be purged, so each takes more than a quarter of an hour."""
 
-import contextlib
 import hashlib
 import os
 import random
 import time
 
-from cluster.engine.index.check import IndexCheck
 from tests.bench.cases import delete_request
 from tests.bench.core import ALL, DRIVES, GIB, KIB, MIB
 from tests.bench.fill import key_of
 from tests.bench.heavy import fill_stopped
 from tests.bench.report import Row
+from tests.e2e.live_index import read_live_index
 
 # Bytes of objects, and how often each size is: in the record, shards in rows, shards in files.
 SIZES = {200: 4, 3 * KIB: 4, 20 * KIB: 4, 50 * KIB: 4, 150 * KIB: 2, 600 * KIB: 1}
@@ -80,7 +79,7 @@ def _wait_until_clean(node, live):
         return index.count("head") <= live + _SYSTEM_ROWS and not index.count("garbage")
 
     begun = time.monotonic()
-    while not all(map(is_clean, _indexes(node))) and time.monotonic() - begun <= _HOUR:
+    while not all(_read_indexes(node, is_clean)) and time.monotonic() - begun <= _HOUR:
         time.sleep(_LOOK_SECONDS)
     return round(time.monotonic() - begun, 1)
 
@@ -88,10 +87,9 @@ def _wait_until_clean(node, live):
 def _used_bytes(node):
     """Of shard files, and of the indexes without their free pages."""
     files = sum(path.stat().st_size for path in node.directory.glob("drive*/shards/*/*"))
-    return files, sum(index.file_bytes() - index.spare_bytes() for index in _indexes(node))
+    return files, sum(_read_indexes(node, lambda index: index.file_bytes() - index.spare_bytes()))
 
 
-def _indexes(loaded):
+def _read_indexes(loaded, read):
     for number in range(1, DRIVES + 1):
-        with contextlib.closing(IndexCheck(loaded.node.drive(number))) as index:
-            yield index
+        yield read_live_index(loaded.node.drive(number), read)

@@ -16,13 +16,14 @@ from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.healing import StartScrub
 from cluster.admin.api.status import GetClusterStatus
 from cluster.admin.api.traffic import GetMetrics
-from cluster.engine.index.sqlite import INDEX_FILE, Index
+from cluster.engine.index.sqlite import INDEX_FILE
 from tests.bench.core import ALL, KIB, MIB
 from tests.bench.fill import SHARDED_EVERY, body_of, key_of
 from tests.bench.heavy import FILLED_BYTES, PAGE_KEYS, fill_stopped, page_query
 from tests.bench.measure import cpu_seconds, peak_rss_mib, read_bytes, reset_peak_rss
 from tests.bench.report import Row
 from tests.console.driver import Console, running_browser
+from tests.e2e.live_index import read_live_index
 from tests.e2e.node import lose_directory
 
 DRIVES = 3
@@ -236,8 +237,9 @@ class LargeStore:
 
     def _count(self, drive):
         """Returns the numbers of a drive's rows and shards."""
-        with contextlib.closing(Index(self._node.drive(drive))) as index:
-            return index.count("head"), index.count("shard")
+        return read_live_index(
+            self._node.drive(drive), lambda index: (index.count("head"), index.count("shard"))
+        )
 
     def _wait_for(self, condition):
         deadline = time.monotonic() + _LIMIT_SECONDS

@@ -112,9 +112,8 @@ class LocalBench:
     def crash(self) -> None:
         """What is opened next is what was durable now."""
         copy = self.root.with_name(str(int(self.root.name) + 1))
-        # sqlite3's own shared memory file does not survive a power cut. The second name of the log would become a file
-        # of its own, which is not up to date when the log is written again.
-        shutil.copytree(self.root, copy, ignore=shutil.ignore_patterns("*-shm", "*-log"))
+        # The second name of the log would become a file of its own, which is outdated when the log is written again.
+        shutil.copytree(self.root, copy, ignore=shutil.ignore_patterns("*-log"))
         self.root = copy
 
     def fail_commits(self) -> None:

@@ -111,6 +111,17 @@ def node(tmp_path_factory):
         assert " bug " not in node.log.read_text()
 
 
+def test_no_process_maps_a_file_of_a_drive_or_of_the_state_directory(node):
+    """A fault of the disk below a mapping, or a lack of space with copy-on-write, ends the process with SIGBUS."""
+    fill(node, "mapped")
+    check(node, "mapped")
+    done(node, "scrub", "start", "--wait")
+    for pid in node.process.pid, *find_children(node.process.pid).values():
+        mappings = Path(f"/proc/{pid}/maps").read_text()
+        assert str(node.drive(1).parent) not in mappings
+        assert str(node.state) not in mappings
+
+
 def test_one_store_starts_with_one_eight_and_two_workers(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         assert not find_children(node.process.pid)

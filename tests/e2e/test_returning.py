@@ -1,9 +1,8 @@
 """A store whose disks all stall or fail for a while returns to service, and `drive readmit` needs no running node."""
 
 import shutil
-from contextlib import closing, suppress
+from contextlib import suppress
 
-import apsw
 import pytest
 
 from cli import exits
@@ -12,8 +11,8 @@ from cli.client import send_request
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.healing import StartScrub
-from cluster.engine.index.sqlite import INDEX_FILE
 from tests.e2e.cluster import is_ready
+from tests.e2e.live_index import read_live_index
 from tests.e2e.node import NO_RESERVE, running_node
 from tests.e2e.test_growing import refused, said, wait_for
 from tests.e2e.test_replacing import client_of
@@ -40,10 +39,9 @@ def states(node):
 
 def read_rows(node, number):
     """Returns the keys in a drive's index. The status does not tell whether a drive lacks a system register."""
-    path = str(node.drive(number) / INDEX_FILE)
-    with closing(apsw.Connection(path, flags=apsw.SQLITE_OPEN_READONLY)) as index:
-        index.set_busy_timeout(60_000)
-        return set(index.execute("SELECT row FROM head"))
+    return read_live_index(
+        node.drive(number), lambda index: set(index._db.execute("SELECT row FROM head"))
+    )
 
 
 def break_disks(node, fault, *numbers):

@@ -124,7 +124,7 @@ class RecordingVFS(apsw.VFS):
 
     def __init__(self, log):
         self.log = log
-        super().__init__("recorder", "unix", makedefault=True)
+        super().__init__("recorder", "unix-excl", makedefault=True)
 
     def xDelete(self, name, sync_directory):  # noqa: N802
         super().xDelete(name, sync_directory)
@@ -140,7 +140,7 @@ class RecordingFile(apsw.VFSFile):
         self.path = name.filename() if isinstance(name, apsw.URIFilename) else (name or "")
         if self.path and not Path(self.path).exists():
             log.add("create", self.path)
-        super().__init__("unix", name, flags)
+        super().__init__("unix-excl", name, flags)
 
     def xWrite(self, data, offset):  # noqa: N802
         super().xWrite(data, offset)
@@ -249,5 +249,3 @@ def materialise(base: Path, log: Log, cut: int, into: Path, variant: str, rng: R
             elif variant == "some" and rng.random() < 0.7:
                 file.apply(entry, rng if rng.random() < 0.5 else None)
         target.write_bytes(file.durable)
-    shm = into / "meta.db-shm"
-    shm.unlink(missing_ok=True)

@@ -52,7 +52,7 @@ def leaves(root):
     return {at: rows for at, rows in found.items() if rows}
 
 
-@pytest.mark.parametrize("missing", [(), ("-shm",), ("-shm", "-wal")])
+@pytest.mark.parametrize("missing", [(), ("-wal",)])
 def test_commits_that_are_only_in_the_log_are_seen(tmp_path, missing):
     root = make_index(tmp_path, checkpoint=False)
     for suffix in missing:

@@ -80,6 +80,7 @@ class Index(SqlIndex[apsw.Connection]):
         if writable:
             self._create()
             keep_log(self.path)
+            Path(f"{self.path}-shm").unlink(missing_ok=True)  # from storectl 1.1 or another program
             create_triggers(self._db)
             create_total_triggers(self._db)
         else:
@@ -237,10 +238,17 @@ _loaded = False
 
 
 def load_checksums() -> None:
-    """Registers SQLite's checksum VFS once per process, without making it the default."""
+    """Registers SQLite's checksum VFS once per process, on top of "unix-excl" (ADR 87).
+
+    That VFS locks other processes out of a database, and keeps the index of the log on the heap. The usual one maps it
+    from a file of the drive, where a disk error or a lack of space ends the process with SIGBUS. The lock is a POSIX
+    lock, which is lost if this process closes any other descriptor of the database file.
+    """
     global _loaded  # noqa: PLW0603 - SQLite's VFS list is a global of the process, too
     with _loading:
         if not _loaded:
+            if apsw.vfs_names()[0] == "unix":  # the checksum VFS wraps the default one
+                apsw.set_default_vfs("unix-excl")
             connection = apsw.Connection(":memory:")
             apsw.sqlite_extra.load(connection, "cksumvfs")
             connection.close()

@@ -17,7 +17,6 @@ def restore_log(index: Path) -> None:
     """Restores a deleted log from its hard link. It must be called before any connection is opened."""
     log, kept = _names(index)
     if index.exists() and kept.exists() and not (log.exists() and log.stat().st_size):
-        index.with_name(f"{index.name}-shm").unlink(missing_ok=True)  # it describes another log
         log.unlink(missing_ok=True)
         os.link(kept, log)
 

@@ -16,7 +16,7 @@ COUNT = "SELECT count(*) FROM body"
 
 PROGRAM = """
 import sqlite3, sys
-db = sqlite3.connect(sys.argv[1])
+db = sqlite3.connect(sys.argv[1], timeout=0)
 with db:
     print(db.execute(sys.argv[2]).fetchall())
 db.close()
@@ -75,13 +75,23 @@ def test_after_another_program_has_looked_every_row_is_there(directory):
         assert read_all(directory) == BODIES
 
 
-def test_a_program_that_looks_while_the_drive_is_in_use_disturbs_nobody(tmp_path):
+def test_another_program_is_locked_out_while_the_drive_is_in_use(tmp_path):
     index = Index(tmp_path, writable=True)
     index.apply(Batch(bodies=BODIES))
-    assert look(tmp_path) == "[(99,)]"
+    Index(tmp_path).close()
+    with pytest.raises(subprocess.CalledProcessError) as refusal:
+        look(tmp_path)
+    assert "database is locked" in refusal.value.stderr
     index.apply(Batch(bodies={100: b"more"}))
     index.close()
     assert read_all(tmp_path) == BODIES
+
+
+def test_the_shared_memory_file_of_an_earlier_release_is_ignored_and_removed(directory):
+    stale = directory / f"{INDEX_FILE}-shm"
+    stale.write_bytes(b"stale" * 8000)
+    assert read_all(directory) == BODIES
+    assert not stale.exists()
 
 
 @pytest.mark.parametrize("change", ["DELETE FROM body WHERE id % 2", "VACUUM"])
