@@ -15,7 +15,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium-headless-shell promet
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop bench soak fuzz dist env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop disks disk-packages bench soak fuzz dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -59,7 +59,7 @@ clients: $(CLIENT_STAMPS)
 debian-packages:
 	@for package in $(DEBIAN_PACKAGES); do \
 	  PATH=$$PATH:/usr/sbin command -v $${package%-light} >/dev/null || ls /usr/lib/$$package/*/bin/initdb >/dev/null 2>&1 \
-	    || missing="$$missing $$package"; \
+	    || dpkg-query --status $$package 2>/dev/null | grep -q 'ok installed' || missing="$$missing $$package"; \
 	done; \
 	[ -n "$$missing" ] || exit 0; \
 	[ "$$(id -u)" = 0 ] || sudo="sudo --non-interactive"; \
@@ -69,7 +69,7 @@ debian-packages:
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
 # would recompile all its modules.
-test quick long sim e2e postgres interop bench soak: export PYTHONDONTWRITEBYTECODE =
+test quick long sim e2e postgres interop disks bench soak: export PYTHONDONTWRITEBYTECODE =
 
 # Run more jobs than there are cores, because downloads and tests with real nodes are idle half of the time. A worker
 # takes whole files, so that it starts the node or the browser of a file only once. tests/conftest.py orders them.
@@ -171,6 +171,13 @@ INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/ku
   .cache/stores/bin/garage .cache/key-servers/bin/vault
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
+
+disk-packages:
+	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="gcc libc6-dev xfsprogs e2fsprogs btrfs-progs"
+
+# Faults below real file systems, on models of hard disks. Needs root. CASES= selects tests, as pytest's -k does.
+disks: $(STAMP) disk-packages
+	@$(BIN)/pytest --quiet --numprocesses $(JOBS) --dist worksteal -k "$(CASES)" -o faulthandler_timeout=1200 tests/disks
 
 # BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.
 bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)

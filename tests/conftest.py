@@ -25,6 +25,8 @@ settings.load_profile("steady")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 os.environ["XDG_STATE_HOME"] = os.devnull  # nodes leave no spare record in the home directory
 
+collect_ignore = ["disks"]  # they need root, and run only if they are named, as by `make disks`
+
 MEMORY = "/dev/shm"
 NEEDED_BYTES = 4 << 30  # most of it for tests that fail, whose directories are kept
 REAL_NODES_END = 0.4  # the share of the other files that start before the last one with real nodes

@@ -7,6 +7,7 @@ the product's own mutations, encoders and index, whose triggers keep the usage. 
 
 import contextlib
 import hashlib
+import itertools
 import random
 import sys
 
@@ -72,8 +73,8 @@ class Loader:
         self._bucket_id, self._attributes = bucket.bucket_id, encode(ObjectMeta())
         self._rng, self._rowid = random.Random(1), 0
 
-    def fill(self, count, *, sharded):
-        """Writes the objects from 0 to `count` - 1. The drives must be closed."""
+    def fill(self, objects):
+        """Writes the pairs of a key and a body from an iterator. The drives must be closed."""
         with contextlib.ExitStack() as stack:
             indexes = [
                 stack.enter_context(contextlib.closing(Index(root, writable=True)))
@@ -82,10 +83,10 @@ class Loader:
             self._rowid = max(index.last_body() for index in indexes)
             for index in indexes:
                 index.limit_log(_LOG_BYTES)
-            for start in range(0, count, BATCH):
+            while pairs := list(itertools.islice(objects, BATCH)):
                 batches = [Batch() for _ in indexes]
-                for number in range(start, min(start + BATCH, count)):
-                    self._add(batches, key_of(number), body_of(number, sharded=sharded))
+                for key, body in pairs:
+                    self._add(batches, key, body)
                 for index, batch in zip(indexes, batches, strict=True):
                     ceiling_ms = max(index.control().ceiling_ms, self._clock.tick().hlc + 1)
                     batch.ctl["ceiling_ms"] = b"%d" % ceiling_ms
@@ -150,14 +151,20 @@ class Loader:
 
 async def _make_loader(drives, state, bucket):
     machine = Machine(lambda event: print(event, file=sys.stderr))
-    config = Config(drives=(drives,), state=state, min_free_mib=0, min_free_ratio=0.0)
+    config = Config(drives=tuple(drives), state=state, min_free_mib=0, min_free_ratio=0.0)
     async with open_node(config, machine, {}) as node:
         return Loader(node, await node.store.get_bucket(bucket))
 
 
-def main(drives, state, bucket, count, *options):
+def fill_bucket(drives, state, bucket, objects):
     """Opens the node to learn its layout and the bucket, closes it, and fills its drives."""
-    trio.run(_make_loader, drives, state, bucket).fill(int(count), sharded="--sharded" in options)
+    trio.run(_make_loader, drives, state, bucket).fill(iter(objects))
+
+
+def main(drives, state, bucket, count, *options):
+    sharded = "--sharded" in options
+    objects = ((key_of(number), body_of(number, sharded=sharded)) for number in range(int(count)))
+    fill_bucket([drives], state, bucket, objects)
 
 
 if __name__ == "__main__":
