@@ -83,7 +83,7 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
     begun_ms: int  # start of the current or most recent scrub; 0 before the first
     share: float  # fraction of the data verified; 1 when finished
     end_ms: int | None  # estimated end; None if finished or unknown
-    corruptions: int  # corrupt or missing shards and rows found
+    corruptions: int  # corrupt or missing shards, rows, pages and files found
 
 
 class Backlog(msgspec.Struct, frozen=True, array_like=True):

@@ -50,7 +50,7 @@ BLOCK = 64 * 1024
 
 
 class Tools(FileOps):
-    """File functions, one of which fails on request."""
+    """File functions, one of which fails on request. Reads fail only in shard files."""
 
     failing = ""
     error = OSError(5, "input/output error")
@@ -66,7 +66,7 @@ class Tools(FileOps):
         super().sync_file(fd)
 
     def read(self, fd, buffers, offset):
-        if self.failing == "read":
+        if self.failing == "read" and "shards" in Path(f"/proc/self/fd/{fd}").readlink().parts:
             raise self.error
         return super().read(fd, buffers, offset)
 

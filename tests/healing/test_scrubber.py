@@ -227,7 +227,8 @@ def count_reads(bench):
     opened, open_file = [], bench.tools.open_direct
 
     def noted(path):
-        opened.append(path.name)
+        if path.parent != bench.root:
+            opened.append(path.name)
         return open_file(path)
 
     bench.tools.open_direct = noted

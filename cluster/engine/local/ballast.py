@@ -8,7 +8,7 @@ from pathlib import Path
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.file_ops import FileOps
 
-_NAME = "ballast"
+BALLAST_FILE = "ballast"
 _OWN_BYTES = 256 << 20
 _SHARED_BYTES = 8 << 20  # about two thousand index pages
 
@@ -33,7 +33,7 @@ class Ballast:
     """The ballast file of one drive. All methods block."""
 
     def __init__(self, root: Path, files: FileOps, wanted_bytes: int) -> None:
-        self._path, self._root, self._files = root / _NAME, root, files
+        self._path, self._root, self._files = root / BALLAST_FILE, root, files
         self._wanted = wanted_bytes
         self.is_released = False  # also true if there was too little space to create it
 

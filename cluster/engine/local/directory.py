@@ -4,7 +4,8 @@ Everything in this module blocks and must run in a thread.
 """
 
 import threading
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import apsw
@@ -20,6 +21,8 @@ from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
+from cluster.engine.local.scrub.direct_file import DirectFile
+from cluster.engine.local.scrub.small_files import SmallFiles
 from cluster.engine.local.shards.files import make_directories, skip_empty_directories
 from cluster.engine.os_errors import ErrorClass, classify_error
 
@@ -62,7 +65,7 @@ class DriveDirectory:
         acknowledged: int = 0,
         check_index: bool = False,
     ) -> None:
-        self.root, self._vfs = root, vfs
+        self.root, self._vfs, self._files = root, vfs, files
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
         self.may_retry = False  # the last batch failed for a reason outside the drive
         self._lock = DriveLock(root)
@@ -80,6 +83,8 @@ class DriveDirectory:
             self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
             self.free_pages = FreePages(root / INDEX_FILE, files)
             on_error.callback(self.free_pages.close)
+            self.index_file = DirectFile(root / INDEX_FILE, files)  # must stay open (ADR 87)
+            on_error.callback(self.index_file.close)
             self._ballast = Ballast(root, files, ballast_bytes)
             if check_index:
                 self._check_pages()
@@ -103,6 +108,7 @@ class DriveDirectory:
             self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
             if not was_opened:  # no fsync, because the next open rewrites a lost file
                 (root / OPENED_FILE).write_text(drive.hex())
+            self.small_files = SmallFiles(root, drive, files)
             self.guard = DirectoryGuard(root, drive)
             self._ballast.restore()
             on_error.pop_all()
@@ -157,8 +163,36 @@ class DriveDirectory:
 
     def reclaim(self, slack: int) -> bool:
         """Returns some free pages of the index to the file system. See FreePages.step. Raises apsw.Error or OSError."""
-        with self._checkpointing, self.checkpointer.frozen_file(self._committing) as free_list:
+        with self.frozen_index() as free_list:
             return self.free_pages.step(free_list, slack)
+
+    @contextmanager
+    def frozen_index(self) -> Iterator[int]:
+        """Checkpoints the log, and keeps all others from changing the database file. See Index.frozen_file."""
+        with self._checkpointing, self.checkpointer.frozen_file(self._committing) as free_list:
+            yield free_list
+
+    @contextmanager
+    def frozen_log(self) -> Iterator[None]:
+        """Holds back commits and checkpoints."""
+        with self._checkpointing, self._committing:
+            yield
+
+    def repair_pages(self, pages: Sequence[int]) -> None:
+        """Handles pages of the database, numbered from 1, that are damaged on the disk. Raises apsw.CorruptError."""
+        raise apsw.CorruptError(f"page {pages[0]} is damaged on the disk")
+
+    def replace_log(self) -> None:
+        """Checkpoints the log from the page cache, and durably frees its blocks. Raises apsw.Error or OSError."""
+        with self.frozen_log():
+            self.checkpointer.checkpoint(truncate=True)
+            self._files.evict(self.root / f"{INDEX_FILE}-wal")
+
+    def replace_ballast(self) -> None:
+        """Deletes the ballast, and creates a new one if there is space. Raises OSError."""
+        with self._checkpointing:
+            self._ballast.release()
+            self._ballast.restore()
 
     def checkpoint(self, limit: int, file_limit: int) -> bool:
         """Checkpoints the log if more than `limit` bytes are in use, and returns whether it did. Raises apsw.Error.
@@ -185,6 +219,7 @@ class DriveDirectory:
         self.checkpointer.close(checkpoint=checkpoint)
         self.writer.close(checkpoint=checkpoint)
         self.free_pages.close()
+        self.index_file.close()
 
     def release(self) -> None:
         """Unlocks the directory without blocking."""

@@ -28,6 +28,7 @@ from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.periodic import Job
 from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.reconciler import Reconciler
+from cluster.engine.local.scrub.local_medium import LocalMedium
 from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import set_aside, shard_path
@@ -55,8 +56,8 @@ class LocalDrive(IndexedDrive):
         files: FileOps,
         threads: FileThreads,
     ) -> None:
-        super().__init__(directory, opening, threads)
         self.directory, self._cluster, self._files = directory, cluster, files
+        super().__init__(directory, opening, threads)
         self._leased: set[ShardKey] = set()
         self._is_closing = False
         self._busy_gateways: set[object] = set()  # those with a long call in progress
@@ -203,6 +204,9 @@ class LocalDrive(IndexedDrive):
         """See Drive."""
         self._check_answering()
         return await self._shards.stat(data_id, position)
+
+    def _make_medium(self) -> LocalMedium:
+        return LocalMedium(self.directory, self._files, self._threads, self.health)
 
     def begin_check(self, row: ShardRow) -> ShardCheck:
         """See IndexedDrive."""

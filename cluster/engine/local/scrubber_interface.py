@@ -1,7 +1,7 @@
 """The interface between a local drive and its scrubber, which cluster.healing.scrubber implements."""
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol, TypeAlias
 
 import attrs
 
@@ -19,6 +19,25 @@ from cluster.register.acceptor import Acceptor
 # Verifies the next piece of a shard's data, and returns the bytes read, or None at the end. It raises the errors of
 # Drive.read_blocks, and queues a damaged shard for repair.
 ShardCheck: TypeAlias = Callable[[], Awaitable[int | None]]
+FileCursor: TypeAlias = tuple[str, int]  # the name of a file of the drive, and an offset in it
+FIRST_FILE: FileCursor = ("", 0)
+
+
+class CheckedPiece(NamedTuple):
+    """The result of checking a piece of a file."""
+
+    size: int  # bytes read
+    index_bytes: int  # bytes of the database that were passed, including holes
+    corruptions: int
+    next: FileCursor | None  # None after the last file
+
+
+class Medium(Protocol):
+    """The disk below a drive. The methods raise DriveError, OSError or apsw.Error."""
+
+    async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
+        """Verifies a piece of the files that are not shards, and reports and repairs its damage."""
+        ...
 
 
 @attrs.frozen(kw_only=True)
@@ -31,6 +50,7 @@ class ScrubTarget:
     registers: RegisterRows
     rows: ShardRows
     begin_check: Callable[[ShardRow], ShardCheck]
+    medium: Medium | None  # None if another server stores the data
     commits: GroupCommit
     threads: FileThreads
     throttle: Throttle

@@ -1,7 +1,8 @@
 """Tracks the progress of a drive's scrub, and spreads the work evenly over the scrub period. Performs no I/O.
 
-A scan covers the rows of registers, and then the shards in the order in which they were written. It starts at a random
-shard, which stays the same from scan to scan, so that the drives of a cluster read different objects at any time.
+A scan covers the files that are not shards, the rows of registers, and then the shards in the order in which they were
+written. It starts at a random shard, which stays the same from scan to scan, so that the drives of a cluster read
+different objects at any time.
 """
 
 from random import Random
@@ -15,6 +16,7 @@ from cluster.drives.drive import ScrubStatus
 ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the phases of a scan, in order
 ScrubCursor: TypeAlias = tuple[int, bytes]  # the phase, and the position within it
 _START: ScrubCursor = (ROWS, b"")
+RESTART = -1  # differs from every request of the cluster, so that a new scan is due
 _MARKS = 16  # timestamps that are recorded during one scan
 _SHARE = 0.9  # of the period is planned for a scan; the rest absorbs delays
 _LEAST_SHARE = 1 / 16  # of the period is the minimum time between the starts of two scans
@@ -37,17 +39,21 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
     marks: list[tuple[ScrubCursor, int]] = []  # cursors that this scan has passed, and when
     before: list[tuple[ScrubCursor, int]] = []  # the marks of the last complete scan
     newest: DataId = NO_DATA_ID  # the last shard to scan, so that new writes cannot prolong it
+    # The file and the offset that are read next, before the first row. An empty name stands for the first file.
+    file_cursor: tuple[str, int] | None = None
 
     def begin(
         self, now_ms: int, request: int, ends: tuple[DataId, DataId] | None, rng: Random
     ) -> None:
         """Begins a new scan. `ends` holds the oldest and the newest shard, or None if the drive has no shards."""
+        # A repair may restart the scan for whose findings an operator is waiting.
+        if not (self.request == RESTART and self.is_urgent and self.cursor[0] != OVER):
+            self.corruptions = 0
         self.is_urgent, self.request = request != self.request, request
         self.begun_ms = now_ms
         self.cursor = _START
         self.done = 0
         self.total = 0
-        self.corruptions = 0
         self.marks, self.newest = [(_START, now_ms)], NO_DATA_ID if ends is None else ends[1]
         if ends is None:
             self.before = self.before or self.marks.copy()  # a new drive: there is nothing to check

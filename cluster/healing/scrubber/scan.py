@@ -1,8 +1,8 @@
 """Verifies all data on a drive once per scrub period, at an even rate.
 
 Corrupt shards, shards whose file is missing, and referenced shards that the drive lacks are added to the repair queue.
-Corrupt rows become missing rows. Old shards to which no local record refers get a reference check. A corrupt index page
-takes the drive out of service, just as it does during a client's request.
+Corrupt rows become missing rows. Old shards to which no local record refers get a reference check. The index and the
+other files are read from the disk first, while the page cache may still have what the disk has lost (ADR 88).
 """
 
 from collections.abc import Callable
@@ -20,11 +20,12 @@ from cluster.engine.index.check import SqlChecks
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_threads import low_priority
 from cluster.engine.local.kinds.storage import SCRUB
-from cluster.engine.local.scrubber_interface import ScrubTarget
+from cluster.engine.local.scrubber_interface import FIRST_FILE, FileCursor, Medium, ScrubTarget
 from cluster.healing.scrubber.progress import (
     EARLY_SHARDS,
     LATE_SHARDS,
     OVER,
+    RESTART,
     ROWS,
     ScrubCheckpoint,
     ScrubCursor,
@@ -51,7 +52,7 @@ class Scrubber:
     def __init__(self, drive: ScrubTarget, period_seconds: float) -> None:
         self._open_index, self._acceptor = drive.open_index, drive.acceptor
         self._registers, self._rows = drive.registers, drive.rows
-        self._begin_check = drive.begin_check
+        self._begin_check, self._medium = drive.begin_check, drive.medium
         self._commits, self._threads, self._runtime = drive.commits, drive.threads, drive.runtime
         self._throttle, self._switch = drive.throttle, drive.throttle.switch
         self._period_ms = int(period_seconds * 1000)
@@ -66,8 +67,7 @@ class Scrubber:
 
     def start_now(self) -> None:
         """See DriveScrubber."""
-        # This differs from every request of the cluster, so a new scan is due.
-        self._checkpoint.request = -1
+        self._checkpoint.request = RESTART
         self.save()
         self._switch.wake()
 
@@ -94,11 +94,14 @@ class Scrubber:
         ends = await self._read(SqlChecks.ends)
         now_ms, rng = self._now_ms(), self._runtime.rng
         self._checkpoint.begin(now_ms, self._switch.scrub_request, ends, rng)
+        self._checkpoint.file_cursor = FIRST_FILE if self._medium else None
         await self._count()
         self.save()
 
     async def _scan(self) -> None:
         checkpoint = self._checkpoint
+        while self._medium and checkpoint.file_cursor:
+            await self._check_piece(self._medium, checkpoint.file_cursor)
         while checkpoint.cursor[0] == ROWS:
             await self._check_rows(RowKey(checkpoint.cursor[1]))
         while checkpoint.cursor[0] != OVER:
@@ -107,6 +110,16 @@ class Scrubber:
         self.save()
 
     # -- the parts of a scan
+
+    async def _check_piece(self, medium: Medium, cursor: FileCursor) -> None:
+        """Verifies a piece of the index, or of another file that is not a shard."""
+        begun, checkpoint = trio.current_time(), self._checkpoint
+        piece = await medium.check_piece(cursor)
+        checkpoint.file_cursor = piece.next
+        checkpoint.corruptions += piece.corruptions
+        checkpoint.total += piece.size - piece.index_bytes  # `_count` knows only the latter
+        self._save_if_due()
+        await self._pause(piece.size, begun)
 
     async def _check_rows(self, start: RowKey) -> None:
         """Verifies a page of registers."""
@@ -188,6 +201,9 @@ class Scrubber:
     async def _reach(self, cursor: ScrubCursor) -> None:
         if self._checkpoint.reach(cursor, self._now_ms()):
             await self._count()
+        self._save_if_due()
+
+    def _save_if_due(self) -> None:
         if trio.current_time() > self._saved_at + _SAVE_SECONDS:
             self.save()
 
@@ -198,7 +214,8 @@ class Scrubber:
 
         def count(index: SqlChecks[Any]) -> int:
             if phase == ROWS:
-                return index.file_bytes() + index.shard_bytes(NO_DATA_ID, end)
+                passes = 2 if self._medium else 1  # as a file, and row by row
+                return passes * index.file_bytes() + index.shard_bytes(NO_DATA_ID, end)
             if phase == LATE_SHARDS:
                 early = index.shard_bytes(NO_DATA_ID, DataId(origin + b"\0"))
                 return index.shard_bytes(DataId(key), end) + early

@@ -43,7 +43,7 @@ from cluster.engine.local.kinds.storage import (
     DriveOpening,
     DriveStorage,
 )
-from cluster.engine.local.scrubber_interface import ScrubTarget, ShardCheck
+from cluster.engine.local.scrubber_interface import Medium, ScrubTarget, ShardCheck
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,
@@ -138,10 +138,12 @@ class IndexedDrive(ABC):
         self._garbage = GarbageCollector(
             self._rows, self._unlink, self._set_aside, self._space, settings, throttle
         )
+        self._medium = self._make_medium()
         target = ScrubTarget(
             open_index=storage.open_check, saved=storage.scrub, acceptor=self._acceptor,
             registers=self._registers.rows, rows=self._rows, begin_check=self.begin_check,
             commits=self._commits, threads=threads, throttle=throttle, runtime=runtime,
+            medium=self._medium,
         )  # fmt: skip
         self._scrubber = None if settings.scrubber is None else settings.scrubber(target)
         self.periodic = PeriodicJobs(self.root, self.health, threads.running, runtime, settings)
@@ -153,6 +155,10 @@ class IndexedDrive(ABC):
         self, header: ShardHeader, states: Collection[DriveState], *, for_repair: bool
     ) -> Stage:
         """Returns the stage of a shard that has been admitted. It may continue while the drive is in `states`."""
+
+    def _make_medium(self) -> Medium | None:
+        """Returns the scrubber's access to the disk, if this kind of drive has one. The constructor calls it."""
+        return None
 
     @abstractmethod
     def begin_check(self, row: ShardRow) -> ShardCheck:

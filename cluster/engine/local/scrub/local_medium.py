@@ -1,0 +1,114 @@
+"""Checks the files of a drive in a directory piece by piece, and reports and repairs their damage."""
+
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from functools import partial
+from typing import NamedTuple, TypeVar
+
+import apsw
+import attrs
+
+from cluster.drives.disk_errors import DiskErrorKind
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
+from cluster.engine.local.ballast import BALLAST_FILE
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_threads import FileThreads, low_priority
+from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.scrub.direct_file import PIECE_BYTES, Damage, DirectFile
+from cluster.engine.local.scrub.index_files import find_bad_pages, find_log_damage
+from cluster.engine.local.scrub.small_files import SMALL_FILES
+from cluster.engine.local.scrubber_interface import CheckedPiece, FileCursor
+from cluster.engine.os_errors import ErrorClass, classify_error
+
+_T = TypeVar("_T")
+_LOG_FILE = f"{INDEX_FILE}-wal"
+_ORDER = (*SMALL_FILES, BALLAST_FILE, _LOG_FILE, INDEX_FILE)
+
+
+class _Finding(NamedTuple):
+    """The result of reading one piece."""
+
+    size: int = 0
+    following: int | None = None  # the offset at which the file continues
+    damage: Mapping[str, Damage] = {}  # by place
+    repair: Callable[[], None] = lambda: None
+
+
+@attrs.frozen
+class LocalMedium:
+    """The Medium of a LocalDrive."""
+
+    _directory: DriveDirectory
+    _files: FileOps
+    _threads: FileThreads
+    _health: DriveHealth
+
+    async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
+        """See Medium."""
+        name, offset = cursor if cursor[0] in _ORDER else (_ORDER[0], 0)
+        found = await self._read(partial(self._examine, name, offset))
+        for place, damage in found.damage.items():
+            self._health.report_error(DiskErrorKind.of_read(damage), place, damage)
+        if found.damage:
+            await self._repair(found)
+        if found.following is None:
+            later = ((one, 0) for one in _ORDER[_ORDER.index(name) + 1 :])
+            return CheckedPiece(found.size, 0, len(found.damage), next(later, None))
+        passed = found.following - offset if name == INDEX_FILE else 0
+        return CheckedPiece(found.size, passed, len(found.damage), (name, found.following))
+
+    async def _repair(self, found: _Finding) -> None:
+        """Leaves a repair to the next scan if it lacks space or permission, which may last for a long time."""
+        try:
+            await self._threads.run(found.repair, may_take_long=True)
+        except (OSError, apsw.Error) as error:
+            if not (classify_error(error) is ErrorClass.FULL or isinstance(error, PermissionError)):
+                raise
+
+    async def _read(self, work: Callable[[], _T]) -> _T:
+        return await self._threads.run(low_priority()(work), may_take_long=True)
+
+    def _examine(self, name: str, offset: int) -> _Finding:
+        if name == INDEX_FILE:
+            return self._examine_index(offset)
+        try:
+            if name in SMALL_FILES:
+                return self._examine_small_file(name)
+            return self._examine_replaceable_file(name, offset)
+        except (FileNotFoundError, PermissionError):  # neither says anything about the disk
+            return _Finding()
+
+    def _examine_small_file(self, name: str) -> _Finding:
+        small_files = self._directory.small_files
+        if (damage := small_files.check(name)) is None:
+            return _Finding()
+        return _Finding(damage={name: damage}, repair=partial(small_files.rewrite, name))
+
+    def _examine_replaceable_file(self, name: str, offset: int) -> _Finding:
+        directory = self._directory
+        with closing(DirectFile(directory.root / name, self._files)) as file:
+            if (start := file.find_data(offset)) is None:
+                return _Finding()
+            piece = file.read(start)
+            if name == _LOG_FILE:
+                damage = find_log_damage(file, piece, directory.frozen_log())
+            else:
+                damage = next(iter(piece.unreadable.values()), None)
+        if damage is None:
+            return _Finding(len(piece.data), piece.stop if len(piece.data) == PIECE_BYTES else None)
+        repair = directory.replace_log if name == _LOG_FILE else directory.replace_ballast
+        return _Finding(len(piece.data), None, {name: damage}, repair)
+
+    def _examine_index(self, offset: int) -> _Finding:
+        directory, file = self._directory, self._directory.index_file
+        if (start := file.find_data(offset)) is None:
+            return _Finding()
+        piece = file.read(start)
+        pages = find_bad_pages(file, piece, directory.frozen_index())
+        return _Finding(
+            len(piece.data),
+            piece.stop if piece.data and not piece.stop % PAGE_BYTES else None,
+            {f"{INDEX_FILE} page {page}": damage for page, damage in pages.items()},
+            partial(directory.repair_pages, list(pages)),
+        )

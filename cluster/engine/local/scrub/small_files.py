@@ -1,0 +1,84 @@
+"""Verifies the small files at the top of a drive, and rewrites those that the disk has damaged. All of it blocks."""
+
+import os
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import TypeAlias
+
+from cluster.base.ids import DriveId
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.format import (
+    COPIES,
+    FormatError,
+    decode_format,
+    encode_format,
+    inspect_directory,
+)
+from cluster.engine.local.scrub.direct_file import DIFFERS, PIECE_BYTES, Damage, DirectFile
+
+SMALL_FILES = (
+    *COPIES, "opened", "whereabouts.json", "key-share", "key-share.next", "node-key", "node-key.old",
+)  # fmt: skip
+_Version: TypeAlias = tuple[int, int, int]  # the inode, the mtime and the size of a file
+
+
+class SmallFiles:
+    """The small files of one drive.
+
+    Most are read only at a start, and soon leave the page cache, so their contents are remembered here. Their owners
+    replace them by renaming. A repair writes into the damaged inode instead, and so can never undo such a change. That
+    also keeps the inode of `opened`, by which a copied drive is recognized.
+    """
+
+    def __init__(self, root: Path, drive: DriveId, files: FileOps) -> None:
+        self._root, self._drive, self._files = root, drive, files
+        self._known: dict[str, tuple[_Version, bytes | None]] = {}
+        for name in SMALL_FILES:
+            with suppress(OSError), (root / name).open("rb") as file:
+                self._known[name] = _version(os.fstat(file.fileno())), file.read(PIECE_BYTES)
+
+    def check(self, name: str) -> Damage | None:
+        """Returns what is wrong with a file on the disk. Raises OSError, also if the file does not exist."""
+        path = self._root / name
+        version = _version(path.stat())
+        with closing(DirectFile(path, self._files)) as file:
+            piece = file.read(0)
+            known, content = self._known.get(name, (None, None))
+            if known != version or content is None:
+                content = file.read_cached(0, PIECE_BYTES)
+        if _version(path.stat()) != version:
+            return None  # it has just been written
+        self._known[name] = version, content
+        if piece.unreadable:
+            return next(iter(piece.unreadable.values()))
+        if name in COPIES:
+            return None if _is_format(piece.data) else DIFFERS
+        return None if content in {None, piece.data} else DIFFERS
+
+    def rewrite(self, name: str) -> None:
+        """Rewrites a file that `check` has found damaged, if its content is known. Raises OSError."""
+        version, content = self._known[name]
+        if name in COPIES:
+            form = inspect_directory(self._root).format
+            content = encode_format(form) if form and form.drive == self._drive else None
+        fd = self._files.open_update(self._root / name)
+        try:
+            if content is not None and _version(os.fstat(fd)) == version:
+                os.ftruncate(fd, 0)  # a write to a part of the bad block would have to read it
+                self._files.append(fd, 0, [content])
+                self._files.sync_file(fd)
+                self._known[name] = _version(os.fstat(fd)), content
+        finally:
+            self._files.close(fd)
+
+
+def _version(status: os.stat_result) -> _Version:
+    return status.st_ino, status.st_mtime_ns, status.st_size
+
+
+def _is_format(data: bytes) -> bool:
+    try:
+        decode_format(data)
+    except FormatError:
+        return False
+    return True
