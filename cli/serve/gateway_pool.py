@@ -245,7 +245,7 @@ class GatewayPool:
 
     async def _answer(self, leases: GatewayLeases, request: _Request) -> object:
         if isinstance(request, FileRequests):
-            return leases.answer(request)
+            return await leases.answer(request)
         if isinstance(request, ListShardLinks):
             member = self._node.member
             return [] if member is None else member.transport.list_shard_links()

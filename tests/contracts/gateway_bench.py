@@ -23,7 +23,7 @@ async def through_gateway(drive, cluster, ops):
 
     async def ask(batch):
         await trio.lowlevel.checkpoint()
-        return leases.answer(batch)
+        return await leases.answer(batch)
 
     async with trio.open_nursery() as nursery:
         network = SimNetwork(random.Random(1), nursery, LinkSettings(delay=0, jitter=0))

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from random import Random
 
+import attrs
 import trio
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
@@ -21,6 +22,7 @@ from cluster.engine.local.drive import open_local_drive
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import FANOUT
+from cluster.engine.local.shards.group_sync import GroupSync
 from cluster.engine.rows import register_rows
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import ShardHeader
@@ -38,6 +40,7 @@ MUTANTS = (
     "early-acknowledgement",
     "no-log-sync",
     "no-reconciler",
+    "group-only-written-back",
 )
 SETTINGS = DriveSettings(
     checkpoint_bytes=64 << 10,
@@ -122,6 +125,20 @@ async def workload(drive, log, numbers=range(1, 13)):
             log.add("ack", data=b"shard:%d:%d" % (number, size))
 
 
+async def concurrent_shards(drives, log):
+    """Shard files in several directories, written through all views of a drive at once. Some are repairs."""
+
+    async def write(drive, number):
+        payload = body_of(number, 70_000)
+        stage = drive.open_stage(header_of(number), len(payload), for_repair=number % 3 == 0)
+        await stage.close(bytes(16), [payload[:65536], payload[65536:]])
+        log.add("ack", data=b"shard:%d:%d" % (number, len(payload)))
+
+    async with trio.open_nursery() as nursery:
+        for at in range(1, 11):
+            nursery.start_soon(write, drives[at % len(drives)], 100 * at)
+
+
 async def reconciled(drive):
     """Waits until the files that were acknowledged before their rows were committed have their rows again."""
     with trio.fail_after(60):
@@ -183,6 +200,10 @@ def mutate(mutant):
         )
     elif mutant == "no-reconciler":
         reconciler.list_directory = lambda root, number: iter(())
+    elif mutant == "group-only-written-back":
+        GroupSync._sync_together = lambda self, group: self._call(
+            lambda: self._write_back(group), group
+        )
     elif mutant == "no-log-sync":
         from tests.powercut.recorder import RecordingFile
 
@@ -224,6 +245,15 @@ def main(directory, mutant=None):
             await workload(drive, log, range(1, 9))
             async with through_gateway(drive, form.cluster, RecordingFiles(log)) as gateway:
                 await workload(gateway, log, range(9, 15))
+        slow, files = attrs.evolve(SETTINGS, slow_sync_seconds=0), RecordingFiles(log)
+        async with (
+            open_local_drive(
+                root, form.cluster, form.me, Runtime(Random(1)), settings=slow, files=files
+            ) as drive,
+            through_gateway(drive, form.cluster, RecordingFiles(log)) as gateway,
+        ):
+            await workload(drive, log, [21])
+            await concurrent_shards([drive, gateway], log)
 
     trio.run(record)
     assert vfs.log is log

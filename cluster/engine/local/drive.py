@@ -32,6 +32,7 @@ from cluster.engine.local.scrub.local_medium import LocalMedium
 from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import set_aside, shard_path
+from cluster.engine.local.shards.group_sync import GroupSync
 from cluster.engine.local.shards.lease import ShardLease
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
@@ -63,6 +64,7 @@ class LocalDrive(IndexedDrive):
         self._busy_gateways: set[object] = set()  # those with a long call in progress
         self._gateways_idle = trio.lowlevel.ParkingLot()
         settings = opening.settings
+        self._syncs = GroupSync(threads, files, self._judge_write_error, settings.slow_sync_seconds)
         self._shards = ShardReads(
             directory.root, cluster, files, threads, self._rows,
             bad_shards_allowed=settings.bad_shards_allowed, health=self.health,
@@ -88,6 +90,7 @@ class LocalDrive(IndexedDrive):
     def _list_jobs(self) -> list[tuple[float, Job]]:
         seconds = self._settings.free_seconds
         return [
+            (0.0, self._syncs.run),
             (seconds, self.tasks.follow_commits),
             (seconds, self.tasks.follow_discards),
             (self._settings.guard_seconds, self.check_location),
@@ -132,6 +135,7 @@ class LocalDrive(IndexedDrive):
             rows=self._rows,
             threads=self._threads,
             files=self._files,
+            syncs=self._syncs,
             discard_later=self.tasks.discard_later,
             writing=self._writing,
             row_bytes=row_shard_limit(self._acceptor.holdings.layout),
@@ -150,12 +154,12 @@ class LocalDrive(IndexedDrive):
             return None
         self._admit(header, size_hint, for_repair=False)
         return ShardLease(
-            root=self.directory.root, header=header, report=self._judge_foreign_error, rows=self._rows,
-            files=self._files, discard_later=self.tasks.discard_later,
+            root=self.directory.root, header=header, report=self._judge_write_error, rows=self._rows,
+            files=self._files, syncs=self._syncs, discard_later=self.tasks.discard_later,
             reconcile=self._reconciler.add_abandoned, writing=self._writing, leased=self._leased,
         )  # fmt: skip
 
-    def _judge_foreign_error(self, error: OSError) -> DriveError:
+    def _judge_write_error(self, error: OSError) -> DriveError:
         if classify_error(error) is ErrorClass.BROKEN:
             self.write_error = self.write_error or f"a write failed: {error}"
         return self.health.handle_write_error(error)

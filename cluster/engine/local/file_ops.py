@@ -15,6 +15,7 @@ from cluster.engine.local.block_devices import find_disk
 from cluster.state.durable_files import sync_directory
 
 _PUNCH_HOLE = 0x01 | 0x02  # FALLOC_FL_KEEP_SIZE and FALLOC_FL_PUNCH_HOLE, see fallocate(2)
+_START_WRITE, _WRITE_AND_WAIT = 0x02, 0x01 | 0x02 | 0x04  # see sync_file_range(2)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -32,7 +33,7 @@ class FileOps:
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
     def open_update(self, path: Path) -> int:
-        """Opens an existing file for reading and for `punch_hole`."""
+        """Opens an existing file for reading, syncing and `punch_hole`."""
         return os.open(path, os.O_RDWR | os.O_CLOEXEC)
 
     def open_direct(self, path: Path) -> int:
@@ -100,6 +101,20 @@ class FileOps:
             code = ctypes.get_errno()
             raise OSError(code, os.strerror(code))
 
+    def write_back(self, fd: int, *, wait: bool) -> None:
+        """Sends a file's dirty pages to the disk, if the kernel supports that. This makes nothing durable.
+
+        With `wait`, it raises the errors of all writes since the file was opened, which a later sync then omits.
+        """
+        whole = ctypes.c_int64(0), ctypes.c_int64(0)
+        has_failed = _libc.sync_file_range(fd, *whole, _WRITE_AND_WAIT if wait else _START_WRITE)
+        if has_failed and (code := ctypes.get_errno()) != errno.ENOSYS:
+            raise OSError(code, os.strerror(code))
+
+    def drop_cache(self, fd: int) -> None:
+        """Removes the clean pages of a file from the page cache."""
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+
     def sync_file(self, fd: int) -> None:
         """Makes the file's content and size durable."""
         os.fdatasync(fd)
@@ -113,7 +128,7 @@ class FileOps:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
             os.fdatasync(fd)  # dirty pages cannot be dropped
-            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+            self.drop_cache(fd)
         finally:
             os.close(fd)
 

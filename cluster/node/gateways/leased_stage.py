@@ -22,7 +22,7 @@ from cluster.drives.drive import (
 )
 from cluster.engine.local.shards.files import ShardWriter
 from cluster.erasure.shard_format import ShardHeader
-from cluster.node.gateways.messages import BeginLease, EndLease, FileReply
+from cluster.node.gateways.messages import BeginLease, EndLease, FileReply, SyncLease
 from cluster.node.gateways.shard_files import ShardFiles
 from cluster.rpc.node import RemoteNode
 
@@ -67,10 +67,28 @@ class LeasedStage:
         is_small = sum(map(len, last)) <= self._files.row_bytes
         if await self._try_step(lambda writer: writer.finish(digests, last), is_small=is_small):
             assert self._writer is not None
+            if self._writer.needs_group:
+                await self._sync_in_group(self._writer)
             self._is_over = True
             await self._ask(self._end_lease(self._writer.payload_bytes))
         else:
             await self._by_rpc.close(digests, last)
+
+    async def _sync_in_group(self, writer: ShardWriter) -> None:
+        """Has the storage process sync the file together with those of all other processes."""
+
+        def check(writer: ShardWriter) -> None:
+            # Only a descriptor that was open during the writes is certain to learn of their errors.
+            writer.write_back(wait=True)
+            writer.close()
+
+        assert self._lease is not None
+        try:
+            self._check_reply(await self._files.ask_alone(SyncLease(self._lease, self._drive)))
+            await self._run_step(writer, check)
+        except BaseException:
+            self.abort()
+            raise
 
     def abort(self) -> None:
         """See Stage."""
@@ -100,7 +118,11 @@ class LeasedStage:
         self._require_open()
         if reply.root:
             self._writer = ShardWriter(
-                Path(os.fsdecode(reply.root)), files.cluster, header, files.ops
+                Path(os.fsdecode(reply.root)),
+                files.cluster,
+                header,
+                files.ops,
+                is_slow=reply.is_slow,
             )
         else:
             self._lease = None
@@ -144,7 +166,9 @@ class LeasedStage:
         self._files.tell(self._end_lease())
 
     async def _ask(self, request: BeginLease | EndLease) -> FileReply:
-        reply = await self._files.ask(request)
+        return self._check_reply(await self._files.ask(request))
+
+    def _check_reply(self, reply: FileReply) -> FileReply:
         self._node.set_state(self._drive, reply.state)
         if reply.error is not None:
             raise (DriveFullError if reply.is_full else DriveError)(reply.error)
@@ -153,7 +177,8 @@ class LeasedStage:
     def _end_lease(self, durable_bytes: int | None = None) -> EndLease:
         assert self._lease is not None
         number, self._lease = self._lease, None
-        return EndLease(number, self._drive, durable_bytes, self._has_file, self._errno)
+        seconds = 0.0 if self._writer is None else self._writer.sync_seconds
+        return EndLease(number, self._drive, durable_bytes, self._has_file, self._errno, seconds)
 
     def _require_open(self) -> None:
         if self._is_over:

@@ -14,11 +14,12 @@ from cluster.node.gateways.messages import (
     FileReply,
     FileRequest,
     FileRequests,
+    SyncLease,
 )
 
 
 class GatewayLeases:
-    """The leases of one gateway, by the numbers that it has chosen. No method waits for a disk."""
+    """The leases of one gateway, by the numbers that it has chosen. Only a SyncLease waits for a disk."""
 
     def __init__(self, drives: Callable[[], Mapping[DriveId, Drive]]) -> None:
         self._drives = drives
@@ -26,9 +27,9 @@ class GatewayLeases:
         # The drives on which the gateway has a long call. They may have left service since.
         self._busy: dict[DriveId, LocalDrive] = {}
 
-    def answer(self, batch: FileRequests) -> list[FileReply]:
+    async def answer(self, batch: FileRequests) -> list[FileReply]:
         """Executes the requests in order, and returns a reply for each."""
-        return [self._answer(request) for request in batch.requests]
+        return [await self._answer(request) for request in batch.requests]
 
     def revoke_all(self) -> None:
         """Ends the leases of a gateway that has exited."""
@@ -37,21 +38,25 @@ class GatewayLeases:
         while self._busy:
             self._busy.popitem()[1].note_activity(self, 0, 0.0)
 
-    def _answer(self, request: FileRequest) -> FileReply:
-        drive, root, failure = self._drives().get(request.drive), b"", None
+    async def _answer(self, request: FileRequest) -> FileReply:
+        drive, granted, failure = self._drives().get(request.drive), None, None
         try:
             match request, drive:
                 case EndLease() as end, _:
                     self._end(end)
                 case BeginLease() as begin, LocalDrive() as local:
-                    root = self._begin(local, begin)
+                    granted = self._begin(local, begin)
+                case SyncLease() as sync, _:
+                    await self._find(sync.number).sync_in_group()
                 case DriveActivity() as activity, _:
                     self._note(self._busy.pop(request.drive, drive), activity)
         except DriveError as error:
             failure = error
         state = DriveState.MISSING if drive is None else drive.state
+        if granted is not None:
+            return FileReply(state, os.fsencode(granted.root), is_slow=granted.syncs.is_slow)
         if failure is None:
-            return FileReply(state, root)
+            return FileReply(state)
         return FileReply(state, error=str(failure), is_full=isinstance(failure, DriveFullError))
 
     def _note(self, drive: Drive | None, activity: DriveActivity) -> None:
@@ -60,17 +65,22 @@ class GatewayLeases:
             if activity.oldest_seconds:
                 self._busy[activity.drive] = drive
 
-    def _begin(self, drive: LocalDrive, request: BeginLease) -> bytes:
+    def _begin(self, drive: LocalDrive, request: BeginLease) -> ShardLease | None:
         lease = drive.lease_shard(request.header, request.size_hint)
-        if lease is None:
-            return b""
-        self._leases[request.number] = lease
-        return os.fsencode(lease.root)
+        if lease is not None:
+            self._leases[request.number] = lease
+        return lease
+
+    def _find(self, number: int) -> ShardLease:
+        if number not in self._leases:
+            raise DriveError("the lease was not granted")
+        return self._leases[number]
 
     def _end(self, request: EndLease) -> None:
-        lease = self._leases.pop(request.number, None)
-        if lease is None:
-            raise DriveError("the lease was not granted")
+        lease = self._find(request.number)
+        del self._leases[request.number]
+        if request.sync_seconds:
+            lease.syncs.note_sync(request.sync_seconds)
         if request.durable_bytes is not None:
             lease.commit(request.durable_bytes)
             return

@@ -109,6 +109,13 @@ class BeginLease(msgspec.Struct, frozen=True, tag=True):
     size_hint: int
 
 
+class SyncLease(msgspec.Struct, frozen=True, tag=True):
+    """A request to sync the complete file of a lease. It waits for the disk, so it is sent alone."""
+
+    number: int
+    drive: DriveId
+
+
 class EndLease(msgspec.Struct, frozen=True, tag=True):
     """The report that the gateway no longer uses the file of a lease."""
 
@@ -117,6 +124,7 @@ class EndLease(msgspec.Struct, frozen=True, tag=True):
     durable_bytes: int | None  # of the payload, or None if the shard was given up
     has_file: bool
     errno: int  # of a call that has failed, or 0
+    sync_seconds: float  # of the gateway's own sync, or 0
 
 
 class DriveActivity(msgspec.Struct, frozen=True, tag=True):
@@ -127,7 +135,7 @@ class DriveActivity(msgspec.Struct, frozen=True, tag=True):
     oldest_seconds: float
 
 
-FileRequest: TypeAlias = BeginLease | EndLease | DriveActivity
+FileRequest: TypeAlias = BeginLease | SyncLease | EndLease | DriveActivity
 
 
 class FileRequests(msgspec.Struct, frozen=True, tag=True):
@@ -143,6 +151,7 @@ class FileReply(msgspec.Struct, frozen=True):
     root: bytes = b""  # the directory of the drive, if a lease was granted
     error: str | None = None  # that of a DriveError
     is_full: bool = False
+    is_slow: bool = False  # the file of the granted lease is to be synced with SyncLease
 
 
 GatewayRequest: TypeAlias = CheckHealth | ExecuteAdmin | AnswerChallenge

@@ -29,6 +29,7 @@ from cluster.transport.base import TransportError
 
 _T = TypeVar("_T")
 _VERDICT_SECONDS = 5.0  # the time for the storage process to take a hung drive out of service
+_NO_ANSWER = "the storage process of this node does not answer"
 
 AskStorage = Callable[[FileRequests], Awaitable[Sequence[FileReply]]]  # raises TransportError
 
@@ -149,8 +150,14 @@ class ShardFiles:
         self.tell(request)
         await batch.done.wait()
         if not batch.replies:
-            raise DriveError("the storage process of this node does not answer")
+            raise DriveError(_NO_ANSWER)
         return batch.replies[index]
+
+    async def ask_alone(self, request: FileRequest) -> FileReply:
+        """Like `ask`, for a request that takes long. It holds up no other, and may be overtaken."""
+        with suppress(TransportError):
+            return (await self._ask(FileRequests([request])))[0]
+        raise DriveError(_NO_ANSWER)
 
     async def _send(self) -> None:
         try:

@@ -185,7 +185,8 @@ async def test_a_thread_that_begins_after_the_stage_was_given_up_writes_nothing(
     stage = LocalStage(
         bench.root, bench.plan.cluster, header(),
         health=DriveHealth(DriveId(bytes(16)), bench.root, print, ErrorCounter(DriveId(bytes(16)), bench.runtime)),
-        rows=None, threads=threads, files=bench.tools, discard_later=discards.append, writing=set(), row_bytes=0,
+        rows=None, threads=threads, files=bench.tools, syncs=None, discard_later=discards.append,
+        writing=set(), row_bytes=0,
     )  # fmt: skip
     with trio.move_on_after(0.01):
         await stage.write(LARGE)

@@ -8,6 +8,7 @@ The subdirectory is chosen by the timestamp bits of the data id, so that concurr
 """
 
 import os
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -79,11 +80,27 @@ def set_aside(root: Path, shards: Sequence[tuple[DataId, int]], files: FileOps) 
             files.sync_directory(root / "damaged")
 
 
+def timed_sync(fd: int, files: FileOps) -> float:
+    """Syncs a file, and returns the seconds that this took. Raises OSError."""
+    begun = time.perf_counter()  # noqa: TID251 - threads have no Trio clock
+    files.sync_file(fd)
+    return time.perf_counter() - begun  # noqa: TID251 - as above
+
+
 class ShardWriter:
     """Writes one shard file. Call `begin` first."""
 
-    def __init__(self, root: Path, cluster: ClusterId, header: ShardHeader, files: FileOps) -> None:
-        self._files = files
+    def __init__(
+        self,
+        root: Path,
+        cluster: ClusterId,
+        header: ShardHeader,
+        files: FileOps,
+        *,
+        is_slow: bool = False,
+    ) -> None:
+        """`is_slow` describes the drive. See GroupSync."""
+        self._files, self._is_slow = files, is_slow
         self._cluster, self._header = cluster, header
         self._final_path = shard_path(root, header.data_id, header.position)
         self._path = self._final_path  # of the file that is being written
@@ -93,7 +110,19 @@ class ShardWriter:
         self._offset = 0
         self._pages: WholePages | None = None  # None unless direct I/O is used
         self._blocks = 0
+        self._is_large_parity = False
         self.payload_bytes = 0
+        self.sync_seconds = 0.0  # how long `finish` has waited for the file's sync
+
+    @property
+    def needs_group(self) -> bool:
+        """Whether `finish` leaves the syncs to a GroupSync. A replacement has to be renamed between its two."""
+        return self._is_slow and self._path == self._final_path and not self.has_replaced
+
+    @property
+    def directory(self) -> Path:
+        """The directory of the file."""
+        return self._path.parent
 
     def begin(self, *, may_replace: bool = True) -> None:
         """Creates the file. If the shard already has one, it uses a temporary name, or raises FileExistsError."""
@@ -110,11 +139,13 @@ class ShardWriter:
     def write(self, blocks: Sequence[Blob]) -> None:
         """Appends blocks that are not the last ones.
 
-        Only large shards are written this way. Their parity bypasses the page cache, because clients read only data
-        shards as long as all drives are in service.
+        Only large shards are written this way. Their parity does not stay in the page cache, because clients read only
+        data shards as long as all drives are in service. A slow drive gets no direct I/O, with which concurrent shards
+        would cost a seek for every write, and hold their buffers meanwhile.
         """
         if not self._offset and self._header.position >= self._header.k:
-            self._pages = WholePages(self._fd, self._files)
+            self._is_large_parity = True
+            self._pages = None if self._is_slow else WholePages(self._fd, self._files)
         self._append(self._frame(blocks))
 
     def _frame(self, blocks: Sequence[Blob]) -> list[Blob]:
@@ -135,18 +166,33 @@ class ShardWriter:
             self._offset += self._files.append(self._fd, self._offset, buffers)
 
     def finish(self, digests: bytes, last: Sequence[Blob]) -> None:
-        """Writes the last blocks and the footer, and makes the file and its directory entry durable."""
-        buffers = self._frame(last)
+        """Writes the last blocks and the footer, and makes the file and its name durable, unless it `needs_group`."""
+        is_large, buffers = self._offset > 0, self._frame(last)
         footer = pack_footer(self._header, self.payload_bytes, digests)
         self._append([*buffers, pack_owner(self._header), footer])
         if self._pages is not None:
             self._pages.finish()
-        self._files.sync_file(self._fd)
-        self.close()
+        if is_large:  # the transfer must neither hold up a group nor make the drive seem slow
+            self.write_back(wait=True)
+        if self._is_large_parity and self._pages is None:
+            self._files.drop_cache(self._fd)
+        if self.needs_group:
+            return
+        self.sync_seconds = self.sync()
         if self._path != self._final_path:
             self._files.replace(self._path, self._final_path)
             self._path, self.has_replaced = self._final_path, True
-        self._files.sync_directory(self._path.parent)
+        self._files.sync_directory(self.directory)
+
+    def write_back(self, *, wait: bool) -> None:
+        """See FileOps."""
+        self._files.write_back(self._fd, wait=wait)
+
+    def sync(self) -> float:
+        """Makes the content durable and closes the file. Returns the seconds that the sync took."""
+        seconds = timed_sync(self._fd, self._files)
+        self.close()
+        return seconds
 
     def close(self) -> None:
         """Closes the file. Calling it again has no effect."""

@@ -1,6 +1,7 @@
 """Lets another process of the node write one shard file, while the drive keeps its row and its health (ADR 77)."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import attrs
@@ -8,7 +9,8 @@ import attrs
 from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.shards.files import shard_path
+from cluster.engine.local.shards.files import shard_path, timed_sync
+from cluster.engine.local.shards.group_sync import GroupSync
 from cluster.engine.rows.shards import ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader
 
@@ -24,6 +26,7 @@ class ShardLease:
     _header: ShardHeader
     # Updates the drive's state after a failed write or sync (I14), and returns the error for the writer.
     report: Callable[[OSError], DriveError]
+    syncs: GroupSync
     _rows: ShardRows
     _files: FileOps
     _discard_later: Callable[[Callable[[], None]], None]
@@ -38,6 +41,28 @@ class ShardLease:
     @property
     def _key(self) -> ShardKey:
         return self._header.data_id, self._header.position
+
+    async def sync_in_group(self) -> None:
+        """Makes the holder's complete file and its name durable. Raises DriveError."""
+        await self.syncs.sync(self, shard_path(self.root, *self._key).parent)
+
+    def write_back(self, *, wait: bool) -> None:
+        """See UnsyncedFile."""
+        with self._open() as fd:
+            self._files.write_back(fd, wait=wait)
+
+    def sync(self) -> float:
+        """See UnsyncedFile."""
+        with self._open() as fd:
+            return timed_sync(fd, self._files)
+
+    @contextmanager
+    def _open(self) -> Iterator[int]:
+        fd = self._files.open_update(shard_path(self.root, *self._key))
+        try:
+            yield fd
+        finally:
+            self._files.close(fd)
 
     def commit(self, payload_bytes: int) -> None:
         """Records a file that is durable. Raises DriveError if the drive has left service since the lease began."""

@@ -13,6 +13,7 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.shards.files import ShardWriter, shard_path
+from cluster.engine.local.shards.group_sync import GroupSync
 from cluster.engine.rows.shards import ShardKey, ShardRows
 from cluster.engine.rows.small_shards import FIRST_LEVEL_ROW_BYTES
 from cluster.erasure.shard_format import ShardHeader
@@ -40,6 +41,7 @@ class LocalStage:
         rows: ShardRows,
         threads: FileThreads,
         files: FileOps,
+        syncs: GroupSync,
         discard_later: Callable[[Callable[[], None]], None],
         writing: set[ShardKey],
         row_bytes: int,
@@ -58,7 +60,7 @@ class LocalStage:
         # The drive states in which this stage may continue. Once admitted, a shard may use half of the reserve.
         self._states = {*states, DriveState.READONLY}
         self._discard_later, self._awaits_record = discard_later, awaits_record
-        self._reserve_log = reserve_log
+        self._reserve_log, self._syncs = reserve_log, syncs
         self._buffered: list[bytes] = []
         self._bytes, self._row_bytes = 0, row_bytes
         self._writer: ShardWriter | None = None
@@ -89,7 +91,9 @@ class LocalStage:
 
     def _open_writer(self) -> ShardWriter:
         if self._writer is None:
-            self._writer = ShardWriter(self._root, self._cluster, self._header, self._files)
+            self._writer = ShardWriter(
+                self._root, self._cluster, self._header, self._files, is_slow=self._syncs.is_slow
+            )
             self._writer.begin()
         return self._writer
 
@@ -115,6 +119,29 @@ class LocalStage:
             raise
         if self._is_over:
             raise DriveError("the stage was aborted")
+
+    async def _sync_in_group(self, writer: ShardWriter) -> None:
+        try:
+            await self._syncs.sync(self, writer.directory)
+        except (trio.Cancelled, DriveError):
+            self.abort()
+            raise
+        self._require_writer()
+
+    def write_back(self, *, wait: bool) -> None:
+        """See UnsyncedFile."""
+        with self._lock:
+            self._require_writer().write_back(wait=wait)
+
+    def sync(self) -> float:
+        """See UnsyncedFile."""
+        with self._lock:
+            return self._require_writer().sync()
+
+    def _require_writer(self) -> ShardWriter:
+        if self._is_over or self._writer is None:
+            raise DriveError("the stage was aborted")
+        return self._writer
 
     def abort(self) -> None:
         """See Stage."""
@@ -144,7 +171,7 @@ class LocalStage:
         self._writing.discard((self._header.data_id, self._header.position))
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
-        """See Stage. A shard that arrives in one piece is written and synced in a single thread call."""
+        """See Stage. A fast drive writes and syncs a shard that arrives in one piece in a single thread call."""
         header, left = self._header, self._buffer(last, is_last=True)
         if not self._has_file and not left:
             body = b"".join(self._buffered)
@@ -159,6 +186,10 @@ class LocalStage:
             return
         await self._run_file_work(lambda: self._open_writer().finish(digests, left))
         assert self._writer is not None
+        if self._writer.needs_group:
+            await self._sync_in_group(self._writer)
+        else:
+            self._syncs.note_sync(self._writer.sync_seconds)
         row = ShardRow(
             data_id=header.data_id, position=header.position, owner=header.owner,
             payload_bytes=self._writer.payload_bytes, home=header.home,
