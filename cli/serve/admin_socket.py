@@ -158,8 +158,12 @@ async def listen(state: Path) -> trio.SocketListener:
     """Opens the listener. A stale socket file is safe to replace, because this process holds the node's locks."""
     (state / SOCKET).unlink(missing_ok=True)
     sock = trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    with short_path(state / SOCKET) as path:
-        await sock.bind(path)
-    (state / SOCKET).chmod(0o600)
+    try:
+        with short_path(state / SOCKET) as path:
+            await sock.bind(path)
+        (state / SOCKET).chmod(0o600)
+    except BaseException:
+        sock.close()
+        raise
     sock.listen(16)
     return trio.SocketListener(sock)

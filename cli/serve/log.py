@@ -50,6 +50,7 @@ _WARNINGS = frozenset({
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",
     "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted", "DiskErrorCounted",
+    "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

@@ -15,7 +15,7 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.ldap import RemoveLdap
 from cluster.admin.api.providers import RemoveProvider
 from cluster.base.errors import ConfigError
-from cluster.state.durable_files import write_private
+from cluster.state.mirror import read_mirrored, write_mirrored
 from ext.notifications.api import RemoveTarget
 
 _FILE = "minio-variables.json"
@@ -48,7 +48,7 @@ def _remove(state: Path, subject: str) -> None:
 
 def _read(state: Path) -> set[str]:
     try:
-        return msgspec.json.decode((state / _FILE).read_bytes(), type=set[str])
+        return msgspec.json.decode(read_mirrored(state / _FILE), type=set[str])
     except FileNotFoundError:
         return set()
     except msgspec.DecodeError as error:
@@ -56,4 +56,4 @@ def _read(state: Path) -> set[str]:
 
 
 def _write(state: Path, subjects: set[str]) -> None:
-    write_private(state / _FILE, msgspec.json.encode(sorted(subjects)))
+    write_mirrored(state / _FILE, msgspec.json.encode(sorted(subjects)))

@@ -49,6 +49,8 @@ from cluster.node.running import Node
 from cluster.node.startup import open_node
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
+from cluster.state.late_writes import write_eventually
+from cluster.state.mirror import remove_mirrored, write_mirrored
 from ext.api import Extension, connect_consumers, connect_queries
 from s3.buckets.expirer import Expirer, ExpirySettings
 from s3.http.certificate import Certificate
@@ -134,6 +136,7 @@ class _Running:
         self._s3_servers: list[FrontEnd | GatewayPool] = []
         self._admin_listener: AdminListener | None = None
         self._appliers: list[DeclarationApplier] = []
+        self._creating: list[trio.CancelScope] = []  # see `_create_entry`
         self._is_stopping = trio.Event()
         self._systemd = ServiceManager(os.environ)
         self._stage = "starting"  # the status for systemd; empty while the node accepts clients
@@ -216,7 +219,8 @@ class _Running:
                 await self._serve(node)
                 background.cancel_scope.cancel()
         for name in (ENDPOINT_FILE, SOCKET):
-            (self._state / name).unlink(missing_ok=True)
+            with suppress(OSError):  # the next start replaces it
+                remove_mirrored(self._state / name)
 
     async def _serve(self, node: Node) -> None:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
@@ -230,7 +234,11 @@ class _Running:
         )
         self._s3_servers = self._make_s3_servers(service, front_end)
         async with front_end.running_extensions(), trio.open_nursery() as nursery:
-            await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
+
+            async def open_socket() -> None:
+                await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
+
+            await self._create_entry(SOCKET, open_socket, nursery)
             await self._start_appliers(nursery)
             for server in self._s3_servers:
                 copies = [trio.SocketListener(listener.socket.dup()) for listener in listeners]
@@ -241,12 +249,14 @@ class _Running:
                 if extension.listener is not None:
                     await nursery.start(extension.listener, site)
             self._node = node
-            self._announce(node, self._s3_url, admin_url)
+            await self._announce(node, self._s3_url, admin_url, nursery)
             for listener in listeners:
                 listener.socket.close()
             tune_garbage_collector()
             nursery.start_soon(self._greet, node, admin_url)
             await self._is_stopping.wait()
+            for scope in self._creating:
+                scope.cancel()
             for one in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
                 if one is not None:
                     one.stop()
@@ -331,11 +341,29 @@ class _Running:
             servers.append(front_end)
         return servers
 
-    def _announce(self, node: Node, endpoint: str, admin_url: str | None) -> None:
+    async def _create_entry(
+        self, name: str, create: Callable[[], Awaitable[None]], nursery: trio.Nursery
+    ) -> None:
+        """Creates an entry of the state directory: now, or else in the background as soon as its disk allows."""
+        was_tried = trio.Event()
+
+        async def keep_trying() -> None:
+            with trio.CancelScope() as scope:
+                self._creating.append(scope)
+                await write_eventually(self._state / name, create, self._emit, was_tried.set)
+            was_tried.set()
+
+        nursery.start_soon(keep_trying)
+        await was_tried.wait()
+
+    async def _announce(
+        self, node: Node, endpoint: str, admin_url: str | None, nursery: trio.Nursery
+    ) -> None:
         """Writes the endpoint file, and logs that the node is listening."""
         process = os.getpid() if self._supervisor is None else os.getppid()
-        _write_endpoint(self._state, endpoint, admin_url, process)
-        self._stage = ""
+        write = functools.partial(_write_endpoint, self._state, endpoint, admin_url, process)
+        await self._create_entry(ENDPOINT_FILE, lambda: self._machine.offload(write), nursery)
+        self._stage = "stopping" if self._is_stopping.is_set() else ""
         self._log.line(
             "listening", endpoint=endpoint, code=f"{node.layout.k}+{node.layout.m}", drives=len(node.drives),
             workers=self._shared.workers, admin=admin_url,
@@ -424,6 +452,4 @@ def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:
 def _write_endpoint(state: Path, s3_url: str, admin_url: str | None, process: int) -> None:
     """Atomically writes STATE/endpoint.json. `process` is the node's main process id."""
     fields = {"s3": s3_url, "admin": str(state / SOCKET), "admin_url": admin_url, "pid": process}
-    scratch = state / f"{ENDPOINT_FILE}.new"
-    scratch.write_text(json.dumps(fields) + "\n")
-    scratch.replace(state / ENDPOINT_FILE)
+    write_mirrored(state / ENDPOINT_FILE, json.dumps(fields).encode() + b"\n")

@@ -124,7 +124,8 @@ def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False)
                 f"(chown -R root {paths}). `storectl node start --allow-root` starts it as it is"
             )
         create_directory(state, 0o700)
-        write_private(marker, b"")
+        if _owner_of(marker) != 0:  # a restart must not need free space
+            write_private(marker, b"")
 
 
 def protect_secrets(state: Path, given: Iterable[Path]) -> list[SecretExposed]:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import attrs
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -44,12 +45,23 @@ from cluster.node.preparation import StateDirectoryLost, find_state_directory, o
 from cluster.node.running import RETRY_SECONDS, NodeWaits
 from cluster.state.config import Config, expand_drives, expand_range, load_config
 from cluster.state.directory import NODE_FILE, StateDirectory
+from cluster.state.durable_files import is_disk_error
 from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import read_private, read_root_key_pair, root_key_files
 from ext.api import Extension
 from ext.loading import load_extensions
 from ext.minio.environment import MinioVariablesIgnored, root_key_variables, translate_variables
 from ext.minio.launch.restrictions import refuse_restrictions
+
+
+class JoinFileDamaged(msgspec.Struct, frozen=True):
+    """Event: a member has started without its cluster secret or its join token, which only new nodes need."""
+
+    path: str
+    reason: str
+    advice: str = (
+        "restore the file, since this node admits no new nodes by a secret that it cannot read"
+    )
 
 
 def start_node(
@@ -68,7 +80,9 @@ def start_node(
     reserve_standard_streams()
     tune_malloc()
     with exit_on_error():
-        options = _options(bootstrap, seeds, token_file, secret_file)
+        files = token_file, secret_file
+        damaged = {file: reason for file in files if file and (reason := _find_damage(file))}
+        options = _options(bootstrap, seeds, *(None if one in damaged else one for one in files))
         options = attrs.evolve(
             options, take_over_from=take_over_from, adopts_root=launch.adopts_root
         )
@@ -84,6 +98,7 @@ def start_node(
         state = find_state_directory(config, drives)
         if token_file is not None and not seeds and not (state / NODE_FILE).exists():
             raise ConfigError("to join with --token-file, name a node of the cluster with --seed")
+        _do_without(config, state, damaged)
         _wait_for_disks(config, drives)
         if launch.directories:
             _log_events(config, *link_state(state, os.environ))
@@ -210,6 +225,24 @@ def _wait_for_disks(config: Config, paths: Sequence[DriveLocation]) -> None:
             time.sleep(RETRY_SECONDS)  # noqa: TID251 - no event loop runs yet
 
 
+def _find_damage(file: Path) -> str:
+    """Returns what a disk has done to a regular file, or an empty string. Other problems are left to its reader."""
+    try:
+        return "it holds only zeros" if file.is_file() and set(file.read_bytes()) == {0} else ""
+    except OSError as error:
+        return str(error.strerror) if is_disk_error(error) else ""
+
+
+def _do_without(config: Config, state: Path, damaged: Mapping[Path, str]) -> None:
+    """Lets a member start although the files for joining are damaged. Raises ConfigError for a new node."""
+    for file, reason in damaged.items():
+        if not (state / NODE_FILE).exists():
+            raise ConfigError(
+                f"{file} cannot be read ({reason}): check its disk, and write it again"
+            )
+        _log_events(config, JoinFileDamaged(str(file), reason))
+
+
 def _options(
     bootstrap: int | None, seeds: tuple[str, ...], token_file: Path | None, secret_file: Path | None
 ) -> StartOptions:
@@ -230,7 +263,9 @@ def _options(
         try:
             token = token_file.read_text().strip()
         except (OSError, UnicodeDecodeError) as error:
-            raise ConfigError(f"--token-file {token_file} cannot be read: {error}") from error
+            raise ConfigError(
+                f"--token-file {token_file} cannot be read: {error}. A node that has joined starts without that file"
+            ) from error
     return StartOptions(join=JoinOptions(seeds=seeds, token=token, secret=secret))
 
 

@@ -22,7 +22,9 @@ from cluster.base.errors import ClusterError, ConfigError, SealedError, Unavaila
 from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
 from cluster.state.directory import CREDENTIALS_FILE, KEY_BYTES, StateDirectory
+from cluster.state.durable_files import is_disk_error
 from cluster.state.key_shares import KeyShares
+from cluster.state.late_writes import write_eventually
 from cluster.state.secrets import ALLOW_WELL_KNOWN, KeyPair, MasterKeys, Vault, draw_key_pair, seal
 
 
@@ -59,6 +61,7 @@ class ClusterKeys:
     _allows_well_known: bool = attrs.field(default=False, kw_only=True)
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _saved: KeyPair | None = attrs.field(default=None, init=False)
+    _is_file_outdated: trio.Event = attrs.field(factory=trio.Event, init=False)
     _ask_peers: AskPeers = attrs.field(default=ask_no_peers, kw_only=True)
     _key_server: KeyServer | None = attrs.field(default=None, kw_only=True)
     master_key: MasterKeyKeeper = attrs.field(init=False)
@@ -151,6 +154,21 @@ class ClusterKeys:
                 await self._save(self._credentials.root)
             await changed.wait()
 
+    async def finish_saving(self) -> None:
+        """Writes the root key pair whenever a full or failing disk has refused it before. Runs until cancelled."""
+
+        async def write() -> None:
+            async with self._saving:
+                self._is_file_outdated = trio.Event()
+                if self._saved is not None and not self.master_key.is_wrapped(self._vault.key):
+                    await self._write(self._saved)
+
+        while True:
+            await self._is_file_outdated.wait()
+            await write_eventually(
+                self.directory.path / CREDENTIALS_FILE, write, self._runtime.emit
+            )
+
     async def follow_rotation(self, record: RotationRecord) -> None:
         """Like MasterKeyKeeper.follow. The root key pair leaves the state directory with the master key, or returns."""
         await self.master_key.follow(record)
@@ -183,6 +201,14 @@ class ClusterKeys:
             if self.master_key.is_wrapped(self._vault.key):
                 await self._runtime.offload(partial(self.directory.remove, CREDENTIALS_FILE))
             else:
-                await self._runtime.offload(partial(self.directory.write_credentials, pair))
+                try:
+                    await self._write(pair)
+                except OSError as error:
+                    if not is_disk_error(error):
+                        raise
+                    self._is_file_outdated.set()
             self._saved = pair
             self._credentials.saved_keys = self._vault.key, pair
+
+    async def _write(self, pair: KeyPair) -> None:
+        await self._runtime.offload(partial(self.directory.write_credentials, pair))

@@ -82,11 +82,18 @@ def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[s
     ):
         former = f"its former drive {min(map(str, disk.sharers))}"
         yield warn_of_removal(disk.state.path, name_of(layout, me), former)
+    if fault := disk.describe_fault():
+        yield f"node {name_of(layout, me)}: {fault}. {advise_on_fault(disk.state.path)}"
     if disk.spare_problem:
         yield (
             f"{disk.spare_problem}, so a start without the disk of the state directory might form a new store. "
             f"{advise_move(disk.state.path)}"
         )
+
+
+def advise_on_fault(state: Path) -> str:
+    """Returns the advice for a state directory that cannot be written or repaired."""
+    return f"Free some space on its disk, or leave that disk if it is failing. {advise_move(state)}"
 
 
 async def check_new_drive(node: Node, directory: Path, *, force: bool) -> str:

@@ -21,7 +21,7 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import ErrorHistory
 from cluster.engine.os_errors import INDEX_DAMAGED
-from cluster.state.durable_files import write_private
+from cluster.state.mirror import read_mirrored, write_mirrored
 
 MARKS_FILE = "drive-faults.json"
 _WRITE_SECONDS = 2.0  # the state directory may be on the disk that hangs
@@ -77,7 +77,7 @@ def classify_failure(reason: str) -> FaultKind:
 
 
 class FaultMarksNotStored(msgspec.Struct, frozen=True):
-    """Event: the fault marks could not be written, so they last only until the node stops."""
+    """Event: the fault marks could not be written, so a restart may forget them. The node keeps trying."""
 
     path: str
     reason: str
@@ -100,11 +100,12 @@ class FaultMarks:
     def __init__(self, state: Path) -> None:
         """Reads the marks from a state directory. This blocks, and raises ConfigError if the file is unreadable."""
         self._path, self._writer = state / MARKS_FILE, trio.CapacityLimiter(1)
+        self.problem = ""  # why the last write has failed
         try:
-            self._stored = _decoder.decode(self._path.read_bytes())
+            self._stored = _decoder.decode(read_mirrored(self._path))
         except FileNotFoundError:
             self._stored = _MarksFile()
-        except (OSError, msgspec.DecodeError) as error:
+        except (OSError, UnicodeDecodeError, msgspec.DecodeError) as error:
             raise ConfigError(
                 f"{self._path} cannot be read ({error}): remove it, and the drives are opened as after a power cut"
             ) from error
@@ -139,7 +140,7 @@ class FaultMarks:
             watermarks={drive.hex(): number for drive, number in commits.items()},
             errors={drive.hex(): one for drive, one in errors.items() if one.counts},
         )
-        if content != self._stored:
+        if content != self._stored or self.problem:
             await self._store(content, emit)
 
     async def _store(self, content: _MarksFile, emit: Emit) -> None:
@@ -151,10 +152,12 @@ class FaultMarks:
                 await trio.to_thread.run_sync(
                     self._write, limiter=self._writer, abandon_on_cancel=True
                 )
-                return
+                problem = ""
             except (OSError, RuntimeError, MemoryError) as error:
-                problem = str(error)
-        emit(FaultMarksNotStored(str(self._path), problem))
+                problem = getattr(error, "strerror", None) or str(error)
+        if problem and problem != self.problem:
+            emit(FaultMarksNotStored(str(self._path), problem))
+        self.problem = problem
 
     def _write(self) -> None:
-        write_private(self._path, msgspec.json.format(msgspec.json.encode(self._stored)) + b"\n")
+        write_mirrored(self._path, msgspec.json.format(msgspec.json.encode(self._stored)) + b"\n")

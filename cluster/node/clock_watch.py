@@ -17,7 +17,7 @@ from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
-from cluster.state.durable_files import write_private
+from cluster.state.mirror import read_mirrored, remove_mirrored, write_mirrored
 
 _POLL_SECONDS = 2.0
 
@@ -68,15 +68,16 @@ class ClockWatch:
         self._detector = JumpDetector(self._offset_ms(), runtime.steady_ms())
         self._file: Path | None = None
         self._stored_ms = 0  # the jump in that file
+        self._is_store_failing = False
 
     async def persist_jumps_in(self, file: Path) -> None:
         """Persists jumps in this file. A jump from before the restart is restored, unless the clock was set back."""
         self._file = file
         try:
             stored = msgspec.json.decode(
-                await self._runtime.offload(file.read_bytes), type=_StoredJump
+                await self._runtime.offload(partial(read_mirrored, file)), type=_StoredJump
             )
-        except (OSError, msgspec.MsgspecError):
+        except (OSError, UnicodeDecodeError, msgspec.MsgspecError):
             return
         self._stored_ms = stored.jumped_ms
         if self._runtime.wall_ms() > stored.wall_ms - MAX_SKEW_MS:
@@ -140,11 +141,14 @@ class ClockWatch:
         jumped_ms = max(self.own().jumped_ms, 0)
         if self._file is None or abs(jumped_ms - self._stored_ms) <= MAX_SKEW_MS:
             return
-        self._stored_ms = jumped_ms
         data = msgspec.json.encode(_StoredJump(self._runtime.wall_ms(), jumped_ms))
-        write = partial(write_private, self._file, data)
-        remove = partial(self._file.unlink, missing_ok=True)
+        write = partial(write_mirrored, self._file, data)
+        remove = partial(remove_mirrored, self._file)
         try:
             await self._runtime.offload(write if jumped_ms else remove)
         except OSError as error:
-            self._runtime.emit(JumpNotStored(str(error)))
+            if not self._is_store_failing:
+                self._runtime.emit(JumpNotStored(str(error)))
+            self._is_store_failing = True
+        else:
+            self._stored_ms, self._is_store_failing = jumped_ms, False

@@ -38,9 +38,15 @@ from cluster.engine.local.format import (
 )
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import DEFAULT_STATE, FORK_FILE, NodeRecord, StateDirectory
-from cluster.state.durable_files import create_directory
+from cluster.state.durable_files import create_directory, is_disk_error
 from cluster.state.locations import DriveLocation
+from cluster.state.mirror import MIRROR
 from cluster.state.relocation import refuse_moved
+
+_DISK_ADVICE = (
+    "Its file system is full, damaged or read-only: repair it and mount it for writing, or copy the directory to "
+    "another disk, and name the copy with --state"
+)
 
 
 class StateDirectoryLost(msgspec.Struct, frozen=True):
@@ -74,10 +80,12 @@ def open_state_directory(path: Path) -> StateDirectory:
         create_directory(path, 0o700)
         entries = [entry for entry in path.iterdir() if entry.name not in SYSTEM_ENTRIES]
     except OSError as error:
+        advice = _DISK_ADVICE if is_disk_error(error) else advice
         raise ConfigError(
             f"cannot use the state directory {path}: {error.strerror}. {advice}"
         ) from error
     if not os.access(path, os.W_OK | os.X_OK):
+        advice = _DISK_ADVICE if os.statvfs(path).f_flag & os.ST_RDONLY else advice
         raise ConfigError(f"cannot write to the state directory {path}. {advice}")
     refuse_moved(path)
     if (path / FORK_FILE).exists():
@@ -85,7 +93,7 @@ def open_state_directory(path: Path) -> StateDirectory:
             f"`storectl cluster fork` has not finished with {path}: run it again, with the same options"
         )
     # A directory with subdirectories may be shared with other users, so its permissions are left alone.
-    if not any(entry.is_dir() for entry in entries):
+    if not any(entry.is_dir() and entry.name != MIRROR for entry in entries):
         make_private(path)
     return StateDirectory(path)
 

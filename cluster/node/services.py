@@ -17,6 +17,8 @@ def list_services(
     core, member = node.core, node.member
     services: dict[str, Callable[[], Awaitable[object]]] = {
         "root credentials": node.keyring.follow,
+        "file of the root credentials": node.keyring.finish_saving,
+        "scrub of the state directory": partial(node.state_disk.scrub.run, core),
         "key shares": node.keep_key_shares,
         "rotation": partial(node.rotation.run, lambda: not node.describe_absence()),
         "deletion of encryption keys": partial(delete_due_keys, core, node.is_assigned),

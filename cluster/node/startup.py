@@ -43,6 +43,7 @@ from cluster.node.running import Node, NodeWaits
 from cluster.node.services import list_services
 from cluster.node.settings import core_settings, drive_settings
 from cluster.node.state_disk import StateDisk
+from cluster.node.state_scrub import StateScrub
 from cluster.objects.write_counts import WriteCounts
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory
@@ -80,6 +81,8 @@ async def open_node(
     options = options if options is not None else StartOptions()
     paths = expand_drives(config.drives)
     state = open_state_directory(find_state_directory(config, paths))
+    scrub = StateScrub(state.path, runtime)
+    await scrub.scrub()
     given = read_root_key_pair(environment, allow_well_known=config.allow_well_known_keys)
     files = FileOps()
     admission = await enter_cluster(config, options, paths, state, runtime)
@@ -136,7 +139,7 @@ async def open_node(
         )
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
         spare = SpareRecord.locate(paths, environment)
-        state_disk = await runtime.offload(partial(StateDisk, state, spare, slots, core))
+        state_disk = await runtime.offload(partial(StateDisk, state, spare, slots, core, scrub))
         node = Node(slots, node_drives, state_disk, core, keyring, member, suspicion, runtime.emit)
         if member is not None and admission is not None and state.has_key:
             # The first nodes of a cluster need each other to finish their starts.

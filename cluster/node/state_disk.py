@@ -16,6 +16,7 @@ from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import COPIES
 from cluster.node.core import Core, ask_statuses
+from cluster.node.state_scrub import StateScrub
 from cluster.state.directory import DEFAULT_DRIVE, DEFAULT_STATE, NodeRecord, StateDirectory
 from cluster.state.durable_files import find_nearest_existing
 from cluster.state.locations import DriveLocation, only_directories
@@ -32,9 +33,15 @@ class StateDisk:
     """
 
     def __init__(
-        self, state: StateDirectory, spare: SpareRecord, slots: DriveSlots, core: Core
+        self,
+        state: StateDirectory,
+        spare: SpareRecord,
+        slots: DriveSlots,
+        core: Core,
+        scrub: StateScrub,
     ) -> None:
         self.state, self._spare, self._slots, self._core = state, spare, slots, core
+        self.scrub = scrub
         self._disk = _find_disk(state.path)
         self.sharers: set[DriveLocation] = set()
         if state.path.name == DEFAULT_STATE and self._holds(state.path.parent):
@@ -53,6 +60,15 @@ class StateDisk:
         return self.sharers.issuperset(self._spare.named) and not (
             self._can_keep_spare or self.is_system_disk
         )
+
+    def describe_fault(self) -> str:
+        """Returns what cannot be written or repaired in the state directory, or an empty string."""
+        if problem := self._slots.marks.problem:
+            return f"the state directory {self.state.path} cannot be written ({problem})"
+        if self.scrub.unrepaired:
+            first = self.scrub.unrepaired[0]
+            return f"{first.path} cannot be repaired ({first.error}; {first.obstacle})"
+        return ""
 
     async def holds(self, directory: Path) -> bool:
         """Returns whether a directory is known to be on this disk."""

@@ -41,10 +41,11 @@ from cluster.state.directory import (
     NodeRecord,
     StateDirectory,
 )
-from cluster.state.durable_files import create_directory, sync_directory, write_private
+from cluster.state.durable_files import create_directory, sync_directory
 from cluster.state.fork_identity import ForkIdentity, read_fork_identity, write_fork_identity
 from cluster.state.key_shares import combine_shares
 from cluster.state.locations import only_directories
+from cluster.state.mirror import write_mirrored
 from cluster.topology.agreement import read_copy
 from cluster.transport.tls.identity import Authority
 
@@ -240,12 +241,11 @@ class CopiedNode:
 
     def _fork_state(self, identity: ForkIdentity, paths: Mapping[DriveId, Path]) -> None:
         state, old, authority = self.state, self.record, identity.authority
-        write_private(state.path / AUTHORITY_FILE, authority.certificate + authority.key)
+        write_mirrored(state.path / AUTHORITY_FILE, authority.certificate + authority.key)
         if old is not None and old.cluster == identity.cluster:
             return  # the node may have started since, and its peers then know its key
         for name in _FILES_OF_THE_PARENT:
-            (state.path / name).unlink(missing_ok=True)
-        sync_directory(state.path)
+            state.remove(name)
         # A start opens the added drives without being told, so no path of the original may remain among them.
         added = (
             path for drive, path in paths.items() if old and old.drives.get(drive) in old.added

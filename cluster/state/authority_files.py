@@ -14,7 +14,7 @@ from cluster.state.directory import (
     PREVIOUS_AUTHORITY_FILE,
     StateDirectory,
 )
-from cluster.state.durable_files import sync_directory, write_private
+from cluster.state.mirror import read_mirrored, rename_mirrored, write_mirrored
 from cluster.transport.tls.identity import Authority, IdentityError, make_key, to_der
 
 
@@ -26,14 +26,14 @@ def read_next_authority(state: Path) -> Authority | None:
 
 def write_next_authority(state: Path, authority: Authority) -> None:
     """Stores the next CA."""
-    write_private(state / NEXT_AUTHORITY_FILE, authority.certificate + authority.key)
+    write_mirrored(state / NEXT_AUTHORITY_FILE, authority.certificate + authority.key)
 
 
 def list_trusted(state: Path, current: Authority) -> tuple[bytes, ...]:
     """Returns the certificates of the CAs that the node trusts, oldest first."""
     trusted, following = [current.certificate], read_next_authority(state)
     with suppress(FileNotFoundError, IdentityError):
-        previous = (state / PREVIOUS_AUTHORITY_FILE).read_bytes()
+        previous = read_mirrored(state / PREVIOUS_AUTHORITY_FILE)
         to_der(previous)
         trusted.insert(0, previous)
     if following is not None:
@@ -48,11 +48,10 @@ def activate_next_authority(state: Path, *, with_new_key: bool) -> None:
     """
     current = StateDirectory(state).read_authority()
     if current is not None:
-        write_private(state / PREVIOUS_AUTHORITY_FILE, current[0])
+        write_mirrored(state / PREVIOUS_AUTHORITY_FILE, current[0])
     if with_new_key:
-        write_private(state / NEXT_CERTIFICATE_KEY_FILE, make_key())
-    (state / NEXT_AUTHORITY_FILE).replace(state / AUTHORITY_FILE)  # the commit point
-    sync_directory(state)
+        write_mirrored(state / NEXT_CERTIFICATE_KEY_FILE, make_key())
+    rename_mirrored(state / NEXT_AUTHORITY_FILE, state / AUTHORITY_FILE)  # the commit point
     finish_activation(state)
 
 
@@ -60,8 +59,7 @@ def finish_activation(state: Path) -> None:
     """Completes `activate_next_authority` if a crash has interrupted it after its commit point."""
     new_key = state / NEXT_CERTIFICATE_KEY_FILE
     if new_key.exists() and not (state / NEXT_AUTHORITY_FILE).exists():
-        new_key.replace(state / CERTIFICATE_KEY_FILE)
-        sync_directory(state)
+        rename_mirrored(new_key, state / CERTIFICATE_KEY_FILE)
 
 
 def forget_authorities(state: Path, *, keeps_previous: bool = False) -> None:

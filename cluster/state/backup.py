@@ -36,7 +36,8 @@ from cluster.state.directory import (
     NEXT_KEY_FILE,
     StateDirectory,
 )
-from cluster.state.durable_files import create_directory, write_private
+from cluster.state.durable_files import create_directory
+from cluster.state.mirror import read_mirrored, write_mirrored
 from cluster.state.secrets import identify_key
 from cluster.transport.tls.identity import Authority, fingerprint, make_authority
 
@@ -196,16 +197,16 @@ def note_backup(backup: Backup, state: StateDirectory) -> None:
         lines.append(fingerprint(backup.next_authority.certificate).hex().encode())
     lines += [_name_authority(one) for one in backup.authorities if one.is_intact]
     with suppress(OSError):
-        write_private(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
+        write_mirrored(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
         _hand_to_owner(state.path / LAST_BACKUP_FILE)
 
 
 def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "none"]:
     """Returns whether the last backup that this directory knows of holds its master key and its authority."""
     try:
-        noted = (state.path / LAST_BACKUP_FILE).read_bytes()
+        noted = read_mirrored(state.path / LAST_BACKUP_FILE)
         marker = state.path / KEY_SERVER_FILE
-        wanted = marker.read_bytes() if state.has_key_server else _fingerprint(state.read_key())
+        wanted = read_mirrored(marker) if state.has_key_server else _fingerprint(state.read_key())
         held = _read_intact_authority(state)
     except (OSError, SealedError, ConfigError):
         return "none"
@@ -218,14 +219,14 @@ def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "
 def note_key_server(state: StateDirectory, master_key: bytes) -> None:
     """Records that a key server has the master key or the next one, and by what a backup of the former is known."""
     path = state.path / KEY_SERVER_FILE
-    if not path.exists() or path.read_bytes() != _fingerprint(master_key):
-        write_private(path, _fingerprint(master_key))
+    if not path.exists() or read_mirrored(path) != _fingerprint(master_key):
+        write_mirrored(path, _fingerprint(master_key))
 
 
 def is_backed_up(state: StateDirectory, *ids: bytes) -> bool:
     """Returns whether the last backup that this directory knows of holds the new secrets with these ids."""
     try:
-        noted = (state.path / LAST_BACKUP_FILE).read_bytes().split()
+        noted = read_mirrored(state.path / LAST_BACKUP_FILE).split()
     except OSError:
         return False
     return all(one.hex().encode() in noted for one in ids if one)
@@ -260,7 +261,7 @@ def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> 
 
 def _write_authority(state: StateDirectory, authority: Authority) -> None:
     path = state.path / AUTHORITY_FILE
-    write_private(path, authority.certificate + authority.key)
+    write_mirrored(path, authority.certificate + authority.key)
     _hand_to_owner(path)
 
 

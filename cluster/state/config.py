@@ -17,6 +17,7 @@ import attrs
 import msgspec
 
 from cluster.base.errors import ConfigError
+from cluster.state.durable_files import explain_read_error
 from cluster.state.locations import DriveLocation, is_url, parse_location
 
 ENVIRONMENT_PREFIX = "STORECTL_"
@@ -495,9 +496,9 @@ def _read(path: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(path.read_text())
     except OSError as error:
-        raise ConfigError(f"{path}: {error.strerror}") from error
+        raise ConfigError(f"{path}: {explain_read_error(error)}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise ConfigError(f"{path}: {error}") from error
+        raise ConfigError(f"{path}: {error}. Correct the file, or restore it") from error
 
 
 def _flatten(tables: Mapping[str, Any]) -> dict[str, Any]:

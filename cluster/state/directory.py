@@ -8,6 +8,7 @@ import fcntl
 import hmac
 import json
 import os
+import shutil
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -17,8 +18,14 @@ import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.state.durable_files import sync_directory, write_private
 from cluster.state.locations import DriveLocation, parse_location
+from cluster.state.mirror import (
+    MIRROR,
+    read_mirrored,
+    remove_mirrored,
+    rename_mirrored,
+    write_mirrored,
+)
 from cluster.state.secrets import KeyPair, identify_key, read_private
 
 DEFAULT_STATE = "storectl-state"  # the name of a state directory that the operator has not named
@@ -127,7 +134,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
         """
         path = self.path / NODE_FILE
         try:
-            fields = json.loads(path.read_text())
+            fields = json.loads(read_mirrored(path))
             place = fields.get("directory")
             return NodeRecord(
                 cluster=ClusterId(bytes.fromhex(fields["cluster"])),
@@ -157,7 +164,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
             "added": [str(path) for path in record.added],
             "directory": msgspec.to_builtins(record.directory),
         }
-        write_private(self.path / NODE_FILE, json.dumps(fields, indent=2).encode() + b"\n")
+        write_mirrored(self.path / NODE_FILE, json.dumps(fields, indent=2).encode() + b"\n")
 
     @property
     def key_path(self) -> Path:
@@ -203,7 +210,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
         """Stores those keys that are not None, and removes the keys whose ids are `retired`. Any other key is kept."""
         if current is not None and (held := _find_key(self.key_path)) != current:
             if held is not None and identify_key(held) in retired:
-                write_private(self.key_path, _encode_key(current))
+                write_mirrored(self.key_path, _encode_key(current))
             else:
                 self.write_key(current)
         if following is not None and _find_key(self.path / NEXT_KEY_FILE) != following:
@@ -220,28 +227,29 @@ class StateDirectory(msgspec.Struct, frozen=True):
 
     def remove(self, name: str) -> None:
         """Removes a file durably, if it exists."""
-        if (self.path / name).exists():
-            (self.path / name).unlink()
-            sync_directory(self.path)
+        remove_mirrored(self.path / name)
 
     def _put_key(self, path: Path, key: bytes) -> None:
         if path.exists():
-            path.rename(_unused(self.path / f"{KEY_FILE}.old"))
-        write_private(path, _encode_key(key))
+            rename_mirrored(path, _unused(self.path / f"{KEY_FILE}.old"))
+        write_mirrored(path, _encode_key(key))
 
     def read_keys(self) -> tuple[bytes, KeyPair] | None:
         """Returns the master key and the root key pair, or None if either is missing or unreadable."""
         try:
-            fields = json.loads((self.path / CREDENTIALS_FILE).read_bytes())
+            fields = json.loads(read_mirrored(self.path / CREDENTIALS_FILE))
             return self.read_key(), KeyPair(**fields)
         except (OSError, ValueError, TypeError, SealedError):
             return None
 
     def write_credentials(self, pair: KeyPair) -> None:
-        """Writes the root key pair to a file for the operator."""
+        """Writes the root key pair to a file for the operator, unless the file has it."""
         fields = {"access_key": pair.access_key, "secret_key": pair.secret_key}
         data = json.dumps(fields, indent=2).encode() + b"\n"
-        write_private(self.path / CREDENTIALS_FILE, data)
+        with suppress(OSError):
+            if read_mirrored(self.path / CREDENTIALS_FILE) == data:
+                return
+        write_mirrored(self.path / CREDENTIALS_FILE, data)
 
     def read_authority(self, name: str = AUTHORITY_FILE) -> tuple[bytes, bytes] | None:
         """Returns the certificate and key of the certificate authority, or None if it has no file.
@@ -266,7 +274,10 @@ class StateDirectory(msgspec.Struct, frozen=True):
             aside = _unused(self.path / "former")
             aside.mkdir(mode=0o700)
             for path in present:
-                path.rename(aside / path.name)
+                rename_mirrored(path, aside / path.name)
+        shutil.rmtree(
+            self.path / MIRROR, ignore_errors=True
+        )  # the next store may be at a lower level
 
 
 def derive_members_secret(authority_key: bytes) -> bytes:
@@ -276,7 +287,7 @@ def derive_members_secret(authority_key: bytes) -> bytes:
 
 def _read_key(path: Path) -> bytes:
     try:
-        key = bytes.fromhex(path.read_text().strip())
+        key = bytes.fromhex(read_mirrored(path).decode().strip())
     except FileNotFoundError:
         raise SealedError(f"{path} is missing") from None
     except (OSError, ValueError) as error:

@@ -1,10 +1,29 @@
 """Creates files and directories so that they survive a power failure. All functions block, and raise OSError."""
 
+import errno
 import os
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import takewhile
 from pathlib import Path
+
+# File systems report metadata that fails its verification as EUCLEAN or EBADMSG.
+_DISK_ERRORS = frozenset({
+    errno.EIO, errno.ENODATA, errno.EUCLEAN, errno.EBADMSG, errno.EROFS, errno.ENOSPC, errno.EDQUOT,
+})  # fmt: skip
+
+
+def is_disk_error(error: OSError) -> bool:
+    """Returns whether an error comes from a disk that fails or is full, and not from a wrong path or permission."""
+    return error.errno in _DISK_ERRORS
+
+
+def explain_read_error(error: OSError) -> str:
+    """Returns why a file cannot be read, with the way out if that is the fault of its disk."""
+    advice = (
+        ". Its disk is failing: check it, and restore the file from a backup or from another node"
+    )
+    return f"{error.strerror}{advice if is_disk_error(error) else ''}"
 
 
 def sync_directory(path: Path) -> None:
@@ -39,11 +58,26 @@ def create_directory(
 def write_private(path: Path, data: bytes) -> None:
     """Writes a file with mode 0600, atomically and durably."""
     scratch = path.with_name(path.name + ".new")
-    scratch.unlink(missing_ok=True)
-    fd = os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with os.fdopen(fd, "wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
+    with ExitStack() as open_files:
+        try:
+            _write_new(scratch, data, open_files)
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            # The file that failed is still open, so a new one gets other sectors.
+            _write_new(scratch, data, open_files)
     scratch.replace(path)
     sync_directory(path.parent)
+
+
+def _write_new(path: Path, data: bytes, open_files: ExitStack) -> None:
+    path.unlink(missing_ok=True)
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    open_files.callback(os.close, fd)
+    try:
+        with os.fdopen(fd, "wb", closefd=False) as file:
+            file.write(data)
+        os.fsync(fd)
+    except OSError:
+        path.unlink()
+        raise

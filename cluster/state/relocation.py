@@ -17,6 +17,7 @@ from cluster.base.errors import ConfigError
 from cluster.state.directory import ENDPOINT_FILE, FORK_FILE, NODE_FILE, SOCKET, StateDirectory
 from cluster.state.durable_files import create_directory, sync_directory, write_private
 from cluster.state.locations import only_directories
+from cluster.state.mirror import MIRROR, read_mirrored
 
 MOVED_FILE = "moved-to"
 _INCOMPLETE_FILE = "moving-from"
@@ -24,7 +25,7 @@ _INCOMPLETE_FILE = "moving-from"
 _OWN_ENTRIES = (
     "cluster.key*", "key-server", "root-credentials.json*", "node.json", "drive-faults.json", "peer-watermarks",
     "authority.pem*", "node-key.pem*", "node.pem", "clock-jump.json", "admission", "last-backup", "last-token",
-    "minio-variables.json", "written-by-root", "former", "former-[0-9]*",
+    "minio-variables.json", "written-by-root", "former", "former-[0-9]*", MIRROR,
 )  # fmt: skip
 
 
@@ -91,7 +92,8 @@ def _copy_state(old: Path, new: Path) -> None:
     target.remove(MOVED_FILE)  # the state may be returning
     _remove_own_entries(new)  # the node may have run since an interrupted move
     for entry in _list_own_entries(old):
-        _copy(entry, new / entry.name)
+        if entry.name != MIRROR:  # the next start makes a new one
+            _copy(entry, new / entry.name)
     record = source.read_record()
     # The copy of a node must remain recognizable as one, and the original as the original (I30).
     if record is not None and record.directory == source.locate():
@@ -108,7 +110,7 @@ def _copy(source: Path, target: Path) -> None:
             if not entry.is_socket():
                 _copy(entry, target / entry.name)
     else:
-        write_private(target, source.read_bytes())
+        write_private(target, read_mirrored(source))
     _set_owner(target, source.lstat())
     sync_directory(target.parent)
 

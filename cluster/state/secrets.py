@@ -17,6 +17,8 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from cluster.base.errors import ConfigError, SealedError
+from cluster.state.durable_files import explain_read_error
+from cluster.state.mirror import read_mirrored
 
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _SECRET_ALPHABET = string.ascii_letters + string.digits
@@ -111,11 +113,11 @@ def describe_exposure(path: Path) -> str:
 
 
 def read_private(path: Path) -> bytes:
-    """Reads a file that holds a secret. Raises ConfigError."""
+    """Reads a file that holds a secret, or its copy if a state directory has one. Raises ConfigError."""
     try:
-        return path.read_bytes()
+        return read_mirrored(path)
     except OSError as error:
-        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+        raise ConfigError(f"{path} cannot be read: {explain_read_error(error)}") from error
 
 
 def seal(pair: KeyPair, key: bytes, rng: Random) -> bytes:

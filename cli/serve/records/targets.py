@@ -1,5 +1,6 @@
 """The targets of the audit log: a file that all processes of a node share, and a webhook. All calls block."""
 
+import errno
 import fcntl
 import os
 import stat
@@ -13,6 +14,7 @@ from urllib.parse import urlsplit
 from cli.serve.line_writer import end_of_piece
 from cluster.base.errors import ConfigError
 from cluster.state.config import Config
+from cluster.state.durable_files import is_disk_error
 
 if TYPE_CHECKING:
     import httpx2
@@ -56,7 +58,9 @@ def check_audit_settings(config: Config) -> None:
         if config.audit_file:
             os.close(_open_for_appending(Path(config.audit_file)))
     except OSError as error:
-        raise ConfigError(f"audit.file: {error}") from error
+        # The audit log reports a full or failing disk, and retries. A read-only one is usually a mistake.
+        if not is_disk_error(error) or error.errno == errno.EROFS:
+            raise ConfigError(f"audit.file: {error}") from error
     try:
         if config.audit_webhook_token_file:
             _read_authorization(config.audit_webhook_token_file)

@@ -24,6 +24,7 @@ from cluster.state.directory import (
 )
 from cluster.state.durable_files import write_private
 from cluster.state.key_shares import on_all_drives
+from cluster.state.mirror import write_mirrored
 from cluster.state.secrets import KeyPair, read_private, seal, unseal
 from cluster.transport.tls.identity import (
     IdentityError,
@@ -78,7 +79,7 @@ async def restore_node_key(
     for name in KEY_COPY_FILE, _EARLIER_COPY_FILE:
         for key in await on_all_drives(roots, partial(_read_copy, secret, name=name)):
             if key is not None and _has_fingerprint(key, pinned):
-                await runtime.offload(partial(write_private, path, key))
+                await runtime.offload(partial(write_mirrored, path, key))
                 return
     if len(layout.nodes) > 1:
         raise ConfigError(

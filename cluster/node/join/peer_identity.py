@@ -14,7 +14,7 @@ from cluster.state.directory import (
     CERTIFICATE_KEY_FILE,
     StateDirectory,
 )
-from cluster.state.durable_files import write_private
+from cluster.state.mirror import write_mirrored
 from cluster.state.secrets import read_private
 from cluster.transport.tls.identity import (
     Authority,
@@ -49,7 +49,7 @@ def read_key(state: Path) -> bytes:
             key = read_private(path)
             make_request(key)
             return key
-    write_private(path, key := make_key())
+    write_mirrored(path, key := make_key())
     return key
 
 
@@ -80,8 +80,8 @@ def read_authority(state: Path) -> Authority | None:
 def write_identity(state: Path, authority: Authority, certificate: bytes) -> PeerIdentity:
     """Stores a certificate for the node's key. Raises ConfigError if the two do not belong together."""
     if read_authority(state) != authority:  # the file may be a read-only mount
-        write_private(state / AUTHORITY_FILE, authority.certificate + authority.key)
-    write_private(state / CERTIFICATE_FILE, certificate)  # written last, as the commit point
+        write_mirrored(state / AUTHORITY_FILE, authority.certificate + authority.key)
+    write_mirrored(state / CERTIFICATE_FILE, certificate)  # written last, as the commit point
     identity = read_identity(state)
     if identity is None:
         raise ConfigError(f"the new certificate in {state} does not match its key or its authority")

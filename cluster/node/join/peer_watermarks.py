@@ -12,7 +12,7 @@ from cluster.base.ids import NodeId
 from cluster.node.core import Core
 from cluster.rpc.messages import Watermarks
 from cluster.state.directory import PEER_WATERMARKS_FILE
-from cluster.state.durable_files import write_private
+from cluster.state.mirror import read_mirrored, write_mirrored
 
 _POLL_SECONDS = 1.0
 _STORE_SECONDS = 30.0  # while no peer has reopened a drive
@@ -37,7 +37,7 @@ class PeerWatermarks:
         self._stored: _Content = {}
         self._problem = ""
         try:
-            self._stored = _DECODER.decode(self._path.read_bytes())
+            self._stored = _DECODER.decode(read_mirrored(self._path))
         except FileNotFoundError:
             pass
         except (OSError, msgspec.DecodeError) as error:
@@ -65,13 +65,13 @@ class PeerWatermarks:
 
     async def _store(self, core: Core) -> None:
         content = _collect(core)
-        if content == self._stored or not core.copies.is_on:
+        if (content == self._stored and not self._problem) or not core.copies.is_on:
             return
         self._stored, problem = content, "its disk does not answer"
         with trio.move_on_after(_WRITE_SECONDS, shield=True):
             try:
                 await trio.to_thread.run_sync(
-                    write_private, self._path, msgspec.msgpack.encode(content),
+                    write_mirrored, self._path, msgspec.msgpack.encode(content),
                     limiter=self._writer, abandon_on_cancel=True,
                 )  # fmt: skip
                 problem = ""

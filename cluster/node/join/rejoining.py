@@ -17,7 +17,7 @@ from cluster.node.join.tokens import TokenError, decode_token
 from cluster.node.preparation import are_drives_unused
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import LAST_TOKEN_FILE, NodeRecord, StateDirectory
-from cluster.state.durable_files import write_private
+from cluster.state.mirror import read_mirrored, write_mirrored
 
 
 class NodeRejoins(msgspec.Struct, frozen=True):
@@ -36,7 +36,7 @@ def prepare_rejoin(
     token is unusable, it raises ConfigError and changes nothing.
     """
     seen, digest = state.path / LAST_TOKEN_FILE, hashlib.sha256(token.encode()).hexdigest().encode()
-    if not token or (seen.exists() and seen.read_bytes() == digest):
+    if not token or (seen.exists() and read_mirrored(seen) == digest):
         return None
     record, rejoins = state.read_record(), None
     was_member = record is not None or (state.has_key and not state.is_joining)
@@ -52,7 +52,7 @@ def prepare_rejoin(
         )
         rejoins = NodeRejoins(former, advice)
         state.archive_former_store()
-    write_private(seen, digest)
+    write_mirrored(seen, digest)
     return rejoins
 
 

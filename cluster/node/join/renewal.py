@@ -10,7 +10,7 @@ import trio
 from cluster.base.runtime import Runtime
 from cluster.node.join.peer_identity import PeerIdentity
 from cluster.state.directory import CERTIFICATE_FILE
-from cluster.state.durable_files import write_private
+from cluster.state.mirror import write_mirrored
 from cluster.transport.peer_transport import PeerTransport
 from cluster.transport.tls.identity import issue_certificate, make_request
 
@@ -38,7 +38,9 @@ async def renew_certificate(
             transport.replace_credentials(credentials)
             problem = None
             try:
-                await runtime.offload(partial(write_private, state / CERTIFICATE_FILE, certificate))
+                await runtime.offload(
+                    partial(write_mirrored, state / CERTIFICATE_FILE, certificate)
+                )
             except OSError as error:
                 problem = str(error)
             runtime.emit(CertificateRenewed(problem))

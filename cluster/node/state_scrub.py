@@ -1,0 +1,68 @@
+"""Scrubs the files of the state directory at the start, once a day, and at `storectl scrub start` (ADR 89)."""
+
+from functools import partial
+from pathlib import Path
+
+import msgspec
+import trio
+
+from cluster.base.runtime import Runtime
+from cluster.engine.local.block_devices import name_device
+from cluster.layout.levels import THIRD_LEVEL
+from cluster.node.core import Core
+from cluster.state.durable_files import create_directory
+from cluster.state.mirror import MIRROR, FileDamage, scrub_mirrored
+
+_PERIOD_SECONDS = 86_400.0
+_RETRY_SECONDS = 30.0
+
+
+class StateFileDamaged(msgspec.Struct, frozen=True):
+    """Event: a file of the state directory, or its copy, was damaged. It is repaired unless `not_repaired` says why."""
+
+    path: str
+    device: str | None
+    error: str
+    not_repaired: str | None
+
+
+class StateScrub:
+    """The scrubber of one state directory. `unrepaired` is the damage that its last pass has left."""
+
+    def __init__(self, state: Path, runtime: Runtime) -> None:
+        self._state, self._runtime = state, runtime
+        self.unrepaired: list[FileDamage] = []
+
+    async def run(self, core: Core) -> None:
+        """Creates the mirror, and scrubs until cancelled."""
+        # Version 1.1 would leave retired secrets in the mirror, so there is none while the node may return to it.
+        while core.layout.feature_level < THIRD_LEVEL:
+            await core.agreement.wait_changed()
+        switch = core.background.switch
+        while True:
+            request = switch.scrub_request
+            await self.scrub(creates_mirror=True)
+            with trio.move_on_after(_RETRY_SECONDS if self.unrepaired else _PERIOD_SECONDS):
+                while switch.scrub_request == request:
+                    await switch.wait_changed()
+
+    async def scrub(self, *, creates_mirror: bool = False) -> None:
+        """Makes one pass, and logs what it finds."""
+        work = partial(self._scrub, creates_mirror=creates_mirror)
+        found, device = await trio.to_thread.run_sync(work, abandon_on_cancel=True)
+        for one in found:
+            if one not in self.unrepaired:
+                self._runtime.emit(
+                    StateFileDamaged(str(one.path), device or None, one.error, one.obstacle or None)
+                )
+        self.unrepaired = [one for one in found if one.obstacle]
+
+    def _scrub(self, *, creates_mirror: bool) -> tuple[list[FileDamage], str]:
+        try:
+            # A state directory that has been unmounted or removed must not be created again.
+            if creates_mirror and any(self._state.iterdir()):
+                create_directory(self._state / MIRROR, 0o700)
+            found = scrub_mirrored(self._state)
+        except OSError as error:
+            found = [FileDamage(self._state, "it cannot be scrubbed", str(error.strerror))]
+        return found, name_device(self._state) if found else ""

@@ -1,0 +1,217 @@
+"""Keeps a second, checksummed copy of each file of a state directory, so that one bad sector loses nothing (ADR 89).
+
+The file itself stays authoritative, because operators replace and delete such files on purpose. Its copy stands in only
+if the file is unreadable, holds garbage, or has changed without having been written. A directory without a mirror has
+plain files. All functions block, and raise OSError.
+"""
+
+import fcntl
+import os
+import re
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import crc32c
+import msgspec
+
+from cluster.state.durable_files import is_disk_error, sync_directory, write_private
+
+MIRROR = "state-mirror"  # a directory of its own, which most file systems place on another part of the disk
+_MIRRORED = re.compile(
+    r"cluster\.key(\.next|\.old(-\d+)?)?|authority\.pem(\.next|\.previous)?|node-key\.pem(\.next)?|node\.pem"
+    r"|(node|root-credentials|drive-faults|clock-jump|minio-variables|endpoint)\.json"
+    r"|key-server|peer-watermarks|last-backup|last-token"
+)
+_BINARY = "peer-watermarks"  # all other files are text
+_MESSAGE_PACK = msgspec.msgpack.Decoder()
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0e-\x1f]")
+_STAMP = struct.Struct("<Qq")  # the inode number and the mtime of the file
+_CRC_BYTES = 4
+_WRONG_BYTES = "it has other bytes than were written"
+
+
+class FileDamage(msgspec.Struct, frozen=True):
+    """A damaged file or copy, and why it could not be repaired, or an empty string if it was."""
+
+    path: Path
+    error: str
+    obstacle: str = ""
+
+
+def read_mirrored(path: Path) -> bytes:
+    """Returns the content of a file, or that of its copy if the file is damaged. It writes nothing."""
+    try:
+        stamp, data = _read(path)
+    except OSError as error:
+        if not is_disk_error(error) or (copy := _find_copy(path)) is None:
+            raise
+        return copy[1]
+    copy = _find_copy(path)
+    return copy[1] if copy and (copy[0] == stamp or _is_garbage(path, data)) else data
+
+
+def write_mirrored(path: Path, data: bytes) -> None:
+    """Writes a file as `write_private` does. If only its copy cannot be written, the next scrub makes up for that."""
+    with _locked(path.parent) as has_mirror:
+        write_private(path, data)
+        if has_mirror:
+            _copy_of(path).unlink(missing_ok=True)  # it may hold a secret that has been retired
+            with suppress(OSError):
+                _write_copy(path, data)
+
+
+def remove_mirrored(path: Path) -> None:
+    """Removes a file and its copy durably, if they exist."""
+    with _locked(path.parent):
+        _remove(_copy_of(path))
+        _remove(path)
+
+
+def rename_mirrored(old: Path, new: Path) -> None:
+    """Renames a file durably, and replaces any file at `new`. A damaged file is repaired first."""
+    with _locked(old.parent) as has_mirror:
+        if has_mirror:
+            _scrub(old)
+        _remove(_copy_of(new))
+        old.replace(new)
+        sync_directory(new.parent)
+        with suppress(FileNotFoundError):  # there is no copy, or the new directory has no mirror
+            _copy_of(old).replace(_copy_of(new))
+        _remove(_copy_of(old))
+
+
+def scrub_mirrored(state: Path) -> list[FileDamage]:
+    """Reads all files and copies from the medium, repairs them, and makes the copies follow deliberate changes."""
+    with _locked(state) as has_mirror:
+        if not has_mirror:
+            return []
+        for scratch in (state / MIRROR).glob("*.new"):
+            scratch.unlink()
+        names = {entry.name for one in (state, state / MIRROR) for entry in one.iterdir()}
+        return [
+            damage
+            for name in sorted(filter(_MIRRORED.fullmatch, names))
+            for damage in _scrub(state / name)
+        ]
+
+
+def _scrub(path: Path) -> list[FileDamage]:
+    copy, errors, obstacle = _copy_of(path), dict[Path, str](), ""
+    try:
+        if not _is_own(path):
+            _remove(copy)
+            return []
+        # The page cache is asked first, because it may have what the medium has lost.
+        stamp, data = _stamp(path.stat()), read_mirrored(path)
+        stored, error = _read_medium(path)
+        if stamp != _stamp(path.stat()):
+            return []  # an operator is replacing it
+        if _is_garbage(path, data):
+            return [FileDamage(path, _WRONG_BYTES, "it has no intact copy")]
+        packed, copy_error = _read_medium(copy) if copy.exists() else (None, "")
+        if packed is not None and _unpack(packed, path) is None:
+            errors[copy] = copy_error or _WRONG_BYTES
+        if error or stored != data:
+            errors[path] = error or _WRONG_BYTES
+            write_private(path, data)
+        if errors or _unpack(packed or b"", path) != (stamp, data):
+            _write_copy(path, data)
+    except OSError as failure:
+        obstacle = failure.strerror or str(failure)
+        errors = errors or {path: "it has no verified copy"}
+    return [FileDamage(one, text, obstacle) for one, text in errors.items()]
+
+
+def _is_own(path: Path) -> bool:
+    """Returns False for a missing file, and for a secret that the operator keeps off this disk by a link or a mount."""
+    return (
+        not path.is_symlink() and path.is_file() and path.stat().st_dev == path.parent.stat().st_dev
+    )
+
+
+def _is_garbage(path: Path, data: bytes) -> bool:
+    """Returns whether nobody can have meant to write these bytes. A mistyped key is not garbage."""
+    try:
+        if path.name == _BINARY:
+            return not isinstance(_MESSAGE_PACK.decode(data), dict)
+        return _CONTROL_CHARACTER.search(data.decode()) is not None
+    except (ValueError, TypeError, RecursionError, msgspec.DecodeError):
+        return True
+
+
+def _copy_of(path: Path) -> Path:
+    return path.parent / MIRROR / path.name
+
+
+def _find_copy(path: Path) -> tuple[bytes, bytes] | None:
+    with suppress(OSError):
+        return _unpack(_copy_of(path).read_bytes(), path) if _is_own(path) else None
+    return None
+
+
+def _write_copy(path: Path, data: bytes) -> None:
+    status = path.stat()
+    # After this, even a write within the same tick of the kernel's clock gives the file another mtime.
+    with suppress(PermissionError):
+        os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns - 1))
+    body, copy = _stamp(path.stat()) + data, _copy_of(path)
+    write_private(copy, _checksum(body, path) + body)
+    if os.geteuid() == 0:  # as in `sudo storectl cluster backup`
+        owner = copy.parent.stat()
+        os.chown(copy, owner.st_uid, -1, follow_symlinks=False)
+
+
+def _unpack(packed: bytes, path: Path) -> tuple[bytes, bytes] | None:
+    """Returns the stamp and the content in the copy of a file, or None if the copy is damaged."""
+    body = packed[_CRC_BYTES:]
+    is_intact = packed[:_CRC_BYTES] == _checksum(body, path)
+    return (body[: _STAMP.size], body[_STAMP.size :]) if is_intact else None
+
+
+def _checksum(body: bytes, path: Path) -> bytes:
+    """Covers the name up to its first dot, which a rotation keeps, so that a misdirected write is detected."""
+    return crc32c.crc32c(path.name.partition(".")[0].encode() + body).to_bytes(_CRC_BYTES, "little")
+
+
+def _stamp(status: os.stat_result) -> bytes:
+    return _STAMP.pack(status.st_ino, status.st_mtime_ns)
+
+
+def _read(path: Path) -> tuple[bytes, bytes]:
+    with path.open("rb") as file:
+        data = file.read()
+        return _stamp(os.fstat(file.fileno())), data
+
+
+def _read_medium(path: Path) -> tuple[bytes, str]:
+    """Returns the bytes that the disk has, or else its error."""
+    try:
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            return file.read(), ""
+    except OSError as error:
+        if not is_disk_error(error):
+            raise
+        return b"", str(error.strerror)
+
+
+def _remove(path: Path) -> None:
+    if path.exists():
+        path.unlink()
+        sync_directory(path.parent)
+
+
+@contextmanager
+def _locked(state: Path) -> Iterator[bool]:
+    """Keeps a repair from undoing a change by another thread or process. Yields whether there is a mirror."""
+    if not (state / MIRROR).exists():
+        yield False
+        return
+    fd = os.open(state / MIRROR, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX)
+        yield True
+    finally:
+        os.close(fd)
