@@ -34,7 +34,7 @@ def drive() -> None:
 @STATE
 @JSON
 def drive_list(*, state: Path | None, as_json: bool) -> None:
-    """List the drives of all nodes, with their states and repair queues."""
+    """List the drives of all nodes, with their states, repair queues and read/write/checksum errors."""
     show(call_node(state, api.ListDrives()), output.print_drives, as_json=as_json)
 
 
@@ -45,6 +45,20 @@ def drive_list(*, state: Path | None, as_json: bool) -> None:
 def drive_info(*, name: str, state: Path | None, as_json: bool) -> None:
     """Show the details of one drive, including the reason for its state."""
     show(call_node(state, api.GetDrive(absolute_drive(name))), output.print_drive, as_json=as_json)
+
+
+@drive.command("clear-errors")
+@click.argument("name", metavar="DRIVE")
+@STATE
+@JSON
+def drive_clear_errors(*, name: str, state: Path | None, as_json: bool) -> None:
+    """Set the error counts of a drive to zero.
+
+    Use it when you have removed a cause other than the disk, such as a bad cable. A new disk starts from zero anyway.
+    """
+    cleared = call_node(state, api.ClearDriveErrors(absolute_drive(name)))
+    text = f"The errors of {output.name_drive(cleared)} have been cleared."
+    show(cleared, lambda _: paragraph(text), as_json=as_json)
 
 
 @drive.command("replace")

@@ -25,12 +25,18 @@ def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None
     if is_summary:
         columns["free"] = [format_size(row.free_bytes) for row in rows]
     columns["repair"] = [format_count(row.missing_shards) for row in rows]
+    if any(row.disk_errors and row.disk_errors.last for row in rows):
+        columns["errors r/w/c"] = [_count_errors(row.disk_errors) for row in rows]
     columns["path"] = [row.path for row in rows]
     table(list(columns), zip(*columns.values(), strict=True))
 
 
 def _place(row: api.DriveInfo) -> str:
     return "-" if row.set is None else f"{row.set}/{row.position}"
+
+
+def _count_errors(errors: api.DiskErrorCounts | None) -> str:
+    return "-" if errors is None else f"{errors.read}/{errors.write}/{errors.checksum}"
 
 
 def _used(row: api.DriveInfo) -> str:
@@ -44,6 +50,7 @@ def print_drive(drive: api.DriveInfo) -> None:
     rows = [
         ("node", drive.node_name),
         ("path", drive.path),
+        *([("device", drive.device)] if drive.device else []),
         *([("position", position)] if drive.has_fixed_position else []),
         ("state", state),
         ("size", format_size(drive.total_bytes)),
@@ -53,6 +60,11 @@ def print_drive(drive: api.DriveInfo) -> None:
         ("verified since", "-" if scrub.checked_ms is None else f"{format_time(scrub.checked_ms)} UTC"),
         ("corruptions found", format_count(scrub.corruptions)),
     ]  # fmt: skip
+    if errors := drive.disk_errors:
+        counts = f"{errors.read:,} read, {errors.write:,} write, {errors.checksum:,} checksum"
+        rows.append(("disk errors", counts + "; growing, so replace the disk" * errors.is_growing))
+        if errors.last_ms is not None:
+            rows.append(("last error", f"{format_time(errors.last_ms)} UTC, {errors.last}"))
     table(("drive", drive.drive), rows)
 
 

@@ -14,7 +14,8 @@ from cluster.admin.revocation import list_revocation_warnings
 from cluster.admin.space_warnings import list_space_warnings
 from cluster.admin.state_disks import list_state_warnings
 from cluster.base.ids import PartitionId
-from cluster.drives.drive import FULL, DriveState, DriveStatus
+from cluster.drives.disk_errors import RECENT_DAYS
+from cluster.drives.drive import ANSWERING, FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import EXCLUDED, REMOVED, describe_partition
 from cluster.layout.names import node_names
@@ -44,6 +45,7 @@ def list_warnings(
     warnings = [*filter(None, [node.describe_outdated_secrets()])]
     warnings += [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
+    warnings += _warn_of_failing_disks(core, drives)
     warnings += [
         f"{describe_partition(layout, PartitionId(one.set))} is out of space, so a PUT gets 507: {one.refusal}"
         for one in sets
@@ -159,3 +161,24 @@ def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
             may_have_failed = True
     if may_have_failed:
         yield "if a disk has failed permanently, mount an empty one at its path and run `storectl drive replace`"
+
+
+def _warn_of_failing_disks(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
+    """Yields the advice to replace each disk whose errors are growing, unless it is being retired already."""
+    layout, names = core.layout, node_names(core.layout.nodes)
+    for drive in drives:
+        errors, listed = drive.errors, layout.entries.get(drive.drive)
+        if errors is None or not errors.is_growing or (listed and listed.state == "retiring"):
+            continue
+        ref, name = layout.named_drives.get(drive.drive), drive.drive.hex()[:8]
+        where = ", ".join(filter(None, [drive.path, errors.device]))
+        command = (
+            f"add a new one with `storectl drive add DIR`, and run `storectl drive retire {name}`"
+            if drive.state in ANSWERING
+            else f"mount a new one, and run `storectl drive replace {name}`"
+        )
+        yield (
+            f"the disk of drive {name} ({where}) of node {names[ref.node if ref else core.me]} has had {errors.recent:,} "
+            f"errors in {RECENT_DAYS} days. Replace the disk: {command}. If you have removed another cause, such as a "
+            f"bad cable, run `storectl drive clear-errors {name}`"
+        )

@@ -5,10 +5,11 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from cluster.admin.api.drives import DriveInfo, ScrubProgress
+from cluster.admin.api.drives import DiskErrorCounts, DriveInfo, ScrubProgress
 from cluster.admin.state_disks import warn_of_removal
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DriveId, NodeId
+from cluster.drives.disk_errors import DiskErrors
 from cluster.drives.drive import DriveState, DriveStatus
 from cluster.layout.document import DriveRef, Layout
 from cluster.layout.levels import SECOND_LEVEL
@@ -130,6 +131,8 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         reclaimable_bytes=usage.reclaimable if usage is not None else None,
         removal_warning=status.state_directory
         and warn_of_removal(status.state_directory, drive.node_name, status.path),
+        device=status.errors.device if status.errors else "",
+        disk_errors=_describe_errors(status.errors) if status.errors else None,
         missing_shards=status.missing_shards,
         scrub=ScrubProgress()
         if scrub is None
@@ -141,6 +144,13 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
             corruptions=scrub.corruptions,
         ),
     )
+
+
+def _describe_errors(errors: DiskErrors) -> DiskErrorCounts:
+    return DiskErrorCounts(
+        read=errors.read, write=errors.write, checksum=errors.checksum, recent=errors.recent,
+        is_growing=errors.is_growing, last_ms=errors.last_ms or None, last=errors.last,
+    )  # fmt: skip
 
 
 def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> KnownDrive:

@@ -82,8 +82,8 @@ def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[s
     ):
         former = f"its former drive {min(map(str, disk.sharers))}"
         yield warn_of_removal(disk.state.path, name_of(layout, me), former)
-    if fault := disk.describe_fault():
-        yield f"node {name_of(layout, me)}: {fault}. {advise_on_fault(disk.state.path)}"
+    if fault := warn_of_state_fault(node):
+        yield fault
     if disk.spare_problem:
         yield (
             f"{disk.spare_problem}, so a start without the disk of the state directory might form a new store. "
@@ -91,9 +91,13 @@ def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[s
         )
 
 
-def advise_on_fault(state: Path) -> str:
-    """Returns the advice for a state directory that cannot be written or repaired."""
-    return f"Free some space on its disk, or leave that disk if it is failing. {advise_move(state)}"
+def warn_of_state_fault(node: Node) -> str:
+    """Returns the warning for a state directory that cannot be written or repaired, or an empty string."""
+    fault, move = node.state_disk.describe_fault(), advise_move(node.state_disk.state.path)
+    return (
+        fault
+        and f"{fault}. Free some space on its disk or, if that is failing, move to another one. {move}"
+    )
 
 
 async def check_new_drive(node: Node, directory: Path, *, force: bool) -> str:

@@ -88,9 +88,15 @@ def _given(environment: Mapping[str, str], name: str) -> str | None:
     if name in environment:
         raise ConfigError(f"give {name} or {name}_FILE, not both")
     try:
-        return Path(path).read_text().strip()
+        text = Path(path).read_text(errors="replace").strip()
     except OSError as error:
-        raise ConfigError(f"{name}_FILE: {path}: {error.strerror}") from error
+        raise ConfigError(f"{name}_FILE: {path}: {explain_read_error(error)}") from error
+    # A start may adopt this key, so a sector of zeros must not pass for one.
+    if "\0" in text or "\N{REPLACEMENT CHARACTER}" in text:
+        raise ConfigError(
+            f"{name}_FILE: {path} holds no text: check its disk, and restore the file"
+        )
+    return text
 
 
 def describe_exposure(path: Path) -> str:

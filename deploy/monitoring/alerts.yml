@@ -90,6 +90,29 @@ groups:
             Check the disk and its cable. `storectl drive retire {{ $labels.drive }}` moves its data to the others.
           runbook_url: docs/how-to/alerts.md#storectldriveunstable
 
+      - alert: StorectlDiskFailing
+        expr: storectl_drive_errors_growing == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The errors of drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} are growing.
+          description: >-
+            Replace its disk. Add a new one, and move the data with `storectl drive retire {{ $labels.drive }}`.
+          runbook_url: docs/how-to/alerts.md#storectldiskfailing
+
+      - alert: StorectlStateDirectoryFailing
+        expr: storectl_state_directory_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The state directory of node {{ $labels.node }} cannot be written or repaired.
+          description: >-
+            Its disk is full or failing. `storectl doctor` shows the error.
+          runbook_url: docs/how-to/alerts.md#storectlstatedirectoryfailing
+
       - alert: StorectlDriveCorruption
         expr: storectl_drive_scrub_corruptions > 0
         labels:

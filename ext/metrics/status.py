@@ -14,6 +14,7 @@ from cluster.admin.api.nodes import NodeInfo
 from cluster.admin.api.status import ClusterStatus, MoveInfo, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.layout.forks import OUTBOUND_WORK
 from cluster.node.running import Node
@@ -202,6 +203,11 @@ _OF_DRIVE: Measures[DriveInfo] = {
         *_DRIVE,
     ): lambda drive: drive.reclaimable_bytes,
     GaugeMeter(
+        "drive_errors_growing",
+        "Whether a drive has had so many errors lately that its disk should be replaced.",
+        *_DRIVE,
+    ): lambda drive: drive.disk_errors.is_growing if drive.disk_errors else None,
+    GaugeMeter(
         "drive_missing_shards", "The length of a drive's repair queue.", *_DRIVE
     ): lambda drive: drive.missing_shards,
     GaugeMeter(
@@ -232,6 +238,10 @@ _OF_PEER: Measures[NodeInfo] = {
     ): lambda peer: _seconds(peer.clock_ahead_ms),
 }
 _OF_NODE: Measures[Node] = {
+    GaugeMeter(
+        "state_directory_failing",
+        "Whether a file of the state directory cannot be written or repaired.",
+    ): lambda node: bool(node.state_disk.describe_fault()),
     GaugeMeter(
         "cluster_exposed_secrets",
         "How many of the master key and the certificate authority have not been rotated since a node was revoked.",
@@ -285,6 +295,12 @@ _DRIVE_STATE = GaugeMeter(
     "state",
     "set",
 )
+_DRIVE_ERRORS = CounterMeter(
+    "drive_errors_total",
+    "The `read`, `write` and `checksum` errors of a drive's disk. A damaged place counts once. Restarts keep the counts.",
+    *_DRIVE,
+    "kind",
+)
 _TURNED_OFF = GaugeMeter(
     "fork_turned_off",
     "Whether `replication`, `tiers` or `notifications` wait for `storectl cluster promote`. Only a fork reports it.",
@@ -322,13 +338,7 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
         yield from measure(_OF_TIER, tier, tier.tier)
     for drive in status.drives:
         if drive.node == node.core.me:
-            labels = drive.drive[:8], drive.path
-            yield from measure(_OF_DRIVE, drive, *labels)
-            yield (
-                _DRIVE_STATE,
-                (*labels, drive.state, "" if drive.set is None else str(drive.set)),
-                1,
-            )
+            yield from _sample_drive(drive)
     for member in members:
         if not member.is_asked:
             yield from measure(_OF_PEER, member, member.name)
@@ -337,6 +347,14 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     for peer in node.core.peers.known():
         if peer.is_up:
             yield _ROUND_TRIP, (peer.name,), peer.cost
+
+
+def _sample_drive(drive: DriveInfo) -> Iterator[Sample]:
+    labels = drive.drive[:8], drive.path
+    yield from measure(_OF_DRIVE, drive, *labels)
+    yield _DRIVE_STATE, (*labels, drive.state, "" if drive.set is None else str(drive.set)), 1
+    for kind in DiskErrorKind if drive.disk_errors else ():
+        yield _DRIVE_ERRORS, (*labels, kind.value), getattr(drive.disk_errors, kind.value)
 
 
 def _count_up(meter: Meter, are_up: Iterable[bool]) -> Iterator[Sample]:

@@ -168,16 +168,23 @@ def test_the_settings_in_force_can_be_searched(console, node):
 def test_a_scrub_shows_a_damaged_shard_among_the_errors_of_its_drive(console, node):
     with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
         client.ask("PUT", "/scrubbed")
-        client.ask("PUT", "/scrubbed/key", bytes(1_000_000))
-    node.wait_for_shards("/scrubbed/key")
-    (shard,) = (path for path in node.drive(3).glob("shards/**/*") if path.is_file())
-    shard.write_bytes(shard.read_bytes().replace(bytes(1000), b"\1" * 1000, 10))
+        for number in range(10):
+            client.ask("PUT", f"/scrubbed/{number}", bytes(1_000_000 + number))
+    node.wait_for_shards("/scrubbed/9")
+    for shard in node.drive(3).glob("shards/*/*"):
+        shard.write_bytes(shard.read_bytes().replace(bytes(1000), b"\1" * 1000, 10))
     console.sign_in(node)
     console.visit("/nodes")
     console.page.get_by_role("button", name="drive3").click()
     expect(console.page.get_by_role("dialog")).to_contain_text("There is none in the recent log")
     console.press("Scrub now")
-    expect(console.page.get_by_role("dialog")).to_contain_text("ShardDamaged")
+    dialog = console.page.get_by_role("dialog")
+    expect(dialog).to_contain_text("0 read, 0 write, 10 checksum")
+    expect(dialog).to_contain_text("ShardDamaged")
+    expect(dialog).to_contain_text("should be replaced")
+    console.check("failing-disk")
+    console.press("Clear errors")
+    expect(console.page.get_by_text("Failing")).to_have_count(0)
 
 
 def test_the_table_of_nodes_shows_versions(console, node):

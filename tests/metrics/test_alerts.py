@@ -24,6 +24,8 @@ CASES = {
     "ObjectsUnreadable": {"cluster_unreadable_objects{}": ("0x420", "2x420")},
     "NoRedundancy": {'set_tolerated_drive_failures{set="0"}': ("2x410 0x9", "0x420")},
     "DriveUnstable": {f"drive_faults_total{{{DRIVE}}}": ("0x400 1x19", "0x400 1x9 2x9")},
+    "DiskFailing": {f"drive_errors_growing{{{DRIVE}}}": ("0x420", "1x420")},
+    "StateDirectoryFailing": {"state_directory_failing{}": ("0x418 1x1", "1x420")},
     "DriveCorruption": {f"drive_scrub_corruptions{{{DRIVE}}}": ("0x420", "3x420")},
     "RepairStalled": {f"drive_missing_shards{{{DRIVE}}}": ("1000-1x420", "1000x420")},
     "RecodingWaiting": {"recoding_waiting{}": ("0x300 1x119", "1x420")},

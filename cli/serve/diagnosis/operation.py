@@ -23,6 +23,7 @@ from cluster.admin.api.status import ClusterStatus
 from cluster.admin.handlers.status import describe_cluster
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.space_warnings import describe_unequal, list_narrow_sets
+from cluster.admin.state_disks import warn_of_state_fault
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.names import name_of
@@ -96,6 +97,8 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
     answers = (await core.ask_processes(CheckAuditLog())).values()
     problems = dict.fromkeys(problem for answer in answers for problem in answer)
     findings = [*found.findings, *(CheckResult("audit", "error", problem) for problem in problems)]
+    if fault := warn_of_state_fault(node):
+        findings.append(CheckResult("health", "warning", fault))
     if outdated := node.describe_outdated_secrets():
         findings.append(CheckResult("backup", "error", outdated))
     elif unchecked := node.describe_unchecked_key():
@@ -155,6 +158,7 @@ async def _examine_cluster(node: Node) -> list[CheckResult]:
         CheckResult("clocks", "error", text) for text in node.core.clock_watch.problems().values()
     ]
     sorted_out = {finding.message for finding in findings} | {node.describe_outdated_secrets()}
+    sorted_out.add(warn_of_state_fault(node))
     findings += [
         CheckResult("health", "warning", text) for text in status.warnings if text not in sorted_out
     ]

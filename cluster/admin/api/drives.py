@@ -19,6 +19,18 @@ class ScrubProgress(AdminResponse, frozen=True, kw_only=True):
     corruptions: int | None = None  # corrupt or missing shards and rows that it has found
 
 
+class DiskErrorCounts(AdminResponse, frozen=True, kw_only=True):
+    """The errors of a drive's disk since it was added, or since they were cleared. A damaged place counts once."""
+
+    read: int
+    write: int
+    checksum: int
+    recent: int  # of all kinds, in the last 30 days
+    is_growing: bool  # the disk should be replaced
+    last_ms: int | None
+    last: str  # the place and the message of the last error
+
+
 class DriveInfo(AdminResponse, frozen=True):
     """A drive. Sizes are those of its file system, and null if they are unknown."""
 
@@ -45,6 +57,8 @@ class DriveInfo(AdminResponse, frozen=True):
     has_fixed_position: bool = True
     # Why its disk must stay in the machine even without the drive; empty if no reason is known.
     removal_warning: str = ""
+    device: str = ""  # the block device of its file system; empty if it is unknown
+    disk_errors: DiskErrorCounts | None = None  # null if its node does not report them
 
 
 class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):
@@ -59,6 +73,14 @@ class GetDrive(AdminRequest[DriveInfo], frozen=True):
 
     route = "GET /drive"
     works_without_quorum = True
+    drive: Name
+
+
+class ClearDriveErrors(AdminRequest[DriveInfo], frozen=True):
+    """Sets the error counts of a drive to zero, as is useful after its cable was replaced. It needs no quorum."""
+
+    route = "POST /drive/clear-errors"
+    is_forwardable = True
     drive: Name
 
 

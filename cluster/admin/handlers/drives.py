@@ -41,6 +41,15 @@ async def _get(context: AdminContext, request: api.GetDrive) -> api.DriveInfo:
     return describe_drive(context.node.layout, await _find(context.node, request.drive))
 
 
+async def _clear_errors(context: AdminContext, request: api.ClearDriveErrors) -> api.DriveInfo:
+    node, ref = context.node, (await _find(context.node, request.drive)).ref
+    if ref.node != node.core.me:
+        return await context.forward(ref.node, api.ClearDriveErrors(ref.drive.hex()))
+    if ref.drive in node.slots.keepers:
+        await node.slots.clear_errors(ref.drive)
+    return describe_drive(node.layout, await _find(node, ref.drive.hex()))
+
+
 # -- replacement
 
 
@@ -244,6 +253,7 @@ async def _readmit_here(node: Node, drives: list[DriveId]) -> list[api.Readmitte
 DRIVE_OPERATIONS = (
     AdminOperation(api.ListDrives, _list),
     AdminOperation(api.GetDrive, _get),
+    AdminOperation(api.ClearDriveErrors, _clear_errors),
     AdminOperation(api.PlanDriveReplacement, _plan_replacement),
     AdminOperation(api.ReplaceDrive, _replace),
     AdminOperation(api.PlanDriveAddition, _add),

@@ -31,6 +31,7 @@ export function driveState(drive, nodes) {
     return { tone: "danger", label };
   }
   if (drive.is_retiring) return { tone: "info", label: "Retiring" };
+  if (drive.disk_errors?.is_growing) return { tone: "warning", label: "Failing" };
   if (drive.state === "active" && isRebuilding(drive)) return OTHER_STATES.rebuilding;
   if (drive.state === "active" && drive.missing_shards) return { tone: "info", label: "Repairing" };
   return OTHER_STATES[drive.state];

@@ -31,6 +31,8 @@ export function driveActions(drive, status) {
   const item = (action, label, icon, onclick, kind) =>
     may(action) && { label, icon, onclick, kind };
   const scrub = () => change("/scrub/start", { drive: drive.drive }, "The scrub has been started.");
+  const clear = () =>
+    change("/drive/clear-errors", { drive: drive.drive }, "The errors have been cleared.");
   return [
     isOut &&
       isPlaced &&
@@ -43,6 +45,7 @@ export function driveActions(drive, status) {
       ),
     isOut && item("admin:ReadmitDrives", "Check again", "refresh", () => readmit(drive)),
     !isOut && isPlaced && item("admin:StartScrub", "Scrub now", "refresh", scrub),
+    drive.disk_errors?.last && item("admin:ClearDriveErrors", "Clear errors", "ok", clear),
     !(isOut && isPlaced) &&
       !isMoving &&
       item("admin:RetireDrive", drive.is_retiring ? "Retirement…" : "Retire…", "signOut", () =>

@@ -31,19 +31,28 @@ export function showDrive(drive, snapshot) {
 function details(drive, status, dialog) {
   const { tone, label } = driveState(drive, status.nodes);
   const isReachable = drive.path.includes("/");
+  const errors = drive.disk_errors;
   const actionButton = ({ label: text, onclick, ...options }) =>
     button(text, { ...options, onclick: async () => (await onclick()) && dialog.close() });
   return [
     h("div.row", driveActions(drive, status).filter(Boolean).map(actionButton)),
     drive.reason && banner(tone, message(drive.reason)),
+    errors?.is_growing &&
+      banner(
+        "warning",
+        `This disk has had ${formatCount(errors.recent)} errors in 30 days, and should be replaced. ` +
+          "If it still works, add a new drive, and then retire this one.",
+      ),
     facts([
       ["State", badge(tone, label)],
       isReachable && ["Path", h("span.mono", drive.path)],
+      Boolean(drive.device) && ["Device", h("span.mono", drive.device)],
       drive.has_fixed_position && [
         "Position",
         drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,
       ],
       ...(hasFailed(drive) ? [] : figures(drive, status.scrub.now_ms)),
+      ...(errors ? errorFacts(errors, status.scrub.now_ms) : []),
       ["Id", h("span.mono", drive.drive)],
     ]),
     drive.errors && [
@@ -57,6 +66,15 @@ function details(drive, status, dialog) {
               : "They are in the log of its node, which does not answer.",
           ),
     ],
+  ];
+}
+
+function errorFacts(errors, now) {
+  if (!errors.last) return [["Disk errors", "None"]];
+  const count = (kind) => `${formatCount(errors[kind])} ${kind}`;
+  return [
+    ["Disk errors", ["read", "write", "checksum"].map(count).join(", ")],
+    ["Last disk error", [timeAgo(errors.last_ms, now), h("span.hint", errors.last)]],
   ];
 }
 

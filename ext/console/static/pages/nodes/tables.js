@@ -27,7 +27,7 @@ export function driveTable(snapshot) {
     { title: "Used", cell: usage },
     { title: "Latency", numeric: true, cell: (drive) => formatLatency(drive.vitals?.mean_seconds) },
     { title: "To repair", numeric: true, cell: (drive) => formatCount(drive.missing_shards) },
-    { title: "Errors", numeric: true, cell: (drive) => formatCount(drive.errors?.length) },
+    { title: "Disk errors", numeric: true, cell: (drive) => countErrors(drive.disk_errors) },
     {
       title: "Actions",
       actions: true,
@@ -82,6 +82,10 @@ export function nodeTable({ status }) {
 function describeLevel(node, status) {
   const more = node.supported_level > status.feature_level;
   return `Feature level ${status.feature_level}${more ? `, supports ${node.supported_level}` : ""}`;
+}
+
+function countErrors(errors) {
+  return formatCount(errors && errors.read + errors.write + errors.checksum);
 }
 
 function usage(drive) {
