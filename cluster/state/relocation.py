@@ -17,7 +17,7 @@ from cluster.base.errors import ConfigError
 from cluster.state.directory import ENDPOINT_FILE, FORK_FILE, NODE_FILE, SOCKET, StateDirectory
 from cluster.state.durable_files import create_directory, sync_directory, write_private
 from cluster.state.locations import only_directories
-from cluster.state.mirror import MIRROR, read_mirrored
+from cluster.state.mirror import MIRROR, read_mirrored, scrub_mirrored
 
 MOVED_FILE = "moved-to"
 _INCOMPLETE_FILE = "moving-from"
@@ -92,13 +92,17 @@ def _copy_state(old: Path, new: Path) -> None:
     target.remove(MOVED_FILE)  # the state may be returning
     _remove_own_entries(new)  # the node may have run since an interrupted move
     for entry in _list_own_entries(old):
-        if entry.name != MIRROR:  # the next start makes a new one
+        if entry.name == MIRROR:  # it is filled below, since the old one may be damaged
+            create_directory(new / MIRROR, 0o700)
+            _set_owner(new / MIRROR, owner)
+        else:
             _copy(entry, new / entry.name)
     record = source.read_record()
     # The copy of a node must remain recognizable as one, and the original as the original (I30).
     if record is not None and record.directory == source.locate():
         target.write_record(replace(record, directory=target.locate()))
         _set_owner(new / NODE_FILE, owner)
+    scrub_mirrored(new)
 
 
 def _copy(source: Path, target: Path) -> None:

@@ -11,7 +11,7 @@ from tests.cluster.test_state_mirror import rot
 from tests.e2e.client import Client
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.node import NO_RESERVE, running_node
-from tests.metrics.scraping import Scraper
+from tests.metrics.scraping import ADMIN_LISTENER, Scraper
 from tests.waiting import block_until
 
 
@@ -28,7 +28,7 @@ def test_a_store_of_one_drive_starts_with_a_changed_digit_in_each_state_file(tmp
         for file in files:
             rot(file, re.sub(rb"\d", b"9", file.read_bytes()))
         (secret := tmp_path / "secret").write_bytes(bytes(65))
-        node.arguments = ("--cluster-secret-file", str(secret))
+        node.arguments = ("--secret-file", str(secret))
         node.start()
         assert [drive["state"] for drive in node.status()["drives"]] == ["active"]
         assert (node.state / "cluster.key").read_bytes() == key
@@ -42,7 +42,7 @@ def test_a_store_of_one_drive_starts_with_a_changed_digit_in_each_state_file(tmp
 
 @pytest.mark.long
 def test_errors_that_clients_meet_lead_to_advice_that_works(tmp_path):
-    place = Place(settings=NO_RESERVE | METRICS)
+    place = Place(settings=NO_RESERVE | ADMIN_LISTENER)
     with running_cluster(
         tmp_path, nodes=3, drives=2, workers=2, place_of=lambda _: place
     ) as cluster:
@@ -69,8 +69,9 @@ def test_errors_that_clients_meet_lead_to_advice_that_works(tmp_path):
         owner.start()
         cluster.wait_connected()
         assert "0/0/12" in other.storectl("drive", "list").stdout
-        Scraper(owner).has("drive_errors_total", 12, path=path, kind="checksum")
-        Scraper(owner).has("drive_errors_growing", 1, path=path)
+        metrics = Scraper(owner, create_token(owner, "admin:GetMetrics"))
+        metrics.has("drive_errors_total", 12, path=path, kind="checksum")
+        metrics.has("drive_errors_growing", 1, path=path)
         (advice,) = (one for one in other.status()["warnings"] if "Replace the disk" in one)
         assert advice in other.storectl("doctor", "--json").stdout
         retire, clear = (one.split() for one in re.findall(r"run `storectl (.*?)`", advice))

@@ -26,7 +26,7 @@ ZONE_FAMILIES = {"node_zone", "cluster_tolerated_zone_failures"}
 CLUSTER_FAMILIES = {
     name
     for name in METERS
-    if name.startswith(("cluster_", "set_", "drive_", "peer_", "repair_"))
+    if name.startswith(("cluster_", "set_", "drive_", "peer_", "repair_", "state_"))
     and name not in {"cluster_buckets", "cluster_objects", "cluster_stored_bytes", *ZONE_FAMILIES}
 }
 # These need a consumer of the change feed. See test_change_feed.py and test_queue_limit.py in tests/e2e.
