@@ -10,6 +10,7 @@ from cluster.base.ids import RowKey
 from cluster.drives.drive import ScrubStatus
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch, Priority
 from cluster.engine.index.sqlite import Index
+from cluster.engine.local.scrub.extents import locate_file
 from cluster.engine.local.shards.files import shard_path
 from cluster.register.anti_entropy import ListMissing, MissingRow, MissingRows, Sync, SyncPage
 from cluster.register.messages import Accepted, Body, Done, NeedBodies, ReadBody, Value
@@ -323,3 +324,15 @@ async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_
         assert rest() == 3
         await stage(drive, header(2), SMALL)
         assert rest() >= 3
+
+
+async def test_shard_files_are_read_in_the_order_of_the_disk(bench):
+    opened, numbers = count_reads(bench), [7, 3, 9, 1, 8, 2, 6, 4, 5]
+    async with bench.open() as drive:
+        for number in numbers:
+            await stage(drive, header(number), [bytes(BLOCK)])
+        paths = [shard_path(bench.root, header(number).data_id, 0) for number in numbers]
+        paths.sort(key=lambda path: locate_file(path, bench.tools))
+        drive._scrubber._checkpoint.origin = header(9).data_id
+        assert await scrub(bench, drive) == 0
+        assert opened == [path.name for path in paths]

@@ -210,7 +210,7 @@ class LocalDrive(IndexedDrive):
         return await self._shards.stat(data_id, position)
 
     def _make_medium(self) -> LocalMedium:
-        return LocalMedium(self.directory, self._files, self._threads, self.health)
+        return LocalMedium(self.directory, self._cluster, self._files, self._threads, self.health)
 
     def begin_check(self, row: ShardRow) -> ShardCheck:
         """See IndexedDrive."""

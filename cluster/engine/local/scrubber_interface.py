@@ -1,6 +1,6 @@
 """The interface between a local drive and its scrubber, which cluster.healing.scrubber implements."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
 import attrs
@@ -37,6 +37,14 @@ class Medium(Protocol):
 
     async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
         """Verifies a piece of the files that are not shards, and reports and repairs its damage."""
+        ...
+
+    async def locate(self, rows: Sequence[ShardRow]) -> list[int]:
+        """Returns an address for each shard file. Reading in ascending order of these needs the fewest seeks."""
+        ...
+
+    async def find_suspects(self, rows: Sequence[ShardRow]) -> list[ShardRow]:
+        """Verifies small shard files in one call, and returns those that have failed. It reports nothing."""
         ...
 
 

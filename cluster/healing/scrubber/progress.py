@@ -41,6 +41,9 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
     newest: DataId = NO_DATA_ID  # the last shard to scan, so that new writes cannot prolong it
     # The file and the offset that are read next, before the first row. An empty name stands for the first file.
     file_cursor: tuple[str, int] | None = None
+    # The shards after the cursor are read in batches, each in the order of the disk. This is the last data id of the
+    # current batch, and the address below which its files are verified.
+    batch: tuple[DataId, int] | None = None
 
     def begin(
         self, now_ms: int, request: int, ends: tuple[DataId, DataId] | None, rng: Random
@@ -51,7 +54,7 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
             self.corruptions = 0
         self.is_urgent, self.request = request != self.request, request
         self.begun_ms = now_ms
-        self.cursor = _START
+        self.cursor, self.batch = _START, None
         self.done = 0
         self.total = 0
         self.marks, self.newest = [(_START, now_ms)], NO_DATA_ID if ends is None else ends[1]
@@ -64,6 +67,7 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
     def reach(self, cursor: ScrubCursor, now_ms: int) -> bool:
         """Records that everything before `cursor` is verified. Returns whether the remaining bytes need a recount."""
         is_next_phase, self.cursor = cursor[0] != self.cursor[0], cursor
+        self.batch = None
         is_marked = self.done * _MARKS >= self.total * len(self.marks)
         if is_marked and len(self.marks) < 2 * _MARKS:
             self.marks.append((cursor, now_ms))

@@ -5,14 +5,16 @@ Corrupt rows become missing rows. Old shards to which no local record refers get
 other files are read from the disk first, while the page cache may still have what the disk has lost (ADR 88).
 """
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from contextlib import closing
+from operator import itemgetter
 from typing import Any, TypeVar
 
 import msgspec
 import trio
 
-from cluster.base.ids import NO_DATA_ID, DataId, RowKey
+from cluster.base.ids import NO_DATA_ID, DataId, RowKey, data_id_hlc
 from cluster.base.meters import CounterMeter
 from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingError
 from cluster.drives.throttle import Priority
@@ -34,6 +36,10 @@ from cluster.register.keys import bucket_of
 
 _ROWS_AT_A_TIME = 64  # decoding holds the GIL, which delays clients
 _SHARDS_AT_A_TIME = 64
+# The shards that are sorted by their addresses at a time. Those of one time lie in a few runs across the disk.
+_BATCH_SHARDS, _BATCH_BYTES = 2048, 1 << 30
+# The small files that are read without a delay between them, in bytes and in seconds of the operator's speed limit.
+_GROUP_BYTES, _GROUP_SECONDS = 4 << 20, 0.25
 _LATE_SHARD_MS = 60_000  # a shard may still arrive this long after its PUT
 _SAVE_SECONDS = 60.0  # between two commits of the checkpoint
 
@@ -144,32 +150,79 @@ class Scrubber:
         )
 
     async def _check_shards(self, phase: int, after: bytes) -> None:
-        """Verifies the next batch of shards, in the order in which they were written."""
-        begun, is_early = trio.current_time(), phase == EARLY_SHARDS
-        stop = DataId((self._checkpoint.origin if is_early else self._checkpoint.newest) + b"\0")
-        found = await self._read(
-            lambda index: index.check_shards(DataId(after), stop, _SHARDS_AT_A_TIME)
-        )
+        """Verifies the next batch of shards, or the rest of one that was interrupted."""
+        begun, checkpoint, is_early = trio.current_time(), self._checkpoint, phase == EARLY_SHARDS
+        resumed = checkpoint.batch
+        last, address = resumed or (checkpoint.origin if is_early else checkpoint.newest, 0)
+        rows = await self._list_batch(DataId(after), DataId(last + b"\0"))
+        if not rows and not resumed:
+            # The findings must be in the index before the status says that the check is over.
+            await self._commits.committed(self._commits.newest)
+            await self._reach((OVER, b"") if is_early else (EARLY_SHARDS, NO_DATA_ID))
+            return
+        last = rows[-1].data_id if rows else last
+        checkpoint.batch = last, address
+        if not resumed:
+            in_index = sum(row.payload_bytes for row in rows if row.body is not None)
+            await self._wait(self._add_progress(in_index, begun) - trio.current_time())
+        located = await self._locate([row for row in rows if row.body is None])
+        files = deque(sorted((one for one in located if one[0] >= address), key=itemgetter(0)))
+        while files:
+            checkpoint.batch = last, files[0][0]
+            self._save_if_due()
+            await self._check_next_files(files)
+        await self._reach((phase, last))
+
+    async def _list_batch(self, after: DataId, stop: DataId) -> list[ShardRow]:
+        """Returns the rows of the next batch of shards, after verifying those shards that are stored in the index."""
+        rows: list[ShardRow] = []
+        file_bytes = 0
+        while found := await self._check_shard_rows(rows[-1].data_id if rows else after, stop):
+            rows += found
+            file_bytes += sum(row.payload_bytes for row in found if row.body is None)
+            if not 0 < file_bytes < _BATCH_BYTES or len(rows) >= _BATCH_SHARDS:
+                break
+        return rows
+
+    async def _check_shard_rows(self, after: DataId, stop: DataId) -> list[ShardRow]:
+        begun = trio.current_time()
+        found = await self._read(lambda index: index.check_shards(after, stop, _SHARDS_AT_A_TIME))
         # This must happen before any delay, during which a repair could rewrite the row.
         for row in (row for row, is_sound in found if not is_sound):
             self._checkpoint.corruptions += 1
             self._rows.withdraw_corrupt(row)
         if found:
             await self._rows.cleanup.look_for_strays([row for row, _ in found])
-            await self._registers.reference_checks.add_unreferenced(
-                DataId(after), found[-1][0].data_id
-            )
-        for row, _ in found:
-            if row.body is None:
-                await self._check_file(row)
-            else:
-                await self._pause(row.payload_bytes, begun)
-            await self._reach((phase, row.data_id))
+            await self._registers.reference_checks.add_unreferenced(after, found[-1][0].data_id)
+        await self._yield(sum(row.payload_bytes for row, _ in found if row.body is not None), begun)
+        return [row for row, _ in found]
+
+    async def _locate(self, rows: Sequence[ShardRow]) -> list[tuple[int, ShardRow]]:
+        """Returns the rows of shard files with their addresses. Without a medium, the time of writing serves as one."""
+        if self._medium is None:
+            return [(data_id_hlc(row.data_id), row) for row in rows]
+        addresses = []
+        for at in range(0, len(rows), _SHARDS_AT_A_TIME):
             begun = trio.current_time()
-        if not found:
-            # The findings must be in the index before the status says that the check is over.
-            await self._commits.committed(self._commits.newest)
-            await self._reach((OVER, b"") if is_early else (EARLY_SHARDS, NO_DATA_ID))
+            addresses += await self._medium.locate(rows[at : at + _SHARDS_AT_A_TIME])
+            await self._yield(0, begun)
+        return list(zip(addresses, rows, strict=True))
+
+    async def _check_next_files(self, files: deque[tuple[int, ShardRow]]) -> None:
+        """Takes one large file or several small ones from the queue, and verifies them."""
+        begun, limit = trio.current_time(), min(_GROUP_BYTES, self._switch.speed * _GROUP_SECONDS)
+        if self._medium is None or files[0][1].payload_bytes > limit:
+            await self._check_file(files.popleft()[1])
+            return
+        rows, size = [], 0
+        while files and size + files[0][1].payload_bytes <= limit:
+            rows.append(files.popleft()[1])
+            size += rows[-1].payload_bytes
+        for row in await self._medium.find_suspects(rows):
+            await self._check_file(row)
+            size -= row.payload_bytes
+            begun = trio.current_time()
+        await self._pause(size, begun)
 
     async def _check_file(self, row: ShardRow) -> None:
         begun, check = trio.current_time(), self._begin_check(row)
@@ -232,13 +285,20 @@ class Scrubber:
 
     async def _pause(self, moved: int, begun: float) -> None:
         """Waits after reading `moved` bytes: as long as the throttle requires, and until the next piece is due."""
-        checkpoint, now_ms = self._checkpoint, self._now_ms()
-        checkpoint.done += moved
-        _VERIFIED.add(moved)
-        due = begun + checkpoint.spacing_seconds(moved, now_ms, self._period_ms)
-        late = checkpoint.late_seconds(now_ms, self._period_ms)
-        await self._throttle.pause(Priority.SCRUB, begun, moved=moved, late_seconds=late)
+        due = self._add_progress(moved, begun)
+        await self._yield(moved, begun)
         await self._wait(due - trio.current_time())
+
+    def _add_progress(self, moved: int, begun: float) -> float:
+        """Counts verified bytes, and returns the Trio time at which the next piece is due."""
+        self._checkpoint.done += moved
+        _VERIFIED.add(moved)
+        return begun + self._checkpoint.spacing_seconds(moved, self._now_ms(), self._period_ms)
+
+    async def _yield(self, moved: int, begun: float) -> None:
+        """Waits as long as the throttle requires."""
+        late = self._checkpoint.late_seconds(self._now_ms(), self._period_ms)
+        await self._throttle.pause(Priority.SCRUB, begun, moved=moved, late_seconds=late)
 
     async def _wait(self, seconds: float) -> None:
         """Sleeps for `seconds` or until the settings change, then waits while background work is paused.

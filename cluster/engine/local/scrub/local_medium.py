@@ -1,6 +1,6 @@
 """Checks the files of a drive in a directory piece by piece, and reports and repairs their damage."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from typing import NamedTuple, TypeVar
@@ -8,7 +8,10 @@ from typing import NamedTuple, TypeVar
 import apsw
 import attrs
 
+from cluster.base.ids import ClusterId
 from cluster.drives.disk_errors import DiskErrorKind
+from cluster.drives.drive import ShardCorruptError, ShardMissingError
+from cluster.engine.index.rows import ShardRow
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.ballast import BALLAST_FILE
 from cluster.engine.local.directory import DriveDirectory
@@ -16,9 +19,12 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads, low_priority
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, Damage, DirectFile
+from cluster.engine.local.scrub.extents import locate_file
 from cluster.engine.local.scrub.index_files import find_bad_pages, find_log_damage
 from cluster.engine.local.scrub.small_files import SMALL_FILES
 from cluster.engine.local.scrubber_interface import CheckedPiece, FileCursor
+from cluster.engine.local.shards.check import check_shard, make_check_buffer
+from cluster.engine.local.shards.files import shard_path
 from cluster.engine.os_errors import ErrorClass, classify_error
 
 _T = TypeVar("_T")
@@ -40,6 +46,7 @@ class LocalMedium:
     """The Medium of a LocalDrive."""
 
     _directory: DriveDirectory
+    _cluster: ClusterId
     _files: FileOps
     _threads: FileThreads
     _health: DriveHealth
@@ -57,6 +64,23 @@ class LocalMedium:
             return CheckedPiece(found.size, 0, len(found.damage), next(later, None))
         passed = found.following - offset if name == INDEX_FILE else 0
         return CheckedPiece(found.size, passed, len(found.damage), (name, found.following))
+
+    async def locate(self, rows: Sequence[ShardRow]) -> list[int]:
+        """See Medium."""
+        paths = (shard_path(self._directory.root, row.data_id, row.position) for row in rows)
+        return await self._read(lambda: [locate_file(path, self._files) for path in paths])
+
+    async def find_suspects(self, rows: Sequence[ShardRow]) -> list[ShardRow]:
+        """See Medium."""
+        buffer = make_check_buffer()
+        return await self._read(lambda: [row for row in rows if not self._is_intact(row, buffer)])
+
+    def _is_intact(self, row: ShardRow, buffer: memoryview) -> bool:
+        try:
+            sum(check_shard(self._directory.root, self._cluster, row, self._files, buffer))
+        except (ShardCorruptError, ShardMissingError, OSError):
+            return False
+        return True
 
     async def _repair(self, found: _Finding) -> None:
         """Leaves a repair to the next scan if it lacks space or permission, which may last for a long time."""

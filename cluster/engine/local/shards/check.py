@@ -1,6 +1,7 @@
 """Verifies a whole shard file with direct I/O. This blocks and must run in a worker thread."""
 
 import mmap
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -31,9 +32,12 @@ _PIECE_BYTES = 1 << 20  # bytes per read, which bounds the delay for client read
 _PAGE_BYTES = 4096  # alignment for direct I/O
 
 
-def check_shard(root: Path, cluster: ClusterId, row: ShardRow, files: FileOps) -> Iterator[int]:
+def check_shard(
+    root: Path, cluster: ClusterId, row: ShardRow, files: FileOps, buffer: memoryview | None = None
+) -> Iterator[int]:
     """Verifies a shard file against its row incrementally, yielding the number of bytes read at each step.
 
+    A `buffer` from `make_check_buffer` can serve many files in turn, which saves the page faults of a new one.
     Raises ShardMissingError, ShardCorruptError or OSError.
     """
     path = shard_path(root, row.data_id, row.position)
@@ -42,7 +46,9 @@ def check_shard(root: Path, cluster: ClusterId, row: ShardRow, files: FileOps) -
     except FileNotFoundError as error:
         raise ShardMissingError(path.name) from error
     try:
-        yield from _check(_Pieces(fd, path.stat().st_size, files), cluster, row)
+        yield from _check(
+            _Pieces(fd, os.fstat(fd).st_size, files, buffer or make_check_buffer()), cluster, row
+        )
     except ShardFormatError as error:
         raise ShardCorruptError(f"{path.name}: {error}") from error
     finally:
@@ -82,9 +88,9 @@ def _check(pieces: "_Pieces", cluster: ClusterId, row: ShardRow) -> Iterator[int
 class _Pieces:
     """A sequential reader that fetches a file in large, page-aligned pieces."""
 
-    def __init__(self, fd: int, size: int, files: FileOps) -> None:
+    def __init__(self, fd: int, size: int, files: FileOps, buffer: memoryview) -> None:
         self._fd, self.size, self._files = fd, size, files
-        self._buffer = _make_buffer(min(size, _PIECE_BYTES))
+        self._buffer = buffer[: (size // _PAGE_BYTES + 1) * _PAGE_BYTES]
         self._start = self._stop = 0
         self.bytes_read = 0
 
@@ -94,7 +100,7 @@ class _Pieces:
             self._start = start - start % _PAGE_BYTES
             # The footer of a shard of more than 4 GiB is longer than a piece.
             if self._start + len(self._buffer) < stop <= self.size:
-                self._buffer = _make_buffer(stop - start)
+                self._buffer = make_check_buffer(stop - start)
             count = self._files.read(self._fd, [self._buffer], self._start)
             self._stop = self._start + count
             self.bytes_read += count
@@ -103,6 +109,6 @@ class _Pieces:
         return self._buffer[start - self._start : stop - self._start]
 
 
-def _make_buffer(size: int) -> memoryview:
+def make_check_buffer(size: int = _PIECE_BYTES) -> memoryview:
     """Returns a page-aligned buffer for `size` bytes that may begin in the middle of a page."""
     return memoryview(mmap.mmap(-1, (size // _PAGE_BYTES + 2) * _PAGE_BYTES))
