@@ -26,6 +26,7 @@ class AbsentDrive:
     sync_checkpoints = None
     scan_cursors = None
     outdated_rows = None
+    lost_rows = None
     incarnations = None
     is_in_sync = False
     fenced = BALLOT_ZERO

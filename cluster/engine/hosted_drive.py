@@ -7,6 +7,7 @@ from cluster.base.ids import DataId
 from cluster.drives.drive import CommitWatermark, Drive
 from cluster.engine.index.incarnations import Incarnations
 from cluster.engine.rows.layout_copy import LayoutCopy
+from cluster.engine.rows.lost_rows import LostRows
 from cluster.engine.rows.outdated_rows import OutdatedRows
 from cluster.engine.rows.queues.outbox import Outbox
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
@@ -45,6 +46,11 @@ class HostedDrive(Drive, Protocol):
     @property
     def outdated_rows(self) -> OutdatedRows | None:
         """The drive's rows whose bodies are to be recoded."""
+        ...
+
+    @property
+    def lost_rows(self) -> LostRows | None:
+        """The ranges of rows that the drive has lost with pages of its index."""
         ...
 
     @property

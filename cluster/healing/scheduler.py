@@ -17,6 +17,7 @@ from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import VOTING, Drive, DriveError
 from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.hosted_drive import HostedDrive
+from cluster.healing.anti_entropy.lost_ranges import refill_page
 from cluster.healing.anti_entropy.missing_rows import deliver_hints, fill_missing_rows
 from cluster.healing.anti_entropy.scan import AntiEntropyScan
 from cluster.healing.gc.fences import (
@@ -103,6 +104,9 @@ class Healing:
                 "fill missing rows": partial(
                     self._every, settings.catch_up_seconds, self._fill_missing_rows
                 ),
+                "refill lost ranges": partial(
+                    self._every, settings.catch_up_seconds, self._refill_lost_ranges
+                ),
                 "anti-entropy scan": partial(
                     self._every, settings.cleanup_seconds, self._scan_rows
                 ),
@@ -175,6 +179,16 @@ class Healing:
         self._rounds += 1
         await for_each([one for one in voting if one[0] in behind], self._settings.at_once, work)
         return 0.0 if has_more else None
+
+    async def _refill_lost_ranges(self) -> float | None:
+        """Advances each range of rows that a drive of this node has lost."""
+        has_advanced = False
+        for drive in [one.lost_rows for one in self._own().values() if one.lost_rows]:
+            for lost in drive.losses().ranges:
+                with suppress(ClusterError, DriveError):  # other ranges may have other sources
+                    await refill_page(self._table, self._settings, drive, lost)
+                    has_advanced = True
+        return 0.0 if has_advanced else None
 
     def _is_in_sync(self, set_id: int) -> bool:
         """Returns whether this node has all drives of a set, and none of them has missed a row."""

@@ -26,6 +26,7 @@ SEGMENT_ROW_BYTES = BUCKET_ID_BYTES + 1 + 8 + BALLOT_BYTES  # without the subscr
 SPILL_ROW_BYTES = BUCKET_ID_BYTES + 1 + 16 + 2 * BALLOT_BYTES  # without the key
 LAST_ORDER = b"\xff" * 16  # above the order key of every version
 AFTER_SYSTEM = RowKey(SYSTEM_BUCKET + b"t")  # sorts after system rows, before all others
+AFTER_ALL = RowKey(b"\xff" * 17)  # sorts after all rows, whose 17th byte is a letter
 
 
 def object_row(bucket: BucketId, key: bytes) -> RowKey:

@@ -63,6 +63,7 @@ class MovingWorld(ChangingWorld):
     make_oracle = PartitionOracle
     profiles = PROFILES
     new_share = 0.75  # of the seeds; in the others, version 1.0 has created the store
+    counts_exactly = True  # the usage is approximate only while a drive lacks rows that it has lost
     grow_after_seconds = 0.5
     rebuild_seconds = 5.0  # shorter than some faults last, so that drives fail and return
 
@@ -149,7 +150,7 @@ class MovingWorld(ChangingWorld):
             listed, start = listed + [entry.key for entry in page.entries], page.resume
         if listed != sorted(STILL):
             raise ViolationError(f"the listing is not exact: {listed}")
-        if (usage := await store.usage([self.still])) != self._still_usage:
+        if (usage := await store.usage([self.still])) != self._still_usage and self.counts_exactly:
             raise ViolationError(f"the usage is {usage}, not {self._still_usage}")
         for key in keys:
             try:

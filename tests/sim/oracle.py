@@ -41,6 +41,12 @@ def holdings_of(drive):
     return drive._registers.holdings
 
 
+def has_lost(index, row):
+    """Whether an index lacks a row in a lost range, or has only a corrupt row without a state in its place."""
+    head = index.rows.get(row)
+    return row in index.losses if head is None else head.is_corrupt
+
+
 def _counts_for_reads(drive, partition):
     """Whether reads count the drive in the one epoch that it serves."""
     layout = holdings_of(drive).layout
@@ -172,8 +178,10 @@ class Oracle:
 
     @staticmethod
     def _durable_ballot(drive, row, forgotten=BALLOT_ZERO):
-        """`forgotten`, where the row may have been forgotten by right since."""
+        """`forgotten`, where the row may have been forgotten by right since, or the drive knows that it lost it."""
         index = drive.disk.index
+        if has_lost(index, row):
+            return forgotten
         head = index.rows.get(row)
         if head is not None:
             return head.ballot
@@ -340,6 +348,7 @@ class Oracle:
                 if data_id not in referred and not is_open:
                     found.append(f"{data_id.hex()} of {shard.owner!r} on drive {position}")
             used = {s.body for s in index.shards.values() if s.body is not None}
+            used |= index.lost_bodies  # nothing can find them (ADR 84)
             for head in index.rows.values():
                 used.update(unpack_bodies(head.bodies).values())
             found += [f"body {b} on {drive.drive_id[0]}" for b in index._bodies.keys() - used]

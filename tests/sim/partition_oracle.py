@@ -9,7 +9,7 @@ from cluster.register.keys import bucket_of, is_part, owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.partitions import partition_of
 from tests.sim.checkers import ViolationError
-from tests.sim.oracle import Oracle, holdings_of, is_sound
+from tests.sim.oracle import Oracle, has_lost, holdings_of, is_sound
 
 
 def holding_of(drive, head):
@@ -32,6 +32,30 @@ class PartitionOracle(Oracle):
         self._owners = {}  # data id: the row by which its shards are placed
         self._voted = {}  # drive: (epoch, {row: (set, ballot)}) of the rows on which it voted at the last look
         self._purged = {}  # row: the highest ballot of a tombstone that a voter has purged
+        self._lost = {}  # (drive, row): (epoch, set, ballot) of a chosen state that the drive has lost
+
+    def note_loss(self, drive, rows):
+        """Takes note that the drive is about to lose these rows with a page of its index."""
+        self._check_rows(drive)
+        epoch, voted = self._voted[drive.drive_id]
+        for row in voted.keys() & rows:
+            set_id, ballot = voted.pop(row)
+            if drive.disk.index.rows[row].flags & CHOSEN:
+                self._lost[drive.drive_id, row] = epoch, set_id, ballot
+
+    def _check_losses(self, drive):
+        """I36: when a drive votes on a lost row again, it has that chosen state or a newer one."""
+        index = drive.disk.index
+        for owner, row in list(self._lost):
+            if owner != drive.drive_id or has_lost(index, row):
+                continue
+            epoch, set_id, ballot = self._lost.pop((owner, row))
+            holding, head = holdings_of(drive).find(set_id, row), index.rows.get(row)
+            has_left = holding is None or holding.since > epoch
+            if has_left or is_part(row) or bucket_of(row) in self._deleted:
+                continue
+            if (self._buried.get(row, BALLOT_ZERO) if head is None else head.ballot) < ballot:
+                raise ViolationError(f"I36: {row!r} was lost at {ballot}, and is {head} now")
 
     def on_staged(self, drive, header):
         super().on_staged(drive, header)
@@ -41,6 +65,7 @@ class PartitionOracle(Oracle):
         for drive in self.drives:
             self._check_prints(drive)
             self._check_rows(drive)
+            self._check_losses(drive)
         self._check_returns()
         self._check_bodies()
         self.check_repair_queue()
@@ -83,21 +108,22 @@ class PartitionOracle(Oracle):
     def _voted_heads(self, drive):
         for head in drive.disk.index.rows.values():
             holding = holding_of(drive, head)
-            if holding is not None and holding.role is DriveRole.VOTER:
+            if holding is not None and holding.role is DriveRole.VOTER and not head.is_corrupt:
                 yield head
 
     def _check_rows(self, drive):
         """I1: one state for each ballot. I9: while a drive stays in a partition, ballots rise and only tombstones go."""
         index, holdings = drive.disk.index, holdings_of(drive)
         for row, head in index.rows.items():
-            self._same_state(row, head.ballot, head.state)
+            if not head.is_corrupt:
+                self._same_state(row, head.ballot, head.state)
         epoch, before = self._voted.get(drive.drive_id, (0, {}))
         for row, (set_id, ballot) in before.items():
             holding, head = holdings.find(set_id, row), index.rows.get(row)
             has_left = holding is None or holding.since > epoch
             if has_left or is_part(row) or bucket_of(row) in self._deleted:
                 continue
-            if head is not None:
+            if head is not None and not head.is_corrupt:
                 if head.ballot < ballot:
                     raise ViolationError(f"I9: {row!r} went back from {ballot} to {head.ballot}")
             elif self._buried.get(row, BALLOT_ZERO) < ballot:

@@ -20,6 +20,7 @@ from tests.sim import (
     replicas,
     reshaping,
     returning,
+    sectors,
     sharing_world,
     single_node,
     tier_world,
@@ -55,6 +56,7 @@ RESHAPED = {
     "reshaping":        Sweep(reshaping.scenario,                minutes=8.0, seconds=10),
     "moving":           Sweep(moving.scenario,                   minutes=5.0, seconds=10, quick=[0]),
     "recoding":         Sweep(recoding.scenario,                 minutes=5.0, seconds=14, quick=[2]),
+    "sectors-moving":   Sweep(sectors.moving_scenario,           minutes=2.0, seconds=10),
     "feed-moving":      Sweep(feed.moving_scenario,              minutes=1.0, seconds=12),
 }  # fmt: skip
 # These stores begin in one of many shapes.
@@ -70,6 +72,7 @@ CURRENT = {
     "tiers":            Sweep(tier_world.scenario,               minutes=1.0, seconds=4),
     # Single features and rare faults.
     "recovering":       Sweep(recovering.scenario,               minutes=1.2, seconds=2.5),
+    "sectors":          Sweep(sectors.scenario,                  minutes=1.5, seconds=3, quick=[1]),
     "returning":        Sweep(returning.scenario,                minutes=0.5, seconds=2.2),
     "clones":           Sweep(clones.scenario,                   minutes=0.5, seconds=6),
     "feed":             Sweep(feed.scenario,                     minutes=0.7, seconds=7),

@@ -4,7 +4,7 @@ While that statement runs, further head rows are collected for the next one. Sub
 wait in the reader's queue, and each would cost a wakeup of both threads.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
 
@@ -37,6 +37,7 @@ class FoundHeads(msgspec.Struct, frozen=True):
     rows: Mapping[RowKey, HeadRow | None] = msgspec.field(default_factory=dict)
     bodies: Mapping[int, bytes] = msgspec.field(default_factory=dict)
     flags: Mapping[RowKey, int] = {}  # of the corrupt rows
+    lost: Collection[RowKey] = ()  # the keys that have no row, but are in a lost range
 
 
 class GroupRead:
@@ -167,4 +168,6 @@ def _read_heads(asked: Mapping[RowKey, bool], index: IndexReads) -> FoundHeads:
     ]
     corrupt = [row for row, head in found.items() if head is None]
     flags = index.flags_of(corrupt) if corrupt else {}
-    return FoundHeads(found, index.small_bodies(bodies) if bodies else {}, flags)
+    losses = index.losses
+    lost = {row for row in asked if row not in found and row in losses} if losses.ranges else ()
+    return FoundHeads(found, index.small_bodies(bodies) if bodies else {}, flags, lost)

@@ -1,13 +1,14 @@
 """The reads of a drive's index, in SQL that both SQLite and PostgreSQL accept. All calls block."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator, Sequence
-from typing import Any, Generic, TypeVar
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import Any, Generic, Self, TypeVar
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.drives.drive import Backlog
 from cluster.engine.index.backlog import read_backlog
+from cluster.engine.index.losses import NO_LOSSES
 from cluster.engine.index.rows import (
     MOVING,
     ROWS_PASSED,
@@ -27,6 +28,7 @@ from cluster.register.messages import CHOSEN, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 
 _Db = TypeVar("_Db", bound=SqlConnection)
+_T = TypeVar("_T")
 _MAX_KEYS = 64  # in one statement
 # The condition must match that of the partial index `gone` literally, or SQLite cannot use the index.
 _GONE = "head INDEXED BY gone WHERE flags & 5 = 5 AND"
@@ -38,6 +40,11 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def __init__(self, db: _Db) -> None:
         self._db = db
+        self.losses = NO_LOSSES
+
+    def run(self, work: Callable[[Self], _T]) -> _T:
+        """Returns the result of `work`, which may be called more than once, and so must only read."""
+        return work(self)
 
     @abstractmethod
     def close(self) -> None:

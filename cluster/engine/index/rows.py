@@ -13,6 +13,7 @@ import msgspec
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.drives.drive import Backlog
+from cluster.engine.index.losses import Losses
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.counts import NO_COUNTS, Counts
@@ -103,6 +104,7 @@ class Batch:
         factory=dict
     )
     ctl: dict[str, bytes] = attrs.field(factory=dict)
+    refilled: dict[int, RowKey] = attrs.field(factory=dict)  # see Losses.after_refill
     # Called with whether the batch is durable.
     done: list[Callable[[bool], None]] = attrs.field(factory=list)
     has_deferred: bool = False  # see GroupCommit.defer
@@ -143,7 +145,14 @@ class IndexReads(Protocol):
     """The blocking queries on committed rows. The SQLite implementation raises apsw.Error.
 
     Key ranges include `start` and exclude `stop`. If `stop` is None, the range extends to the end of the table.
+
+    The queries know nothing of lost rows. A caller that relies on the absence of a row must consult `losses` (I36).
     """
+
+    @property
+    def losses(self) -> Losses:
+        """What the index lacks. It holds for all queries of one piece of work."""
+        ...
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
         """Returns those of the given rows that exist. A row that fails its checksum maps to None."""

@@ -22,7 +22,14 @@ from cluster.engine.rows.deleted_buckets import DeletedBuckets
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.engine.rows.scan_cursors import ScanCursors
 from cluster.layout.document import set_of
-from cluster.register.acceptor import CORRUPT, REBUILDING, Acceptor, MarkChosen, WriteRow
+from cluster.register.acceptor import (
+    CORRUPT,
+    REBUILDING,
+    ROW_CORRUPT,
+    Acceptor,
+    MarkChosen,
+    WriteRow,
+)
 from cluster.register.anti_entropy import (
     FIRST_ROW,
     BucketFence,
@@ -321,6 +328,13 @@ class RowComparison:
         self._purged.clear()
         self._purged_bytes = 0
 
+    def note_forgotten(self, floor: Ballot) -> None:
+        """Acts as if the open batch purged unknown tombstones, for which other drives have raised this floor (I9)."""
+        self.forget_purges()
+        self._last_other_purge = self._commits.seq
+        if self._acceptor.raise_floor(floor):
+            self._put_floor()
+
     def _put_floor(self) -> None:
         self._commits.batch.ctl["gc_floor"] = self._acceptor.control.gc_floor.pack()
         self._commits.schedule()
@@ -382,6 +396,9 @@ class RowComparison:
                 reply(Failed(error))
                 return
             rows, following = result
+            if following == request.start:
+                reply(ROW_CORRUPT)
+                return
             for row in rows:
                 if row.ballot is None:
                     self._rows.missing.add(row.row, holdings.set_of(row.flags), None)
@@ -398,7 +415,7 @@ class RowComparison:
                 )
             )
 
-        self._reads.submit(partial(_read_page, request, holdings), on_read)
+        self._reads.submit(partial(_read_known, request, holdings), on_read)
 
 
 def _find_unchosen(
@@ -412,6 +429,17 @@ def _served_partitions(holdings: Holdings, request: Sync) -> set[int]:
     """Returns the partitions of the requested set whose rows the drive can supply."""
     places = holdings.of_set(request.set_id, request.start)
     return {place.partition for place in places if request.is_survey or not place.is_copying}
+
+
+def _read_known(
+    request: Sync, holdings: Holdings, index: IndexReads
+) -> tuple[list[SyncRow], RowKey | None]:
+    """Reads a page that ends before the first lost range (I36). A survey gets whatever is left."""
+    lost = None if request.is_survey else index.losses.find_first(request.start, request.stop)
+    if lost is None:
+        return _read_page(request, holdings, index)
+    rows, following = _read_page(replace(request, stop=lost), holdings, index)
+    return rows, following or lost
 
 
 def _read_page(

@@ -15,10 +15,11 @@ from cluster.base.ids import RowKey
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import IndexReads
+from cluster.register.anti_entropy import FIRST_ROW
+from cluster.register.keys import AFTER_ALL
 
 GAPS_KEPT = 8192
 _MAX_BACKOFF = 1024  # longest backoff between gap lookups, in reads that find no row
-_AFTER_ALL_KEYS = b"\xff" * 17  # above all keys, which start with a 16-byte id and a letter
 
 
 class KnownGaps:
@@ -68,11 +69,11 @@ class KnownGaps:
         self._starts.clear()
         self._ends.clear()
 
-    def _on_found(self, found: tuple[RowKey | None, RowKey | None] | None, _: str) -> None:
+    def _on_found(self, found: tuple[RowKey, RowKey] | None, _: str) -> None:
         written, self._written = self._written or set(), None
         if found is None:
             return
-        start, end = found[0] or b"", found[1] or _AFTER_ALL_KEYS
+        start, end = found
         first = bisect_left(self._starts, start)
         self._drop(slice(first, bisect_left(self._starts, end, first)))  # the new gap covers them
         self._starts.insert(first, start)
@@ -86,5 +87,8 @@ class KnownGaps:
         del self._starts[some]
 
 
-def _find_neighbours(row: RowKey, index: IndexReads) -> tuple[RowKey | None, RowKey | None]:
-    return index.neighbours(row)
+def _find_neighbours(row: RowKey, index: IndexReads) -> tuple[RowKey, RowKey] | None:
+    """Returns the gap around a row, or None if the index may have lost rows in it."""
+    before, behind = index.neighbours(row)
+    gap = before or FIRST_ROW, behind or AFTER_ALL
+    return gap if index.losses.find_first(*gap) is None else None

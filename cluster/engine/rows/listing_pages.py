@@ -1,6 +1,6 @@
 """Serves pages of a drive's rows for listings, and their totals. The rows are durable, but chosen flags may not be."""
 
-from collections.abc import Sequence, Set as AbstractSet
+from collections.abc import Callable, Sequence, Set as AbstractSet
 from functools import partial
 from typing import TypeAlias
 
@@ -13,11 +13,21 @@ from cluster.engine.index.sets import find_voted_rows, sets_of_rows
 from cluster.engine.rows.common_prefixes import ScanPage, roll_up
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.layout.document import SYSTEM, set_of
-from cluster.register.acceptor import REBUILDING, Acceptor
+from cluster.register.acceptor import REBUILDING, ROW_CORRUPT, Acceptor
 from cluster.register.counts import DriveCounts, ReadCounts
 from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import AFTER_SYSTEM, end_of, object_row
-from cluster.register.messages import CHOSEN, Failed, Page, ReplyTo, Scan, ScanRow, ScanUploads
+from cluster.register.messages import (
+    CHOSEN,
+    Failed,
+    NotVoting,
+    Page,
+    Reply,
+    ReplyTo,
+    Scan,
+    ScanRow,
+    ScanUploads,
+)
 from cluster.register.partitions import family_of
 
 _Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows and next cursor
@@ -49,7 +59,7 @@ class ListingPages:
     def show_counts(self, request: ReadCounts, reply: ReplyTo) -> None:
         """Replies with the totals of some buckets."""
 
-        def on_read(found: DriveCounts | None, error: str) -> None:
+        def on_read(found: Reply | None, error: str) -> None:
             self._rows.reply_when_durable(_DURABLE, reply, found or Failed(error))
 
         holdings = self._acceptor.holdings
@@ -83,13 +93,15 @@ class ListingPages:
         def on_read(result: _Found | None, error: str) -> None:
             if result is None:
                 reply(Failed(error))
+            elif result[1] == request.start:
+                reply(ROW_CORRUPT)
             else:
                 rows = [
                     row if row.flags & CHOSEN else self._with_newest_flag(row) for row in result[0]
                 ]
                 self._rows.reply_when_durable(_DURABLE, reply, Page(rows, result[1]))
 
-        self._reads.submit(work, on_read)
+        self._reads.submit(partial(_cut_at_loss, work, request), on_read)
 
     def _with_newest_flag(self, found: ScanRow) -> ScanRow:
         """Returns the stored row, with the chosen flag added if the cache has it for the same ballot."""
@@ -107,16 +119,28 @@ class ListingPages:
         stop = end_of(object_row(request.bucket, b""))
         holdings = self._acceptor.holdings
 
-        def work(index: IndexReads) -> Page:
-            rows = index.uploads(request.start, stop, request.limit)
+        def work(index: IndexReads) -> Reply:
+            lost = index.losses.find_first(request.start, stop)
+            if lost == request.start:
+                return ROW_CORRUPT
+            rows = index.uploads(request.start, lost or stop, request.limit)
             voted = find_voted_rows(index, holdings, request.set_id, rows)
-            more = RowKey(rows[-1] + b"\0") if len(rows) == request.limit else None
+            more = RowKey(rows[-1] + b"\0") if len(rows) == request.limit else lost
             return Page([ScanRow(row, None, 0, b"") for row in rows if row in voted], more)
 
-        def on_read(page: Page | None, error: str) -> None:
+        def on_read(page: Reply | None, error: str) -> None:
             self._rows.reply_when_durable(_DURABLE, reply, page or Failed(error))
 
         self._reads.submit(work, on_read)
+
+
+def _cut_at_loss(scan: Callable[[IndexReads], _Found], request: Scan, index: IndexReads) -> _Found:
+    """Ends a page before the first lost range, because a page claims that it lacks no row (I36)."""
+    rows, following = scan(index)
+    lost = index.losses.find_first(request.start, request.stop)
+    if lost is None or (following is not None and following <= lost):
+        return rows, following
+    return [row for row in rows if row.row < lost], lost
 
 
 def _scan_voted(
@@ -141,7 +165,9 @@ def _read_counts(
     buckets: Sequence[BucketId],
     asked: AbstractSet[PartitionId],
     index: IndexReads,
-) -> DriveCounts:
+) -> Reply:
+    if index.losses.lacks_totals:
+        return NotVoting("the drive is counting its rows again")
     set_id = set_of(min(asked))
     tagged, mask = holdings.tagged_mask(set_id), holdings.masks.get(set_id, 0)
     is_whole = all(asked >= set(family_of(one, tagged, mask)) for one in asked)

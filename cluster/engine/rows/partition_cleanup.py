@@ -15,10 +15,8 @@ import attrs
 import trio
 
 from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
-from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
-from cluster.engine.index.row_cache import Row
 from cluster.engine.index.rows import IndexReads, ShardRow
 from cluster.engine.index.sets import sets_of_bodies
 from cluster.engine.rows.queues.repair_queue import read_queue_page
@@ -27,7 +25,6 @@ from cluster.layout.document import SYSTEM
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.holdings import TAG_SHIFT, Holdings
 from cluster.register.keys import AFTER_SYSTEM
-from cluster.register.messages import Reply
 
 _AT_A_TIME = 256  # shards, entries or rows
 RemoveShards: TypeAlias = Callable[[Sequence[ShardRow]], Awaitable[None]]
@@ -143,30 +140,8 @@ class PartitionCleanup:
                 rows.delete_stored(head)
             elif head.flags >> TAG_SHIFT << TAG_SHIFT != holdings.tag_of(partition):
                 untagged.append(head.row)
-        await self._update_tags(untagged)
+        await rows.visit(untagged, rows.update_tag)  # requests may be changing them
         return RowKey(heads[-1].row + b"\0") if len(heads) == _AT_A_TIME else None
-
-    async def _update_tags(self, keys: Sequence[RowKey]) -> None:
-        """Tags rows through the cache, because requests may be changing them."""
-        rows, left, is_done = self._registers.rows, set(keys), trio.Event()
-        errors: list[Reply] = []
-
-        def update(key: RowKey, row: Row) -> None:
-            rows.update_tag(key, row)
-            left.discard(key)
-            if not left:
-                is_done.set()
-
-        def fail(error: Reply) -> None:
-            errors.append(error)
-            is_done.set()
-
-        for key in keys:
-            rows.with_row(key, partial(update, key), fail, keep=False)
-        if keys:
-            await is_done.wait()
-        if errors:
-            raise DriveError("the index cannot be read")
 
 
 def _may_delete_shards(holdings: Holdings) -> bool:

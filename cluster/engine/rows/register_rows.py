@@ -4,7 +4,7 @@ Changing a row also updates everything that depends on it: its bodies, the table
 garbage entries for data that is no longer referenced.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import trio
@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import RowKey
+from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import FoundHeads, GroupRead
 from cluster.engine.index.row_cache import Row, RowCache, decode_row
@@ -129,6 +130,28 @@ class RegisterRows:
                 self._not_kept.add(key)
             self._reads.read_head(key, with_body=with_body)
 
+    async def visit(self, keys: Sequence[RowKey], then: Callable[[RowKey, Row], None]) -> None:
+        """Calls `then` for each of these rows, without keeping them in the cache. Raises DriveError."""
+        left, is_done = set(keys), trio.Event()
+        errors: list[Reply] = []
+
+        def on_row(key: RowKey, row: Row) -> None:
+            then(key, row)
+            left.discard(key)
+            if not left:
+                is_done.set()
+
+        def fail(error: Reply) -> None:
+            errors.append(error)
+            is_done.set()
+
+        for key in keys:
+            self.with_row(key, partial(on_row, key), fail, keep=False)
+        if keys:
+            await is_done.wait()
+        if errors:
+            raise DriveError("the index cannot be read")
+
     def _on_read(self, found: FoundHeads, wanted: list[RowKey], error: str) -> None:
         rows = found.rows
         for key in wanted:
@@ -139,7 +162,11 @@ class RegisterRows:
                     reply(Failed(error))
                 continue
             row = self.cache.get(key)
-            if row is None:
+            if row is None and key in found.lost:
+                # It counts as corrupt, but only while its range lasts. It cannot be repaired, since its set is unknown.
+                row, is_kept = decode_row(None, {}), False
+                self.cache.put(key, row)
+            elif row is None:
                 is_stored = key in rows
                 row = (
                     decode_row(rows[key], found.bodies, found.flags.get(key, 0))
@@ -257,7 +284,7 @@ class RegisterRows:
         commits.schedule()
 
     def write_corrupt(self, key: RowKey, row: Row, set_id: int) -> None:
-        """Adds a row that fails its checksum to the open batch, in the place of one that no drive can supply."""
+        """Adds a row that fails its checksum to the open batch, in the place of one whose state is unknown."""
         self._on_write(key)
         holdings = self._acceptor.holdings
         row.register, row.seq = None, self._commits.seq
@@ -266,6 +293,7 @@ class RegisterRows:
             key, BALLOT_ZERO, CHOSEN | LIVE | row.tag, b"", b"", is_corrupt=True
         )
         self._gaps.add_row(key)
+        self._acceptor.corrupt_bound(key)
         self.missing.add(key, set_id, None)
         self.cache.put_again(key, row, 0)
         self._commits.schedule()
@@ -362,11 +390,19 @@ class RegisterRows:
 
     def update_tag(self, key: RowKey, row: Row) -> None:
         """Writes a row again if its set has been split since it was tagged. A corrupt row is tagged by its repair."""
-        holdings, register = self._acceptor.holdings, row.register
-        tag = holdings.tag_of(holdings.locate(self.set_of(row), key))
-        if register is None or register.ballot == BALLOT_ZERO or tag == row.tag:
+        if row.tag != self._find_tag(key, row):
+            self.write_again(key, row)
+
+    def _find_tag(self, key: RowKey, row: Row) -> int:
+        holdings = self._acceptor.holdings
+        return holdings.tag_of(holdings.locate(self.set_of(row), key))
+
+    def write_again(self, key: RowKey, row: Row) -> None:
+        """Adds a row to the open batch as it is, but with a current tag, unless it is corrupt or empty."""
+        register, batch = row.register, self._commits.batch
+        if register is None or register.ballot == BALLOT_ZERO:
             return
-        row.tag, row.flag_seq, batch = tag, self._commits.seq, self._commits.batch
+        row.tag, row.flag_seq = self._find_tag(key, row), self._commits.seq
         batch.heads[key] = _head_row(key, register, encode_state(register.state), row)
         batch.chosen.discard(key)
         self.chosen_flags.drop(key)

@@ -13,12 +13,14 @@ from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.losses import Losses
 from cluster.engine.index.row_cache import Row
 from cluster.engine.rows.comparison import RowComparison
 from cluster.engine.rows.deleted_buckets import DeletedBuckets
 from cluster.engine.rows.drive_clock import DriveClock
 from cluster.engine.rows.layout_copy import LayoutCopy
 from cluster.engine.rows.listing_pages import ListingPages
+from cluster.engine.rows.lost_rows import LostRows
 from cluster.engine.rows.queues.repair_queue import RepairQueue, RepairRequest
 from cluster.engine.rows.register_rows import LOST, RegisterRows
 from cluster.engine.rows.scan_cursors import ScanCursors
@@ -27,6 +29,7 @@ from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
 from cluster.register.acceptor import (
     CORRUPT,
     REBUILDING,
+    ROW_CORRUPT,
     Acceptor,
     GivePromise,
     MarkChosen,
@@ -45,7 +48,6 @@ from cluster.register.messages import (
     Failed,
     Fence,
     Learn,
-    NotVoting,
     Prepare,
     Query,
     ReadBody,
@@ -79,6 +81,7 @@ class Registers:
         grace_ms: int,
         on_layout: Callable[[], None],
         on_write: Callable[[RowKey], None],
+        losses: Callable[[], Losses],
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self.clock = DriveClock(acceptor, commits, steady_ms)
@@ -114,6 +117,7 @@ class Registers:
         self._deleted_buckets = DeletedBuckets(acceptor, commits, reads, self.rows)
         self.repair_queue = RepairQueue(acceptor, commits, reads, self.rows.reply_when_durable)
         self._comparison = RowComparison(self.rows, self._deleted_buckets, acceptor, commits, reads)
+        self.lost_rows = LostRows(acceptor, commits, self.rows, self._comparison, losses)
 
     def _follow_layout(self) -> None:
         self.rows.forget_departed()
@@ -215,7 +219,7 @@ class Registers:
             return
         register = row.register
         if register is None:
-            reply(NotVoting("the row is corrupt"))
+            reply(ROW_CORRUPT)
             return
         self._cache.note_use(request.row)
         if not register.chosen:

@@ -18,6 +18,7 @@ ballot, so a floor at the ceilings of Qw drives makes the new drive refuse the l
 """
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from itertools import islice
 
 import attrs
@@ -116,6 +117,7 @@ async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: Sync
 
     rows = [row for row in page.rows if not progress.was_copied(row)]
     if await for_each(rows, copier.settings.at_once, copy_row):
+        await _repair_target(copier, drive)
         return False
     progress.note(rows)
     progress.pages += 1
@@ -124,6 +126,13 @@ async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: Sync
     else:
         progress.cursors[source.drive_id] = page.next
     return True
+
+
+async def _repair_target(copier: Copier, drive: Drive) -> None:
+    """Repairs the new drive's own corrupt rows. They refuse every Install, and anti-entropy serves only voters."""
+    listed = await copier.missing_rows(drive, copier.settings.rows)
+    corrupt = [one.row for one in listed.rows if one.ballot is None] if listed else []
+    await for_each(corrupt, copier.settings.at_once, partial(copier.repair, drive))
 
 
 async def _read_page(

@@ -99,6 +99,11 @@ def _complete(layout: Layout, target: PositionRef, *, seen: Position) -> Positio
     return completed(layout, target)
 
 
+def _has_lost_ranges(drive: HostedDrive) -> bool:
+    """Returns whether the drive may be unable to tell the set of an entry in its repair queue."""
+    return drive.lost_rows is None or bool(drive.lost_rows.losses().ranges)
+
+
 def _make_header(shard: MissingShard, part: Part, target: PositionRef) -> ShardHeader:
     return ShardHeader(
         data_id=part.data_id, owner=shard.owner, position=target.position, k=part.k, m=part.m,
@@ -164,6 +169,8 @@ class Completion:
 
         The order of the questions matters. A missed row leads to a check or a repair, and a check to a repair.
         """
+        if _has_lost_ranges(drive):
+            return []
         left = {target.partition: target for target in positions}
         if len(layout.by_set) > 1:
             silent = await self._copy_checks(copier, layout, drive, positions)
@@ -182,7 +189,7 @@ class Completion:
         if drive.reference_checks is None or await drive.reference_checks.has_undecided():
             return []
         await self._drop_lacking(copier, drive, left, unnamed)
-        return list(left.values())
+        return [] if _has_lost_ranges(drive) else list(left.values())
 
     async def _compare_with_previous(
         self,

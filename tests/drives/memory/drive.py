@@ -142,8 +142,10 @@ class MemoryDrive:
             grace_ms=self._grace_ms,
             on_layout=self._apply_layout,
             on_write=self._on_write,
+            losses=lambda: self.disk.index.losses,
         )
         self._apply_layout()
+        self.lost_rows = self._registers.lost_rows
         self._rows = ShardRows(self._registers, self._commits, reads)
         self.writing: set[ShardKey] = set()  # shards that have a writer, or are being removed again
 

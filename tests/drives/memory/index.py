@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
 from cluster.drives.drive import Backlog
+from cluster.engine.index.losses import NO_LOSSES, Losses
 from cluster.engine.index.rows import (
     MOVING,
     NOT_STAGED,
@@ -19,12 +20,13 @@ from cluster.engine.index.rows import (
     CheckRow,
     HeadRow,
     ShardRow,
+    unpack_bodies,
     unpack_control,
 )
 from cluster.register.acceptor import Control
-from cluster.register.anti_entropy import RowAt
+from cluster.register.anti_entropy import FIRST_ROW, RowAt
 from cluster.register.counts import NO_COUNTS, Counts, add_counts
-from cluster.register.keys import AFTER_SYSTEM, bucket_of
+from cluster.register.keys import AFTER_ALL, AFTER_SYSTEM, bucket_of
 from cluster.register.messages import CHOSEN, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 
@@ -43,6 +45,8 @@ class MemoryIndex:
     garbage: dict[DataId, int] = attrs.field(factory=dict)
     checks: dict[tuple[int, DataId], CheckRow] = attrs.field(factory=dict)
     ctl: dict[str, bytes] = attrs.field(factory=dict)
+    losses: Losses = NO_LOSSES
+    lost_bodies: set[int] = attrs.field(factory=set)  # rowids to which lost rows referred
     _keys: list[RowKey] = attrs.field(factory=list)  # of rows, in order
     _bodies: dict[int, bytes] = attrs.field(factory=dict)
     _counts: dict[RowKey, Counts] = attrs.field(factory=dict)
@@ -85,6 +89,17 @@ class MemoryIndex:
             else:
                 self._fences[bucket] = fence
         self.ctl |= batch.ctl
+        if batch.refilled:
+            self.losses = self.losses.after_refill(batch.refilled)
+
+    def lose(self, rows: Sequence[RowKey]) -> None:
+        """Loses adjacent rows, as an index does whose leaf with these rows is cut out."""
+        before, behind = self.neighbours(rows[0])[0], self.neighbours(rows[-1])[1]
+        start = FIRST_ROW if before is None else RowKey(before + b"\0")
+        self.losses = self.losses.with_range(start, behind or AFTER_ALL, self.control().ceiling_ms)
+        for row in rows:
+            self.lost_bodies.update(unpack_bodies(self.rows[row].bodies).values())
+            self._put_head(row, None)
 
     def _put_head(self, row: RowKey, head: HeadRow | None) -> None:
         self.corrupt.discard(row)

@@ -30,6 +30,7 @@ from cluster.drives.throttle import DriveLoad
 from cluster.engine.index.group_commit import ROLLBACK, GroupCommit, OnCommitted
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.incarnations import Incarnations
+from cluster.engine.index.losses import NO_LOSSES, Losses
 from cluster.engine.index.rows import Batch, ShardRow
 from cluster.engine.index.threads import ReaderThread, WriterThread
 from cluster.engine.local.error_counter import ErrorCounter
@@ -124,8 +125,10 @@ class IndexedDrive(ABC):
             grace_ms=settings.read_grace_ms,
             on_layout=self._apply_layout,
             on_write=settings.on_write,
+            losses=self._find_losses,
         )
         self._apply_layout()
+        self.lost_rows = self._registers.lost_rows
         self._rows = ShardRows(self._registers, self._commits, self._reads)
         self._rows.on_damage = self.health.report_damage
         self._space = FreeSpace(
@@ -171,6 +174,10 @@ class IndexedDrive(ABC):
     async def _set_aside(self, shards: Sequence[ShardKey]) -> None:
         """Keeps the corrupt shards of partitions that have left for the operator, if this kind of drive can."""
         await self._unlink(shards)
+
+    def _find_losses(self) -> Losses:
+        """Returns what the index has lost, if this kind of drive can lose a part of it."""
+        return NO_LOSSES
 
     @abstractmethod
     async def check_location(self) -> None:

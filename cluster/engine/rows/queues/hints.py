@@ -150,6 +150,6 @@ def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _F
             max(hints) if len(hints) == request.limit else None,
         ),
         undecided=[(RowAt(h.row, h.ballot), h.flags) for h in found if not h.flags & CHOSEN],
-        rowless=[row for row in hints if row not in flags],
+        rowless=[row for row in hints if row not in flags and row not in index.losses],
         is_empty=not index.hints_after(RowKey(b""), None, 1),
     )

@@ -134,6 +134,8 @@ def read_queue_page(holdings: Holdings, after: DataId, limit: int, index: IndexR
     page = QueuePage([], [], entries[-1][0] if len(entries) == limit else None)
     for data_id, position, owner in entries:
         found = sets.get(data_id)
+        if found is None and owner in index.losses:
+            continue
         if found is None or (
             holdings.record is not None
             and found.shards not in holdings.sets_for_shard(owner, position)

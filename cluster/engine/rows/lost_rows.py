@@ -1,0 +1,58 @@
+"""Turns the lost ranges of a drive's index into corrupt rows, once other drives have supplied the keys (ADR 84)."""
+
+from collections.abc import Callable, Mapping
+
+import attrs
+
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
+from cluster.drives.drive import DriveError
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.losses import Losses, LostRange
+from cluster.engine.index.row_cache import Row
+from cluster.engine.rows.comparison import RowComparison
+from cluster.engine.rows.register_rows import RegisterRows
+from cluster.register.acceptor import Acceptor
+from cluster.register.holdings import Holdings
+from cluster.register.keys import bucket_of
+
+
+@attrs.frozen
+class LostRows:
+    """The lost ranges of one drive, for its own node. `losses` returns the current ones."""
+
+    _acceptor: Acceptor
+    _commits: GroupCommit
+    _rows: RegisterRows
+    _comparison: RowComparison
+    losses: Callable[[], Losses]
+
+    @property
+    def holdings(self) -> Holdings:
+        """The partitions whose rows the drive may have lost."""
+        return self._acceptor.holdings
+
+    async def name(
+        self, lost: LostRange, until: RowKey, sets: Mapping[RowKey, int], floor: Ballot
+    ) -> None:
+        """Durably ends the part of a range below `until`. Raises DriveError.
+
+        `sets` has the set of every row in that part that the drive must not report as absent. Those that it lacks are
+        stored as corrupt rows, which are then repaired like any others. `floor` is the highest floor of the sources.
+        """
+
+        def restore(key: RowKey, row: Row) -> None:
+            is_held = self.holdings.find(sets[key], key) is not None
+            if not is_held or bucket_of(key) in self._acceptor.control.dead:
+                return
+            if row.register is None:
+                self._rows.write_corrupt(key, row, sets[key])
+            else:  # it may exist only in the cache
+                self._rows.write_again(key, row)
+
+        await self._rows.visit(list(sets), restore)
+        self._comparison.note_forgotten(floor)
+        commits = self._commits
+        commits.batch.refilled[lost.number] = until
+        if not await commits.committed(commits.seq):
+            raise DriveError(commits.failed)

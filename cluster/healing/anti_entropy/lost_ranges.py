@@ -1,0 +1,98 @@
+"""Finds out from the other drives which rows a drive has lost with a page of its index (ADR 84, I36).
+
+A state that was chosen with the drive's help is on Qw - 1 other drives, and so on one of any Qr others. Their keys in
+the lost range therefore include every key for which the drive has to abstain until its row is repaired.
+
+A state may also be about to be chosen, by a proposer that has counted the drive's vote while its other ACCEPTs are
+still under way. So each source first raises its floor above all ballots that the drive can have lost. A state that Qr
+drives neither have nor will accept cannot be chosen any more, and may be forgotten.
+
+See Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (2018).
+"""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from cluster.base.clock import BALLOT_ZERO, floor_at
+from cluster.base.errors import QuorumError, UnavailableError
+from cluster.base.ids import DriveId, PartitionId, RowKey
+from cluster.drives.drive import Drive
+from cluster.engine.index.losses import LostRange
+from cluster.engine.rows.lost_rows import LostRows
+from cluster.healing.row_repair import Copier
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import SYSTEM
+from cluster.metadata.members import Members
+from cluster.metadata.table import Table
+from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage
+from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.messages import Done
+
+
+async def refill_page(
+    table: Table,
+    settings: HealingSettings,
+    drive: LostRows,
+    lost: LostRange,
+    *,
+    gives_up: bool = False,
+) -> None:
+    """Ends a lost range, or as much of it as one page of each source covers.
+
+    With `gives_up`, the other voters need not be a quorum, and their own lost ranges count as empty, but all of them
+    must answer. The rows that none of them has are then gone for good.
+
+    Raises:
+        UnavailableError: Too few drives can supply the start of the range.
+        DriveError: The drive itself has failed.
+    """
+    holdings, epoch = drive.holdings, table.layout().epoch
+    if holdings.layout is None or holdings.layout.epoch != epoch:
+        raise UnavailableError("the layout is changing: try again")
+    by_set: dict[int, dict[PartitionId, Members]] = {}
+    for partition, place in holdings.held.items():
+        if (partition == SYSTEM) is (lost.start < AFTER_SYSTEM):
+            by_set.setdefault(place.set_id, {})[partition] = table.members_of(partition)
+    until, sets, floor = lost.stop, dict[RowKey, int](), BALLOT_ZERO
+    for set_id, partitions in by_set.items():
+        request = Sync(
+            start=lost.start, stop=until, limit=settings.rows, max_bytes=settings.page_bytes,
+            epoch=epoch, set_id=set_id, is_survey=gives_up,
+        )  # fmt: skip
+        sources = {key: _other_voters(one, holdings.drive) for key, one in partitions.items()}
+        pages = await _read_pages(Copier(table, set_id, settings), sources, lost, request)
+        for partition, drives in sources.items():
+            needed = len(drives) if gives_up else partitions[partition].electorate.read.needed
+            ends = [pages[one].next or until for one in drives if one in pages]
+            if len(ends) < needed:
+                raise QuorumError(needed, len(ends))
+            until = min([until, *sorted(ends, reverse=True)[:needed]])
+        sets |= {one.row: set_id for page in pages.values() for one in page.rows}
+        floor = max([floor, *(page.gc_floor for page in pages.values())])
+    await drive.name(lost, until, {row: sets[row] for row in sets if row < until}, floor)
+
+
+def _other_voters(members: Members, drive: DriveId) -> dict[DriveId, Drive]:
+    voters = (members.drives[at] for at in members.readers)
+    return {one.drive_id: one for one in voters if one.drive_id != drive}
+
+
+async def _read_pages(
+    copier: Copier,
+    sources: Mapping[PartitionId, Mapping[DriveId, Drive]],
+    lost: LostRange,
+    request: Sync,
+) -> dict[DriveId, SyncPage]:
+    """Raises the floor of each source, and returns the pages that those which answer hold afterwards."""
+    drives = {key: drive for some in sources.values() for key, drive in some.items()}
+    floor = RaiseFloor(floor=floor_at(lost.ceiling_ms), epoch=request.epoch)
+    replies = await copier.ask_each([(drive, floor) for drive in drives.values()])
+    fenced = [key for key, reply in zip(drives, replies, strict=True) if isinstance(reply, Done)]
+
+    def ask(source: DriveId) -> tuple[Drive, Sync]:
+        shared = tuple(partition for partition, some in sources.items() if source in some)
+        return drives[source], replace(request, partitions=shared)
+
+    pages = zip(fenced, await copier.ask_each([ask(one) for one in fenced]), strict=True)
+    return {key: page for key, page in pages if isinstance(page, SyncPage)}
