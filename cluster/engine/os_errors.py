@@ -12,6 +12,15 @@ import apsw
 INDEX_DAMAGED = "the index is damaged"  # prefix of the reason given for a corrupt index
 
 
+_DAMAGED_READS = frozenset(
+    {apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_DATA, apsw.SQLITE_IOERR_CORRUPTFS}
+)
+
+
+class DamagedIndexError(apsw.CorruptError):
+    """Damage of an index whose place is known. The message is for operators, unlike SQLite's own."""
+
+
 class ErrorClass(enum.Enum):
     """What an error says about the drive."""
 
@@ -56,8 +65,16 @@ def classify_error(error: Exception) -> ErrorClass:
     return ErrorClass.TRANSIENT
 
 
+def is_damaged_page(error: apsw.Error) -> bool:
+    """Returns whether SQLite has met a page that it cannot use, in which case it has committed nothing."""
+    code = getattr(error, "extendedresult", 0)
+    return code in _DAMAGED_READS or code & 0xFF == apsw.SQLITE_CORRUPT
+
+
 def describe_index_error(error: Exception, doing: str) -> str:
     """Returns a message for an index error. It starts with INDEX_DAMAGED for corruption, but not for an I/O error."""
+    if isinstance(error, DamagedIndexError):
+        return f"{INDEX_DAMAGED}: {error}"
     if getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_DATA:
         return f"{INDEX_DAMAGED}: a page fails its checksum"
     is_damaged = isinstance(error, apsw.CorruptError | apsw.NotADBError)

@@ -3,7 +3,7 @@
 from abc import abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 import apsw
 import attrs
@@ -21,6 +21,22 @@ from cluster.register.records import decode_state, named_parts
 
 _Db = TypeVar("_Db", bound=SqlConnection)
 _ROW_BYTES = 200  # approximate size of a head row without its state
+_TREE_ROWS = 256
+TreeKey: TypeAlias = tuple[Any, ...]
+# All B-trees, each with its key. An SQL index also has the source of a query that reads it.
+TREES = {
+    **dict.fromkeys(("head", "upload", "hint"), ("row", "")),
+    **dict.fromkeys(("usage", "fence"), ("bucket", "")),
+    **dict.fromkeys(("shard", "heal"), ("data_id, position", "")),
+    "body": ("id", ""),
+    "ctl": ("name", ""),
+    "garbage": ("data_id", ""),
+    "note": ("kind, data_id", ""),
+    "garbage_due": ("due_ms, data_id", "garbage INDEXED BY garbage_due WHERE true"),
+    "note_due": ("kind, due_ms, data_id", "note INDEXED BY note_due WHERE true"),
+    "gone": ("row", "head INDEXED BY gone WHERE flags & 5 = 5"),
+    "outbox": ("row", "head INDEXED BY outbox WHERE flags & 8 = 8"),
+}
 
 
 @attrs.define
@@ -131,11 +147,30 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
 
     def check_pages(self) -> None:
         """Verifies the checksum and structure of every database page in use. Raises apsw.Error on corruption."""
-        finding = self._one("PRAGMA quick_check(1)")[0]
+        # A check of the whole file would also report the pages that a repair has detached.
+        tables = self._db.execute("SELECT name FROM sqlite_schema WHERE type='table'").fetchall()
+        for (table,) in [("sqlite_schema",), *tables]:
+            self._check_table(str(table))
+
+    def _check_table(self, table: str) -> None:
+        finding = self._one(f"PRAGMA quick_check({table})")[0]
         if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
             raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
         if finding != "ok":
             raise apsw.CorruptError(finding.splitlines()[-1])
+
+    def read_tree(self, name: str, after: TreeKey) -> TreeKey:
+        """Reads the pages of some rows of one of TREES, and returns the last key. The start and the end are ()."""
+        key, source = TREES[name]
+        marks = ",".join("?" * len(after))
+        columns, source = (key, source) if source else (f"{key}, *", f"{name} WHERE true")
+        rows = self._db.execute(
+            f"SELECT {columns} FROM {source} {f'AND ({key}) > ({marks})' if after else ''} "
+            f"ORDER BY {key} LIMIT {_TREE_ROWS}",
+            after,
+        )
+        keys = [row[: key.count(",") + 1] for row in rows]
+        return keys[-1] if len(keys) == _TREE_ROWS else ()
 
     def file_bytes(self) -> int:
         """Returns the size of the database in bytes, without the write-ahead log."""
@@ -148,7 +183,8 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
         try:
             yield
         finally:
-            self._db.execute("ROLLBACK")
+            if self._db.in_transaction:  # an I/O error ends it
+                self._db.execute("ROLLBACK")
 
 
 def _named_data(head: HeadRow, bodies: dict[bytes, bytes], set_id: int) -> Sequence[DataId]:

@@ -39,7 +39,11 @@ _CHECKPOINT_PASSES = 8  # each pass copies fewer pages than the one before
 _LAST_PAGES = 256  # pages that may be copied while the writer is blocked
 _RESTART_MS = 200  # longest time that a checkpoint blocks the writer to wait for readers
 _MAX_INT = 2**31 - 1  # largest value of a pragma
-_RESERVED_BYTES = 8  # at the end of every page, for its checksum
+RESERVED_BYTES = 8  # at the end of every page, for its checksum
+LAST_BODY = "last_body"  # control value, from level 3: no lost body had a higher rowid
+FIND_LAST_BODY = f"""
+SELECT max(ifnull((SELECT max(id) FROM body), 0),
+           ifnull((SELECT CAST(value AS INTEGER) FROM ctl WHERE name='{LAST_BODY}'), 0)) AS last"""
 
 
 class Index(SqlIndex[apsw.Connection]):
@@ -64,7 +68,7 @@ class Index(SqlIndex[apsw.Connection]):
     def _configure(self, *, writable: bool) -> None:
         run = partial(self._db.execute, can_cache=False)  # no memory for statements that run once
         if writable:
-            self._db.reserve_bytes("main", _RESERVED_BYTES)
+            self._db.reserve_bytes("main", RESERVED_BYTES)
             run(f"PRAGMA page_size={PAGE_BYTES}")
             run("PRAGMA journal_mode=WAL")
             run("PRAGMA synchronous=FULL")
@@ -129,6 +133,11 @@ class Index(SqlIndex[apsw.Connection]):
                 f"its index has version {version}, and this program knows version {SCHEMA_VERSION} only: "
                 "start the storectl that wrote it"
             )
+
+    @property
+    def connection(self) -> apsw.Connection:
+        """The connection itself, for the repair of the index."""
+        return self._db
 
     def drop_cache(self) -> None:
         """Frees this connection's page cache."""
@@ -211,6 +220,10 @@ class Index(SqlIndex[apsw.Connection]):
     def _read_checked(self, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
         joined = read_joined(self._db, source, arguments)
         return super()._read_checked(source, arguments) if joined is None else joined
+
+    def last_body(self) -> int:
+        """Returns the highest rowid that a body has, or that a lost body may have had."""
+        return int(self._one(FIND_LAST_BODY)[0])
 
     def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:
         """See IndexReads."""

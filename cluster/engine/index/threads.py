@@ -101,7 +101,7 @@ class ReaderThread:
                 try:
                     if index is None:
                         index = self._open_index()
-                    results.append((done, work(index), "", False))
+                    results.append((done, index.run(work), "", False))
                 except Exception as error:  # noqa: BLE001 - as above
                     reason = describe_index_error(error, "read")
                     results.append((done, None, reason, classify_error(error) is ErrorClass.BROKEN))

@@ -19,7 +19,7 @@ from cluster.register.holdings import TAG_SHIFT
 _TOTALS = Counts.__struct_fields__
 # `concat` stands for the way in which a dialect appends a number's digits to bytes.
 _KEY = f"CASE WHEN {{0}}.flags >> {TAG_SHIFT} = 0 THEN substr({{0}}.row, 1, 16) ELSE {{concat}} END"
-_CONCAT = "CAST({bucket} || ({tag}) AS BLOB)"
+SQLITE_CONCAT = "CAST({bucket} || ({tag}) AS BLOB)"
 # The totals in terms of the columns of a head row. See pack_counts.
 _OF_A_ROW = (
     "({0}.numbers & 1)",
@@ -57,7 +57,7 @@ DELETE FROM usage WHERE bucket = {key("old")} AND versions + delete_markers + up
     return add, subtract
 
 
-_TO_ADD, _TO_SUBTRACT = total_statements(_CONCAT)
+_TO_ADD, _TO_SUBTRACT = total_statements(SQLITE_CONCAT)
 _ADD = (
     f"CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers BEGIN {_TO_ADD} END"
 )

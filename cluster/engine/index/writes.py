@@ -119,12 +119,22 @@ def write_batch(db: apsw.Connection, batch: Batch) -> None:
         _write(db, changes)
         return
     with transaction(db):
-        for at in range(0, len(changes), _SIZES[-1]):
-            _write(db, changes[at : at + _SIZES[-1]])
+        _write_many(db, changes)
+
+
+def rehearse_batch(db: apsw.Connection, batch: Batch) -> None:
+    """Writes a batch, and rolls it back. Raises apsw.Error."""
+    with transaction(db, end="ROLLBACK"):
+        _write_many(db, list(list_changes(batch)))
+
+
+def _write_many(db: apsw.Connection, changes: Sequence[_Change]) -> None:
+    for at in range(0, len(changes), _SIZES[-1]):
+        _write(db, changes[at : at + _SIZES[-1]])
 
 
 @contextmanager
-def transaction(db: apsw.Connection) -> Iterator[None]:
+def transaction(db: apsw.Connection, *, end: str = "COMMIT") -> Iterator[None]:
     """Runs the block in a write transaction, which is rolled back if the block raises.
 
     `with db` is not used because it holds the GIL during the commit, so the whole process would wait for the disk.
@@ -132,7 +142,7 @@ def transaction(db: apsw.Connection) -> Iterator[None]:
     db.execute("BEGIN IMMEDIATE")
     try:
         yield
-        db.execute("COMMIT")
+        db.execute(end)
     except BaseException:
         if db.in_transaction:
             db.execute("ROLLBACK")

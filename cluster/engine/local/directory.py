@@ -4,14 +4,15 @@ Everything in this module blocks and must run in a thread.
 """
 
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import apsw
 
-from cluster.base.ids import DriveId
+from cluster.base.ids import DriveId, RowKey
 from cluster.engine.index.check import IndexCheck
+from cluster.engine.index.damage.page_access import PageAccess
 from cluster.engine.index.incarnations import INCARNATIONS
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
@@ -20,6 +21,7 @@ from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
+from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.local.scrub.small_files import SmallFiles
@@ -89,10 +91,11 @@ class DriveDirectory:
             if check_index:
                 self._check_pages()
             files.sync_directory(root)
-            self.control = self.writer.control()
+            self.repair = IndexRepair(self.writer, drive, vfs, self.index_file, self.frozen_log)
+            self.control = self.repair.read(self.writer, Index.control)
             self.was_clean = self.writer.value("clean") == b"1"
-            self.last_body = self.writer.last_body()
-            self.has_changes = self.writer.has_changes()
+            self.last_body = self.repair.read(self.writer, Index.last_body)
+            self.has_changes = self.repair.read(self.writer, Index.has_changes)
             was_opened = _was_opened(root, drive)
             if was_opened and not acknowledged and self.writer.value("clean") is None:
                 raise apsw.CorruptError("it is missing or empty")
@@ -114,7 +117,7 @@ class DriveDirectory:
             on_error.pop_all()
 
     def _check_pages(self) -> None:
-        check = self.open_check()
+        check = IndexCheck(self.root, vfs=self._vfs)
         try:
             check.check_pages()
         finally:
@@ -122,15 +125,16 @@ class DriveDirectory:
 
     def drop_cache(self) -> None:
         """Frees the page cache of the writer's connection."""
-        self.writer.drop_cache()
+        with self._committing:
+            self.writer.drop_cache()
 
     def open_reader(self) -> Index:
         """Opens another connection to the index, for the reader thread."""
-        return Index(self.root, vfs=self._vfs)
+        return self.open_check()
 
     def open_check(self) -> IndexCheck:
         """Opens another connection to the index, for integrity checks."""
-        return IndexCheck(self.root, vfs=self._vfs)
+        return RepairingIndex(self.root, self._vfs, self.repair)
 
     def apply(self, batch: Batch) -> None:
         """Commits a batch.
@@ -158,13 +162,26 @@ class DriveDirectory:
             raise
 
     def _commit(self, batch: Batch) -> None:
-        with self._committing:
-            self.writer.apply(batch)
+        def work() -> None:
+            with self._committing:
+                self.repair.commit(batch)
+
+        def probe(access: PageAccess) -> None:
+            with self.frozen_log():
+                access.rehearse(batch)
+
+        self.repair.attempt(work, probe)
 
     def reclaim(self, slack: int) -> bool:
         """Returns some free pages of the index to the file system. See FreePages.step. Raises apsw.Error or OSError."""
         with self.frozen_index() as free_list:
-            return self.free_pages.step(free_list, slack)
+            try:
+                return self.free_pages.step(free_list, slack)
+            except (OSError, apsw.CorruptError) as caught:
+                error = caught
+        if not self.repair.check_free_list():
+            raise error
+        return False
 
     @contextmanager
     def frozen_index(self) -> Iterator[int]:
@@ -178,9 +195,14 @@ class DriveDirectory:
         with self._checkpointing, self._committing:
             yield
 
-    def repair_pages(self, pages: Sequence[int]) -> None:
-        """Handles pages of the database, numbered from 1, that are damaged on the disk. Raises apsw.CorruptError."""
-        raise apsw.CorruptError(f"page {pages[0]} is damaged on the disk")
+    def recount(self, start: RowKey, stop: RowKey, cuts: int) -> None:
+        """See IndexRepair."""
+
+        def work() -> None:
+            with self._committing:
+                self.repair.recount(start, stop, cuts)
+
+        self.repair.attempt(work, lambda index: (index.sizes_by_tag(), index.scan(start, stop, -1)))
 
     def replace_log(self) -> None:
         """Checkpoints the log from the page cache, and durably frees its blocks. Raises apsw.Error or OSError."""

@@ -9,12 +9,15 @@ import trio
 
 from cluster.base.ids import ClusterId, DataId
 from cluster.base.runtime import Runtime
+from cluster.base.threads import loop_calls
 from cluster.drives.drive import (
     ANSWERING,
     DriveError,
     DriveState,
     Stage,
 )
+from cluster.engine.index.damage.tables import FOUND_BY_SCRUB
+from cluster.engine.index.losses import Losses
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.background import DriveTasks
@@ -23,11 +26,13 @@ from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.format import NodeDrive
+from cluster.engine.local.index_recovery import IndexRecovery
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.periodic import Job
 from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.reconciler import Reconciler
+from cluster.engine.local.scrub.index_trees import IndexTrees
 from cluster.engine.local.scrub.local_medium import LocalMedium
 from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.local.settings import DriveSettings
@@ -86,6 +91,23 @@ class LocalDrive(IndexedDrive):
             throttle=self._throttle,
             emit=opening.runtime.emit,
         )
+        self._recovery = IndexRecovery(
+            directory, self._rows, threads, self.health, self._throttle, opening.runtime.emit,
+            self._restore_table,
+        )  # fmt: skip
+        directory.repair.on_cut = partial(
+            loop_calls().soon, self._run_callback, self._recovery.report
+        )
+
+    def _find_losses(self) -> Losses:
+        return self.directory.repair.losses
+
+    def _restore_table(self, table: str) -> None:
+        """Starts the scans that bring back what a table of the index has lost."""
+        if table == "shard":
+            self._reconciler.restart()
+        if table in FOUND_BY_SCRUB and self._scrubber:
+            self._scrubber.check_rows_again()
 
     def _list_jobs(self) -> list[tuple[float, Job]]:
         seconds = self._settings.free_seconds
@@ -95,6 +117,7 @@ class LocalDrive(IndexedDrive):
             (seconds, self.tasks.follow_discards),
             (self._settings.guard_seconds, self.check_location),
             (seconds, self._reconcile),
+            (seconds, self._recovery.run),
             (self._settings.collect_seconds, self.tasks.reclaim),
         ]
 
@@ -210,7 +233,14 @@ class LocalDrive(IndexedDrive):
         return await self._shards.stat(data_id, position)
 
     def _make_medium(self) -> LocalMedium:
-        return LocalMedium(self.directory, self._cluster, self._files, self._threads, self.health)
+        return LocalMedium(
+            self.directory,
+            self._cluster,
+            self._files,
+            self._threads,
+            self.health,
+            IndexTrees(self.directory),
+        )
 
     def begin_check(self, row: ShardRow) -> ShardCheck:
         """See IndexedDrive."""

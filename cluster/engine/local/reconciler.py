@@ -59,7 +59,7 @@ class Reconciler:
         self._rows, self._commits, self._threads, self._files = rows, commits, threads, files
         self._writing = writing
         self._directory, self._saved_at = begin_at, trio.current_time()
-        self._throttle = throttle
+        self._throttle, self._running = throttle, trio.CancelScope()
         self._wanted: set[ShardKey] = set()
         self.abandoned: set[ShardKey] = set()  # by a gateway that has died, and not reconciled yet
         self._has_abandoned = trio.lowlevel.ParkingLot()
@@ -74,11 +74,21 @@ class Reconciler:
         if self._directory < FANOUT and len(self._wanted) < _MAX_WANTED:
             self._wanted.update((data_id, position) for data_id in data)
 
+    def restart(self) -> None:
+        """Begins the scan again, because the index has lost rows of shards. A running call of `run` returns."""
+        self._running.cancel()
+        self._directory, self._commits.batch.ctl[RECONCILED] = 0, b"0"
+        self._commits.schedule()
+
     async def run(self) -> None:
         """Reconciles the remaining directories and then each file that is abandoned.
 
         Raises DriveError or OSError, after which the next call resumes the scan.
         """
+        with trio.CancelScope() as self._running:
+            await self._run()
+
+    async def _run(self) -> None:
         while self._directory < FANOUT:
             files = list_directory(self._root, self._directory)
             while some := await self._threads.run(partial(_next_files, files)):
@@ -88,6 +98,7 @@ class Reconciler:
                 await self._reconcile(ahead)
                 await self._reconcile(some)
                 await self._throttle.pause(Priority.CLEANUP, begun)
+            await trio.lowlevel.checkpoint_if_cancelled()
             self._directory += 1
             if self._directory == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
                 self._saved_at = trio.current_time()

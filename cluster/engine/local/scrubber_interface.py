@@ -76,6 +76,10 @@ class DriveScrubber(Protocol):
         """Returns the progress, which is zero while the first scan has not begun."""
         ...
 
+    def check_rows_again(self) -> None:
+        """Has all rows and shards checked soon, because the index has lost some of what it knew about them."""
+        ...
+
     def start_now(self) -> None:
         """Starts a new scan of this drive, as fast as client load allows. It waits while background work is paused."""
         ...

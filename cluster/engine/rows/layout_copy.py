@@ -37,7 +37,7 @@ class LayoutCopy:
         self._writes = self._applied = 0
         if self.data:
             record = _decoder.decode(self._control.holdings) if self._control.holdings else None
-            self._written = Holdings.stored(drive, _read_layout(self.data), record)
+            self._written = Holdings.stored(drive, read_layout(self.data), record)
             self._apply(self._written)
 
     @property
@@ -55,7 +55,7 @@ class LayoutCopy:
         control = self._control
         if epoch < control.epoch or (epoch == control.epoch and data == control.layout):
             return
-        layout = _read_layout(data)
+        layout = read_layout(data)
         if self._leaving.locked() or self._joins_system_set(layout):
             async with self._leaving:
                 if self._joins_system_set(layout):
@@ -124,7 +124,8 @@ class LayoutCopy:
                 acceptor.boot_floor = max(acceptor.boot_floor, floor_at(layout.recovery.floor_ms))
 
 
-def _read_layout(data: bytes) -> Layout | None:
+def read_layout(data: bytes) -> Layout | None:
+    """Returns the layout that a drive has stored, or None if it has none that can be read."""
     try:
         return decode_layout(data)
     except LayoutError:
@@ -137,7 +138,7 @@ def restart_commits_at(data: bytes, drive: DriveId) -> int:
     The number is the time of the forced recovery in microseconds. No drive commits that often, so it exceeds every
     watermark that a peer may still have.
     """
-    layout = _read_layout(data)
+    layout = read_layout(data)
     if layout is None:
         return 0
     recovery = layout.recovery

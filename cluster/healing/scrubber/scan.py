@@ -77,6 +77,14 @@ class Scrubber:
         self.save()
         self._switch.wake()
 
+    def check_rows_again(self) -> None:
+        """See DriveScrubber."""
+        if self._checkpoint.file_cursor:  # this scan has yet to reach them
+            self._checkpoint.is_urgent = True
+            self._switch.wake()
+        else:
+            self.start_now()
+
     async def run(self) -> None:
         """Scans the drive repeatedly. After a DriveError, OSError or apsw.Error, another call resumes the scan."""
         while True:
@@ -239,7 +247,7 @@ class Scrubber:
     async def _read(self, work: Callable[[SqlChecks[Any]], _T]) -> _T:
         def run() -> _T:
             with low_priority(), closing(self._open_index()) as index:
-                return work(index)
+                return index.run(work)
 
         return await self._threads.run(run, may_take_long=True)
 

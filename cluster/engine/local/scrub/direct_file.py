@@ -13,6 +13,8 @@ from cluster.engine.os_errors import ErrorClass, classify_error
 
 PIECE_BYTES = 1 << 20  # bytes per read, which bounds the delay for clients
 _MAX_ERRORS = 16  # in one piece, because a disk can take seconds for each
+_FOLIO_BYTES = 2 << 20  # the largest unit of the page cache
+_ADVISED_BYTES = 128 << 10  # the kernel may ignore the rest of a larger request
 
 Damage: TypeAlias = OSError | str  # a failed read, or what is wrong with the bytes
 DIFFERS = "the disk returns other bytes than were written"
@@ -32,7 +34,7 @@ class Piece(NamedTuple):
 
 
 class DirectFile:
-    """An open file, as the disk has it and as the page cache has it. No method evicts anything from the cache."""
+    """An open file, as the disk has it and as the page cache has it. Only `isolate` evicts anything from the cache."""
 
     def __init__(self, path: Path, files: FileOps) -> None:
         self._files = files
@@ -77,6 +79,13 @@ class DirectFile:
             if classify_error(error) is not ErrorClass.BROKEN:
                 raise
             return None
+
+    def isolate(self, offset: int) -> None:
+        """Caches the pages around an offset one by one. Linux otherwise fails a whole folio for one bad sector."""
+        start = offset - offset % _FOLIO_BYTES
+        os.posix_fadvise(self._cached, start, _FOLIO_BYTES, os.POSIX_FADV_DONTNEED)
+        for piece in range(start, start + _FOLIO_BYTES, _ADVISED_BYTES):
+            os.posix_fadvise(self._cached, piece, _ADVISED_BYTES, os.POSIX_FADV_WILLNEED)
 
     def _try_read(self, start: int, length: int) -> bytes | OSError:
         aligned = memoryview(mmap.mmap(-1, length))

@@ -21,6 +21,7 @@ from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, Damage, DirectFile
 from cluster.engine.local.scrub.extents import locate_file
 from cluster.engine.local.scrub.index_files import find_bad_pages, find_log_damage
+from cluster.engine.local.scrub.index_trees import IndexTrees
 from cluster.engine.local.scrub.small_files import SMALL_FILES
 from cluster.engine.local.scrubber_interface import CheckedPiece, FileCursor
 from cluster.engine.local.shards.check import check_shard, make_check_buffer
@@ -29,7 +30,8 @@ from cluster.engine.os_errors import ErrorClass, classify_error
 
 _T = TypeVar("_T")
 _LOG_FILE = f"{INDEX_FILE}-wal"
-_ORDER = (*SMALL_FILES, BALLAST_FILE, _LOG_FILE, INDEX_FILE)
+_TREES = "trees"  # not a file, but the tables of the index
+_ORDER = (*SMALL_FILES, BALLAST_FILE, _LOG_FILE, INDEX_FILE, _TREES)
 
 
 class _Finding(NamedTuple):
@@ -50,6 +52,7 @@ class LocalMedium:
     _files: FileOps
     _threads: FileThreads
     _health: DriveHealth
+    _trees: IndexTrees
 
     async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
         """See Medium."""
@@ -96,6 +99,8 @@ class LocalMedium:
     def _examine(self, name: str, offset: int) -> _Finding:
         if name == INDEX_FILE:
             return self._examine_index(offset)
+        if name == _TREES:
+            return _Finding(following=0 if self._trees.step() else None)
         try:
             if name in SMALL_FILES:
                 return self._examine_small_file(name)
@@ -134,5 +139,5 @@ class LocalMedium:
             len(piece.data),
             piece.stop if piece.data and not piece.stop % PAGE_BYTES else None,
             {f"{INDEX_FILE} page {page}": damage for page, damage in pages.items()},
-            partial(directory.repair_pages, list(pages)),
+            partial(self._trees.repair, list(pages)),
         )

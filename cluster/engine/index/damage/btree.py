@@ -1,0 +1,128 @@
+"""Parses and builds the pages of SQLite's B-trees, for which SQLite has no interface. Pure.
+
+Source: sections 1.6, 1.7 and 2.1 of https://sqlite.org/fileformat2.html. A table with rowids has its rows only in its
+leaves. Any other table, and every SQL index, also has rows in its inner pages, where they divide the children.
+"""
+
+import struct
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple, TypeAlias
+
+from cluster.engine.index.sqlite import PAGE_BYTES, RESERVED_BYTES
+
+USABLE_BYTES = PAGE_BYTES - RESERVED_BYTES
+OVERFLOW_BYTES = USABLE_BYTES - 4  # of payload, after the number of the next overflow page
+MIN_LOCAL_BYTES = (USABLE_BYTES - 12) * 32 // 255 - 23  # of a payload that overflows
+INDEX_INNER, TABLE_INNER, INDEX_LEAF, TABLE_LEAF = 2, 5, 10, 13
+_MAX_TABLE_BYTES, _MAX_INDEX_BYTES = USABLE_BYTES - 35, (USABLE_BYTES - 12) * 64 // 255 - 23
+_HEADER = struct.Struct(">BxxHHx")  # the kind, the number of cells, and the offset of their content
+_NUMBER = struct.Struct(">I")  # of a page
+_MIN_CELL_BYTES = 4
+_INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}  # by serial type
+_CONSTANTS = {0: None, 8: 0, 9: 1}
+
+Column: TypeAlias = int | bytes | str | None
+
+
+class Cell(NamedTuple):
+    """An entry of a page. A page number of 0 means that there is no such page."""
+
+    stored: bytes
+    child: int = 0  # the subtree with the smaller keys
+    rowid: int | None = None
+    size: int = 0  # of the payload
+    local: bytes = b""  # the part of the payload that is in this page
+    overflow: int = 0  # the first page with the rest
+
+
+class Node(NamedTuple):
+    """A page of a B-tree."""
+
+    kind: int
+    cells: Sequence[Cell] = ()
+    last_child: int = 0
+
+    @property
+    def children(self) -> list[int]:
+        """The pages below this one, in order. Cell i lies between the children i and i + 1."""
+        return [*(one.child for one in self.cells), self.last_child] if self.last_child else []
+
+    def without(self, at: int) -> "Node":
+        """Returns the node without a cell and the child before it. The last child takes the last cell with it."""
+        if at == len(self.cells):
+            return Node(self.kind, self.cells[:-1], self.cells[-1].child)
+        return Node(self.kind, [*self.cells[:at], *self.cells[at + 1 :]], self.last_child)
+
+    def pack(self) -> bytes:
+        """Returns the page, without its checksum."""
+        page, end, offsets = bytearray(PAGE_BYTES), USABLE_BYTES, []
+        for cell in self.cells:
+            end -= max(len(cell.stored), _MIN_CELL_BYTES)
+            page[end : end + len(cell.stored)] = cell.stored
+            offsets.append(end)
+        header = _HEADER.pack(self.kind, len(offsets), end)
+        header += _NUMBER.pack(self.last_child) if self.last_child else b""
+        header += struct.pack(f">{len(offsets)}H", *offsets)
+        page[: len(header)] = header
+        return bytes(page)
+
+
+def parse_node(page: bytes) -> Node:
+    """Parses any page of a B-tree except page 1. Raises ValueError if it is none."""
+    kind, count, _ = _HEADER.unpack_from(page)
+    if kind not in {INDEX_INNER, TABLE_INNER, INDEX_LEAF, TABLE_LEAF}:
+        raise ValueError(f"no page has the kind {kind}")
+    last_child = read_number(page, _HEADER.size) if kind in {INDEX_INNER, TABLE_INNER} else 0
+    try:
+        offsets = struct.unpack_from(f">{count}H", page, _HEADER.size + 4 * bool(last_child))
+        return Node(kind, [_parse_cell(page, kind, at) for at in offsets], last_child)
+    except (struct.error, IndexError) as error:
+        raise ValueError("a cell lies outside of the page") from error
+
+
+def _parse_cell(page: bytes, kind: int, start: int) -> Cell:
+    at, child, size, rowid = start, 0, 0, None
+    if kind in {INDEX_INNER, TABLE_INNER}:
+        child, at = read_number(page, at), at + _NUMBER.size
+    if kind != TABLE_INNER:
+        size, at = _read_varint(page, at)
+    if kind in {TABLE_INNER, TABLE_LEAF}:
+        rowid, at = _read_varint(page, at)
+    most = _MAX_TABLE_BYTES if kind == TABLE_LEAF else _MAX_INDEX_BYTES
+    if size <= most:
+        return Cell(page[start : at + size], child, rowid, size, page[at : at + size])
+    rest = MIN_LOCAL_BYTES + (size - MIN_LOCAL_BYTES) % OVERFLOW_BYTES
+    end = at + (rest if rest <= most else MIN_LOCAL_BYTES)
+    return Cell(page[start : end + 4], child, rowid, size, page[at:end], read_number(page, end))
+
+
+def read_number(page: bytes, at: int = 0) -> int:
+    """Returns a page number. An overflow page begins with that of the next one."""
+    return int(_NUMBER.unpack_from(page, at)[0])
+
+
+def decode_columns(payload: bytes) -> Iterator[Column]:
+    """Yields the columns of a row, as far as `payload` has them completely. An index has no floating-point columns."""
+    header_end, at = _read_varint(payload, 0)
+    end = header_end
+    while at < header_end:
+        serial_type, at = _read_varint(payload, at)
+        start, end = end, end + _INTEGER_BYTES.get(serial_type, max(0, serial_type - 12) // 2)
+        if end > len(payload):
+            return
+        if serial_type in _CONSTANTS:
+            yield _CONSTANTS[serial_type]
+        elif serial_type in _INTEGER_BYTES:
+            yield int.from_bytes(payload[start:end], "big", signed=True)
+        else:
+            yield payload[start:end].decode() if serial_type % 2 else payload[start:end]
+
+
+def _read_varint(data: bytes, start: int) -> tuple[int, int]:
+    """Returns a number and the offset after it."""
+    value = 0
+    for at in range(start, start + 8):
+        value = value << 7 | data[at] & 0x7F
+        if data[at] < 0x80:
+            return value, at + 1
+    return value << 8 | data[start + 8], start + 9

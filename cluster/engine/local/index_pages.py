@@ -1,0 +1,90 @@
+"""Reads the pages of an open index without SQLite, while nothing commits or checkpoints. Everything here blocks."""
+
+import os
+from collections.abc import Container, Mapping
+
+from cluster.engine.index.damage.btree import read_number
+from cluster.engine.index.damage.cuts import BadPageError
+from cluster.engine.index.damage.page_access import FRAME_HEADER_BYTES, PageAccess
+from cluster.engine.index.free_list import count_free_pages, offset_of
+from cluster.engine.index.page_checksums import find_mismatches
+from cluster.engine.index.sqlite import PAGE_BYTES
+from cluster.engine.local.scrub.direct_file import DirectFile
+from cluster.engine.os_errors import DamagedIndexError
+
+_LOG_HEADER_BYTES = 32
+
+
+class IndexPages:
+    """The pages as of the last commit, and `planned` ones in place of some. An error of the log raises OSError."""
+
+    def __init__(
+        self, access: PageAccess, file: DirectFile, planned: Mapping[int, bytes] | None = None
+    ) -> None:
+        self._file, self._planned = file, planned or {}
+        self._damaged: dict[int, BadPageError] = {}
+        self._log = access.path.with_name(f"{access.path.name}-wal")
+        self._logged: dict[int, int] = {}  # the offset of each page's newest content in the log
+        with self._log.open("rb", buffering=0) as log:
+            for frame in access.list_frames():
+                offset = _LOG_HEADER_BYTES + frame * (FRAME_HEADER_BYTES + PAGE_BYTES)
+                page = read_number(os.pread(log.fileno(), 4, offset))
+                self._logged[page] = offset + FRAME_HEADER_BYTES
+
+    def is_logged(self, page: int) -> bool:
+        """Returns whether the log has the page, so that its place in the database file does not matter."""
+        return page in self._logged
+
+    def read(self, page: int) -> bytes:
+        """Returns a page. Raises BadPageError if neither the page cache nor the disk has it intact."""
+        if page in self._planned:
+            return self._planned[page]
+        if page in self._logged:
+            with self._log.open("rb", buffering=0) as log:
+                return os.pread(log.fileno(), PAGE_BYTES, self._logged[page])
+        if page in self._damaged:  # a disk may take seconds to give up on a sector
+            raise self._damaged[page]
+        if content := self.read_cached(page):
+            return content
+        self._file.isolate(offset_of(page))
+        piece = self._file.read(offset_of(page), PAGE_BYTES)
+        if piece.unreadable or not _is_intact(piece.data):
+            self._damaged[page] = BadPageError(page, piece.unreadable.get(piece.start))
+            raise self._damaged[page]
+        return piece.data
+
+    def read_cached(self, page: int) -> bytes | None:
+        """Returns what SQLite would get from the database file, or None if that is damaged."""
+        content = self._file.read_cached(offset_of(page), PAGE_BYTES)
+        return content if content and _is_intact(content) else None
+
+    def confirm(self, damage: BadPageError) -> None:
+        """Raises unless the damage is that of a single page in the database file.
+
+        A controller or a cable can make many disks fail all reads for a while. No row may be given up for that. So the
+        disk must deliver page 1 both before and after it has failed on the damaged page once more.
+        """
+        if damage.page in self._logged:
+            raise DamagedIndexError(f"page {damage.page} is damaged in {self._log.name}")
+        if damage.error is not None:
+            reads = (self._file.read(offset_of(one), PAGE_BYTES) for one in (1, damage.page, 1))
+            if [bool(piece.unreadable) for piece in reads] != [False, True, False]:
+                raise damage.error
+
+    def find_damaged_trunk(self, first_page: bytes, among: Container[int]) -> BadPageError | None:
+        """Follows the free list for as long as its trunks are in `among`, and returns the first damaged one."""
+        page, left = count_free_pages(first_page)
+        while left > 0 and page in among:
+            try:
+                content = self.read(page)
+            except BadPageError as damage:
+                return damage
+            left -= 1 + read_number(content, 4)
+            if left and not read_number(content):
+                return BadPageError(page)
+            page = read_number(content)
+        return None
+
+
+def _is_intact(content: bytes) -> bool:
+    return len(content) == PAGE_BYTES and not find_mismatches(content)

@@ -1,0 +1,285 @@
+"""Repairs an open index when a read or a commit meets a damaged page, and then repeats that work (ADR 84).
+
+SQLite does not say which page has failed. The work is therefore repeated on a connection that notes the pages it reads,
+and these lead from a root to the damage. The cost does not depend on the size of the index. Everything here blocks.
+"""
+
+from collections import deque
+from collections.abc import Callable, Collection, Container, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+import apsw
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId, RowKey
+from cluster.engine.index.check import IndexCheck
+from cluster.engine.index.damage import btree, recount, tables
+from cluster.engine.index.damage.cuts import BadPageError, Cut, Step, find_damage, plan_cut
+from cluster.engine.index.damage.page_access import PageAccess, open_page_access
+from cluster.engine.index.free_list import without_free_list
+from cluster.engine.index.losses import LOSSES, NO_LOSSES, Losses
+from cluster.engine.index.rows import Batch
+from cluster.engine.index.sqlite import PAGE_BYTES, Index
+from cluster.engine.index.writes import transaction
+from cluster.engine.local.index_pages import IndexPages
+from cluster.engine.local.scrub.direct_file import DirectFile
+from cluster.engine.os_errors import DamagedIndexError, is_damaged_page
+from cluster.engine.rows.layout_copy import read_layout
+from cluster.layout.document import Layout
+from cluster.layout.levels import THIRD_LEVEL
+from cluster.register.acceptor import Control
+
+_T = TypeVar("_T")
+# A disk with more damage than this, in one piece of work or waiting for its rows, is better off with a new index.
+_MAX_PAGES = _MAX_RANGES = 256
+_TRIES = 8  # of work that fails although no damage is found
+_ZEROS = bytes(PAGE_BYTES)
+FREE_LIST = "free list"
+_decoder = msgspec.msgpack.Decoder(Losses)
+
+
+class CutPage(NamedTuple):
+    """A page that has been cut out of a table, an SQL index or FREE_LIST."""
+
+    damage: BadPageError
+    tree: str
+
+
+class IndexRepair:
+    """The repairs of one index. Any thread may call it.
+
+    Attributes:
+        losses: It grows before a commit removes rows, and shrinks after a commit has brought them back.
+        cut_pages: Those that have not been reported yet. `on_cut` is called after each repair, in its thread.
+        cuts: The number of pages that have been cut out since the index was opened.
+    """
+
+    def __init__(
+        self,
+        writer: Index,
+        drive: DriveId,
+        vfs: str,
+        file: DirectFile,
+        without_writes: Callable[[], AbstractContextManager[object]],
+    ) -> None:
+        """`without_writes` must hold back all commits and checkpoints. Raises apsw.Error or OSError."""
+        self._writer, self._drive, self._file = writer, drive, file
+        self._without_writes = without_writes
+        self._open = partial(open_page_access, writer.path.parent, vfs)
+        self.cut_pages: deque[CutPage] = deque()
+        self.on_cut: Callable[[], None] = lambda: None
+        self.cuts, self.losses = 0, NO_LOSSES
+        if stored := self.read(writer, lambda index: index.value(LOSSES)):
+            self.losses = _decoder.decode(stored)
+
+    # -- work on the index
+
+    def read(self, index: Index, work: Callable[[Index], _T]) -> _T:
+        """Returns `work(index)`, during which `index.losses` was true. Raises as `attempt`."""
+        while True:
+            index.losses = self.losses
+            result = self.attempt(partial(work, index), work)
+            if index.losses is self.losses:
+                return result
+
+    def commit(self, batch: Batch) -> None:
+        """Commits a batch on the writer's connection, without a repair. No other commit may be running."""
+        losses = self.losses
+        if batch.refilled:
+            losses = losses.after_refill(batch.refilled)
+            batch.ctl[LOSSES] = msgspec.msgpack.encode(losses)
+        self._writer.apply(batch)
+        self.losses = losses
+
+    def recount(self, start: RowKey, stop: RowKey, cuts: int) -> None:
+        """Counts the next rows of `losses.miscounted`, unless `cuts` is out of date. No commit may be running."""
+        span, db = self.losses.miscounted, self._writer.connection
+        if cuts != self.cuts or span is None:
+            return
+        if start == span[0]:
+            recount.begin(db, start)
+        recount.advance(db, stop)
+        if stop == span[1]:
+            losses = replace(self.losses, miscounted=None, lacks_totals=False)
+            with transaction(db):
+                recount.finish(db)
+                tables.store_losses(db, losses)
+            self.losses = losses
+
+    def attempt(self, work: Callable[[], _T], probe: Callable[[PageAccess], object]) -> _T:
+        """Returns `work()`. If that meets a damaged page, it is repeated after a cut of the page at which `probe` fails.
+
+        Raises:
+            DamagedIndexError: The loss cannot be bounded. The message says which page it is, and why.
+            OSError, apsw.Error: The disk fails as a whole.
+        """
+        first, tries = self.cuts, 0
+        while True:
+            before = self.cuts
+            try:
+                return work()
+            except apsw.Error as error:
+                if not is_damaged_page(error) or tries == _TRIES or self.cuts > first + _MAX_PAGES:
+                    raise
+            self._repair(probe)
+            tries += self.cuts == before
+
+    # -- damage that no work has met
+
+    def rewrite(self, numbers: Collection[int], *, are_unused: bool = False) -> list[int]:
+        """Writes pages again that are damaged on the disk, and returns those that the page cache cannot supply.
+
+        With `are_unused`, those become zeros. The disk replaces a bad sector when the next checkpoint writes it.
+        """
+        self.check_free_list()
+        with self._without_writes(), self._open() as access:
+            access.prepare()  # this also writes page 1 again
+            pages = IndexPages(access, self._file)
+            found = {one: pages.read_cached(one) for one in numbers if not pages.is_logged(one)}
+            if are_unused and not self.losses.ranges:
+                found = {one: content or _ZEROS for one, content in found.items()}
+            with access.replacing({one: content for one, content in found.items() if content}):
+                return [one for one, content in found.items() if content is None]
+
+    def check_free_list(self) -> bool:
+        """Reads the whole free list. Returns whether it was damaged, and has been dropped."""
+        with self._without_writes(), self._open() as access:
+            return self._drop_damaged_free_list(
+                access, IndexPages(access, self._file), range(1 << 32)
+            )
+
+    # -- cutting
+
+    def _repair(self, probe: Callable[[PageAccess], object]) -> None:
+        with self._open() as access, _ignoring_damage():
+            access.losses = self.losses
+            probe(access)
+            access.pages_read.clear()  # another thread has repaired the page
+        among, plan = access.pages_read, _Plan([], [])
+        if not among:
+            return
+        with self._without_writes():
+            # Bad sectors come in groups, so a cut may fail on a neighbour, which is then cut out along with it.
+            while len(plan.cuts) < _MAX_PAGES:
+                with self._open() as access:
+                    if not self._extend_plan(access, among, plan) or not plan.cuts:
+                        return
+                    with _ignoring_damage():
+                        self._carry_out(access, plan)
+                        return
+                among = access.pages_read
+
+    def _extend_plan(self, access: PageAccess, among: Collection[int], plan: "_Plan") -> bool:
+        """Adds the cut of a damaged page among the given ones, and returns whether another attempt may succeed."""
+        pages = IndexPages(access, self._file, {cut.page: cut.content for _, cut in plan.cuts})
+        if self._drop_damaged_free_list(access, pages, among):
+            return True
+        for name, root in access.list_trees().items():
+            if found := find_damage(pages.read, root, among):
+                damage, path = found
+                self._check_repairable(access, pages, damage, name)
+                plan.cuts.append((name, _choose_cut(pages, damage, name, root, path)))
+                plan.pages.append(CutPage(damage, name))
+                return True
+        return False
+
+    def _check_repairable(
+        self, access: PageAccess, pages: IndexPages, damage: BadPageError, name: str
+    ) -> None:
+        pages.confirm(damage)
+        if name in tables.ESSENTIAL:
+            raise _unbounded(damage, f"every row depends on its table `{name}`")
+        layout = read_layout(access.value("layout") or b"")
+        if layout is None or layout.feature_level < THIRD_LEVEL:
+            raise _unbounded(damage, "single pages are repaired only from feature level 3")
+        if len(self.losses.ranges) >= _MAX_RANGES:
+            raise _unbounded(damage, "too many other pages are lost")
+        if name in tables.QUEUES_OF_MOVES and _is_being_filled(layout, self._drive):
+            raise _unbounded(damage, "it lists shards that are moving to the drive")
+
+    def _carry_out(self, access: PageAccess, plan: "_Plan") -> None:
+        control, before = access.control(), self.losses
+        losses = tables.add_losses(before, plan.cuts, control.ceiling_ms)
+        zeroed = {one.damage.page: _ZEROS for one in plan.pages} if _has_peers(control) else {}
+        access.prepare()
+        try:
+            with access.replacing(zeroed | {cut.page: cut.content for _, cut in plan.cuts}) as db:
+                tables.complete_cuts(db, plan.cuts)
+                tables.store_losses(db, losses)
+                self.losses = losses
+        except apsw.Error as error:
+            if isinstance(error, apsw.FullError) or is_damaged_page(error):  # certainly rolled back
+                self.losses = before
+            raise
+        self._report(plan.pages)
+
+    def _drop_damaged_free_list(
+        self, access: PageAccess, pages: IndexPages, among: Container[int]
+    ) -> bool:
+        """Returns whether one of the given pages was a damaged trunk. No row is lost, only the use of free pages."""
+        first = pages.read(1)
+        if (damage := pages.find_damaged_trunk(first, among)) is None:
+            return False
+        self._check_repairable(access, pages, damage, FREE_LIST)
+        access.replace_first_page(without_free_list(first))
+        self._report([CutPage(damage, FREE_LIST)])
+        return True
+
+    def _report(self, pages: Sequence[CutPage]) -> None:
+        self.cuts += len(pages)
+        self.cut_pages.extend(pages)
+        self.on_cut()
+
+
+class RepairingIndex(IndexCheck):
+    """A reading connection whose `run` repairs the damage that it meets."""
+
+    def __init__(self, root: Path, vfs: str, repair: IndexRepair) -> None:
+        super().__init__(root, vfs=vfs)
+        self._repair = repair
+
+    def run(self, work: Callable[[Any], _T]) -> _T:
+        """See SqlIndex."""
+        return self._repair.read(self, work)
+
+
+class _Plan(NamedTuple):
+    cuts: list[tuple[str, Cut]]  # each with the name of its tree
+    pages: list[CutPage]
+
+
+def _choose_cut(
+    pages: IndexPages, damage: BadPageError, name: str, root: int, path: Sequence[Step]
+) -> Cut:
+    cut = None if name in tables.SQL_INDEXES else plan_cut(pages.read, path)
+    if cut is None and name in tables.LARGE:
+        raise _unbounded(damage, f"it is at the root of the table `{name}`")
+    return cut or Cut(root, btree.Node(btree.INDEX_LEAF).pack())
+
+
+def _unbounded(damage: BadPageError, why: str) -> DamagedIndexError:
+    return DamagedIndexError(f"{damage}, and {why}")
+
+
+def _is_being_filled(layout: Layout, drive: DriveId) -> bool:
+    positions = (partition.positions[at] for partition, at in layout.positions_of(drive))
+    return not all(one.is_settled for one in positions)
+
+
+def _has_peers(control: Control) -> bool:
+    """Returns False if a damaged page may be the only copy of its rows, and so must not be overwritten."""
+    layout = read_layout(control.layout)
+    return layout is not None and layout.n > 1
+
+
+@contextmanager
+def _ignoring_damage() -> Iterator[None]:
+    try:
+        yield
+    except apsw.Error as error:
+        if not is_damaged_page(error):
+            raise

@@ -1,0 +1,293 @@
+"""Whichever page of an index is damaged, no row vanishes unnoticed, and what is left is a valid database (ADR 84)."""
+
+import errno
+import os
+import shutil
+from contextlib import closing, contextmanager
+from functools import partial
+from random import Random
+
+import apsw
+import pytest
+from msgspec.structs import replace
+
+from cluster.base.clock import Ballot
+from cluster.base.ids import BucketId, ClusterId, DriveId, NodeId
+from cluster.engine.index.check import TREES
+from cluster.engine.index.damage.tables import ESSENTIAL, LARGE, SQL_INDEXES
+from cluster.engine.index.free_list import find_first_trunk, offset_of, parse_trunk
+from cluster.engine.index.page_checksums import find_mismatches
+from cluster.engine.index.rows import Batch, CheckRow, HeadRow, ShardRow
+from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.scrub.index_trees import IndexTrees
+from cluster.erasure.profile import Profile
+from cluster.layout.document import NodeEntry, encode_layout
+from cluster.layout.levels import SECOND_LEVEL, SUPPORTED_LEVEL
+from cluster.register.counts import Counts
+from cluster.register.keys import object_row
+from cluster.register.messages import CHANGES, CHOSEN, GONE, LIVE
+from cluster.topology.formation import first_layout
+
+DRIVES = [DriveId(bytes([number]) * 16) for number in range(3)]
+BUCKETS = [BucketId(bytes([number]) * 16) for number in range(1, 250)]
+TABLES = [one for one in TREES if one not in SQL_INDEXES | ESSENTIAL]
+NODE = NodeEntry(NodeId(1), "n1", supported_level=SUPPORTED_LEVEL)
+LAYOUT = first_layout(ClusterId(bytes(16)), {NODE: DRIVES}, Profile(2, 1))
+
+
+@contextmanager
+def opened(root, files=None):
+    directory = DriveDirectory(root, DRIVES[0], files or FileOps(), CHECKSUM_VFS, ballast_bytes=0)
+    try:
+        yield directory
+    finally:
+        directory.close()
+        directory.release()
+
+
+def make_head(rng):
+    """Keys and states of all sizes, so that some overflow, and some pages have a single cell."""
+    row = object_row(rng.choice(BUCKETS), rng.randbytes(rng.choice([8, 8, 60, 60, 900])))
+    flags = CHOSEN | rng.choice([LIVE, GONE, LIVE | CHANGES])
+    state = rng.randbytes(rng.choice([100, 300, 300, 900, 900, 9000]))
+    counts = Counts(versions=1, uploads=rng.randrange(2), bytes=rng.randrange(1 << 40))
+    return HeadRow(row, Ballot(rng.randrange(1000), 0, 0), flags, state, b"", counts)
+
+
+@pytest.fixture(scope="module")
+def sample(tmp_path_factory):
+    """A closed index with several pages in each tree, its rows, and its pages as (tree, path, kind, number)."""
+    root, rng = tmp_path_factory.mktemp("sample"), Random(1)
+    batch = Batch(ctl={"layout": encode_layout(LAYOUT), "ceiling_ms": b"1000"})
+    for number in range(1, 401):
+        head, data_id = make_head(rng), rng.randbytes(16)
+        owner = head.row[:40]
+        batch.heads[head.row], batch.uploads[head.row] = head, bool(head.counts.uploads)
+        batch.bodies[number] = rng.randbytes(rng.choice([50, 50, 50, 1000, 13000]))
+        batch.shards.append(ShardRow(data_id=data_id, position=0, owner=owner, payload_bytes=1))
+        batch.heal[data_id, 0], batch.hints[owner], batch.garbage[data_id] = (
+            (owner, "é"),
+            1,
+            -number,
+        )
+        batch.checks[1, data_id] = CheckRow(number, b"rank", b"packed")
+    with opened(root) as directory:
+        directory.apply(batch)
+        directory.apply(Batch(drop_bodies=set(range(100, 130))))
+        directory.checkpoint(0, 0)
+        db = directory.writer._db
+        pages = db.execute("SELECT name, path, pagetype, pageno FROM dbstat WHERE pageno > 1")
+        return root, pages.fetchall(), dump(directory)
+
+
+@pytest.fixture
+def directory(sample, tmp_path):
+    with copied(sample, tmp_path) as one:
+        yield one
+
+
+@contextmanager
+def copied(sample, root, files=None):
+    for path in root.glob(f"{INDEX_FILE}*"):
+        path.unlink()
+    shutil.copy(sample[0] / INDEX_FILE, root)
+    with opened(root, files) as one:
+        yield one
+
+
+def dump(directory):
+    return {name: set(directory.writer._db.execute(f"SELECT * FROM {name}")) for name in TABLES}
+
+
+def damage(directory, pages, content=b"\xa5"):
+    directory.checkpoint(0, 0)
+    directory.drop_cache()
+    for page in pages:
+        os.pwrite(directory.free_pages._fd, content * PAGE_BYTES, offset_of(page))
+
+
+def scrub(directory, pages=()):
+    trees = IndexTrees(directory)
+    trees.repair(pages)
+    while trees.step():
+        pass
+
+
+def read(directory, work):
+    with closing(directory.open_check()) as index:
+        return index.run(work)
+
+
+def find(sample, tree, kind):
+    return [
+        page for name, path, of, page in sample[1] if (name, of) == (tree, kind) and path != "/"
+    ]
+
+
+def verify(directory, sample, damaged):
+    """Checks the index against the sample, and returns the rows that its damaged trees have lost."""
+    db, losses = directory.writer._db, directory.repair.losses
+    if losses.miscounted:
+        directory.recount(*losses.miscounted, directory.repair.cuts)
+    for name in ("sqlite_schema", *TABLES):
+        assert db.execute(f"PRAGMA integrity_check({name})").fetchall() == [("ok",)]
+    read(directory, lambda index: index.check_pages())
+    verify_totals(directory)
+    found, lost = dump(directory), []
+    for name, rows in sample[2].items():
+        if name != "usage":
+            assert found[name] <= rows
+            assert found[name] == rows or name in damaged, name
+            lost += rows - found[name]
+    assert all(row[0] in losses for row in sample[2]["head"] - found["head"])
+    assert {row[:1] for row in found["head"] if row[6] >> 33} <= found["upload"]
+    assert directory.writer.last_body() >= 400
+    return lost
+
+
+def verify_totals(directory):
+    db = directory.writer._db
+    counted = db.execute("SELECT substr(row, 1, 16), count(*), sum(bytes) FROM head GROUP BY 1")
+    assert set(counted) == set(db.execute("SELECT bucket, versions, bytes FROM usage"))
+    assert directory.repair.losses.miscounted is None
+
+
+@pytest.mark.parametrize("each", [1, pytest.param(1000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("tree", TREES)
+def test_any_page_is_cut_out_unless_everything_depends_on_it(sample, tmp_path, tree, each):
+    (root,) = (page for name, path, _, page in sample[1] if (name, path) == (tree, "/"))
+    kinds = ("internal", "leaf", "overflow")
+    for page in [root, *(one for kind in kinds for one in find(sample, tree, kind)[-each:])]:
+        with copied(sample, tmp_path) as directory:
+            damage(directory, [page])
+            if page == root and tree in ESSENTIAL | LARGE:
+                with pytest.raises(apsw.CorruptError, match=f"page {page} of meta.db.*`{tree}`"):
+                    scrub(directory, [page])
+                continue
+            scrub(directory, [page])
+            assert [(one.damage.page, one.tree) for one in directory.repair.cut_pages] == [
+                (page, tree)
+            ]
+            lost = verify(directory, sample, {tree})
+            assert not find_mismatches(directory.index_file.read(offset_of(page)).data)
+            if tree == "head":
+                in_ranges = [row for row in sample[2]["head"] if row[0] in directory.repair.losses]
+                assert len(in_ranges) == len(lost)
+                assert len(lost) == 1 or page not in find(sample, tree, "overflow")
+
+
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)])
+def test_a_commit_gets_past_many_damaged_pages(sample, tmp_path, seeds):
+    inner = [page for _, path, _, page in sample[1] if path.count("/") > 1]
+    for rng in map(Random, seeds):
+        with copied(sample, tmp_path) as directory:
+            pages = inner[rng.randrange(len(inner)) :][:6] + rng.sample(inner, 6)
+            damage(directory, pages)
+            added = [make_head(rng) for _ in range(200)]
+            directory.apply(Batch(heads={one.row: one for one in added}))
+            assert len(read(directory, partial(read_heads, [one.row for one in added]))) == 200
+            directory.apply(Batch(heads={one.row: None for one in added}))
+            scrub(directory, pages)
+            verify(directory, sample, TABLES)
+
+
+def read_heads(rows, index):
+    return index.heads(rows)
+
+
+def test_a_read_sees_the_range_that_it_has_caused_which_lasts_until_it_is_refilled(
+    sample, tmp_path
+):
+    with copied(sample, tmp_path) as directory:
+        damage(directory, find(sample, "head", "leaf")[9:10], b"\0")
+        rows, losses = read(directory, lambda index: (index.scan(b"", None, 1000), index.losses))
+        assert len(rows) == 400 - len(verify(directory, sample, {"head"})) < 400
+    (lost,) = losses.ranges
+    assert lost.ceiling_ms == 1000
+    with opened(tmp_path) as directory:
+        assert directory.repair.losses.ranges == (lost,)
+        directory.apply(Batch(refilled={lost.number: lost.stop}))
+    with opened(tmp_path) as directory:
+        assert directory.repair.losses.ranges == ()
+
+
+def test_a_drive_opens_without_its_last_bodies_and_never_reuses_their_rowids(sample, tmp_path):
+    with copied(sample, tmp_path) as directory:
+        damage(directory, find(sample, "body", "leaf")[-1:])
+    with opened(tmp_path) as directory:
+        assert directory.writer.body(400) is None
+        assert directory.last_body > 400
+
+
+def test_totals_become_exact_although_rows_change_while_they_are_counted(sample, directory):
+    pages, rng = find(sample, "usage", "leaf")[:1], Random(2)
+    damage(directory, pages)
+    scrub(directory, pages)
+    assert directory.repair.losses.lacks_totals
+    keys, (start, end) = (
+        sorted(row[0] for row in sample[2]["head"]),
+        directory.repair.losses.miscounted,
+    )
+    for stop in [*keys[50::50], end]:
+        directory.recount(start, stop, directory.repair.cuts)
+        heads = {key: replace(make_head(rng), row=key) for key in rng.sample(keys, 20)}
+        directory.apply(Batch(heads=heads | dict.fromkeys(rng.sample(keys, 20))))
+        start = stop
+    verify_totals(directory)
+    assert not directory.repair.losses.lacks_totals
+
+
+@pytest.mark.parametrize("content", [b"\0", b"\xa5"])
+def test_a_damaged_free_list_costs_no_row(sample, directory, content):
+    damage(directory, [find_first_trunk(directory.index_file.read_cached(0, PAGE_BYTES))], content)
+    directory.apply(Batch(bodies={1000: bytes(50_000)}))
+    directory.apply(Batch(drop_bodies={1000}))
+    assert [one.tree for one in directory.repair.cut_pages] == ["free list"]
+    verify(directory, sample, ())
+
+
+def test_damaged_free_pages_are_overwritten(sample, directory):
+    file = directory.index_file
+    trunk = find_first_trunk(file.read_cached(0, PAGE_BYTES))
+    pages = parse_trunk(file.read_cached(offset_of(trunk), PAGE_BYTES)).leaves
+    damage(directory, pages)
+    scrub(directory, pages)
+    assert not find_mismatches(file.read_cached(0, 8 << 20))
+    assert not directory.repair.cuts
+    verify(directory, sample, ())
+
+
+def test_no_page_is_cut_out_while_an_older_version_could_open_the_drive(sample, directory):
+    layout = encode_layout(replace(LAYOUT, feature_level=SECOND_LEVEL))
+    directory.apply(Batch(ctl={"layout": layout}))
+    damage(directory, find(sample, "head", "leaf")[:1])
+    with pytest.raises(apsw.CorruptError, match="feature level 3"):
+        read(directory, lambda index: index.scan(b"", None, 1000))
+
+
+class DisconnectedFiles(FileOps):
+    """A disk that fails all reads, except that the page cache still has the start of each file."""
+
+    is_disconnected, direct = False, frozenset()
+
+    def open_direct(self, path):
+        fd = super().open_direct(path)
+        self.direct |= {fd}
+        return fd
+
+    def read(self, fd, buffers, offset):
+        if self.is_disconnected and (offset > 20 * PAGE_BYTES or fd in self.direct):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return super().read(fd, buffers, offset)
+
+
+def test_no_page_is_cut_out_while_the_disk_fails_as_a_whole(sample, tmp_path):
+    files = DisconnectedFiles()
+    with copied(sample, tmp_path, files) as directory:
+        damage(directory, find(sample, "head", "leaf")[:1])
+        files.is_disconnected = True
+        with pytest.raises(OSError, match="Input/output error"):
+            read(directory, lambda index: index.scan(b"", None, 1000))
+        assert not directory.repair.cuts
