@@ -52,7 +52,8 @@ class IndexRenewal:
 
     async def _renew(self, drive: DriveId, path: str) -> None:
         planned = await plan_replacement(self._node, drive.hex(), path)
-        if not planned.renews_index:
+        # An unused drive in this directory is left from a renewal that could not change the layout.
+        if not planned.renews_index and planned.unused is None:
             return  # another disk is mounted there: the operator decides what becomes of it
         if drive in self._node.layout.given_up:
             return  # a forced recovery has given it up, and `storectl salvage` may still need its index

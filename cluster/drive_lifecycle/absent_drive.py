@@ -1,4 +1,4 @@
-"""A placeholder for a drive that is out of service. It fails every request with the reason."""
+"""A placeholder for a drive that is out of service. It can at most read shard files."""
 
 import math
 from collections.abc import Collection, Sequence
@@ -9,6 +9,7 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import DataId, DriveId
 from cluster.drives.drive import CommitWatermark, DriveError, DriveState, DriveStatus, Stage
 from cluster.engine.local.error_counter import ErrorCounter
+from cluster.engine.local.shards.unindexed import UnindexedShards
 from cluster.engine.rows.layout_copy import LayoutCopy
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import NotVoting, ReplyTo, Request
@@ -31,9 +32,9 @@ class AbsentDrive:
     is_in_sync = False
     fenced = BALLOT_ZERO
 
-    def __init__(self, status: DriveStatus) -> None:
+    def __init__(self, status: DriveStatus, shards: UnindexedShards | None = None) -> None:
         """`status` holds the drive's state, such as MISSING or FAULTY, and the reason for it."""
-        self._status = status
+        self._status, self._shards = status, shards
         self.state_directory = ""  # see DriveStatus
         self.errors: ErrorCounter | None = None  # only a drive of this node has them
 
@@ -74,11 +75,15 @@ class AbsentDrive:
         into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
-        raise DriveError(self._status.reason)
+        if self._shards is None:
+            raise DriveError(self._status.reason)
+        return await self._shards.read_blocks(header, first, lengths)
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""
-        raise DriveError(self._status.reason)
+        if self._shards is None:
+            raise DriveError(self._status.reason)
+        return await self._shards.read_digests(header, stripes)
 
     def find_local(self, header: ShardHeader) -> None:
         """See Drive."""

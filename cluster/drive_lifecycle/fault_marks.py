@@ -44,7 +44,8 @@ _ADVICE = {
     ),
     FaultKind.CORRUPTION: (
         "The drive is rebuilt from the others (`storectl drive replace`). If too few of them are left, `storectl drive "
-        "readmit` verifies it again; if the damage is lasting, copy the objects out with `storectl salvage`"
+        "readmit` verifies it again; if the damage is lasting, copy the objects out with `storectl salvage`, and "
+        "then run `storectl cluster recover` if the store has other drives"
     ),
     FaultKind.ROLLBACK: (
         "The drive must not vote again, and is rebuilt from the others (`storectl drive replace`). If too few of them "

@@ -9,6 +9,9 @@ gives the safety argument. When a drive is reopened depends on its fault:
     I/O error        when its whole index has been read back from the disk and verified
     corruption       as after an I/O error, but only at a restart or on request
     rollback         never; it is quarantined until it is replaced or a forced recovery readmits it
+
+An I/O error that stays in the index while the rest of the disk works counts as corruption. Until the drive returns, its
+shard files are served without the index, unless it hangs or its directory is not the right one (ADR 85).
 """
 
 import errno
@@ -16,6 +19,7 @@ import math
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Protocol, TypeVar
 
 import apsw
@@ -35,17 +39,22 @@ from cluster.drive_lifecycle.start_plan import Plan, Slot, find_drive
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.engine.index.schema import IndexVersionError
+from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.block_devices import name_device
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.drive import open_local_drive
 from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.format import repair_format_copies, store_fault
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lookup import find_drive_kind
 from cluster.engine.local.kinds.storage import NO_SPACE_FOR_DELETES, DriveOpening
+from cluster.engine.local.medium import can_read, can_write, has_bad_sector
 from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.shards.unindexed import UnindexedShards
 from cluster.engine.os_errors import (
+    INDEX_DAMAGED,
     ErrorClass,
     classify_error,
     describe_index_error,
@@ -57,6 +66,7 @@ from cluster.state.locations import DriveLocation, DriveUrl
 _T = TypeVar("_T")
 _NO_ACCESS = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
 OPENING_ERRORS = (OSError, apsw.Error, IndexVersionError, DriveError)
+_INDEX_ATTEMPTS = 3  # openings that fail on a working disk before the index is given up
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 _LONGEST_RETRY_SECONDS = 60.0  # longest delay after a slow, failed verification
 
@@ -132,6 +142,21 @@ class SlotKeeper:
         self._requested, self._attempted = trio.Event(), trio.Event()
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
         self._is_serving = False
+        self._index_failures = 0
+        self._file_threads = FileThreads(self.injector)
+        # Where the last search has found the drive, unless this process must not use it.
+        self._found_at = slot.path if slot.state is DriveState.ACTIVE else None
+
+    @property
+    def shards(self) -> UnindexedShards | None:
+        """The shard files that the drive serves while it is out of service."""
+        if not isinstance(self._found_at, Path) or self.fault is FaultKind.HANG:
+            return None
+        owner = self._owner
+        return UnindexedShards(
+            self._found_at, owner.plan.origin, self.drive_id, owner.files, self._file_threads,
+            owner.settings.hung_seconds,
+        )  # fmt: skip
 
     @property
     def location(self) -> DriveLocation:
@@ -197,7 +222,7 @@ class SlotKeeper:
                 f". It has failed repeatedly, and is first held out for {math.ceil(self._hold_seconds)} seconds, "
                 "unless its set needs it or you run `storectl drive readmit`"
             )
-        return describe_absent(replace(slot, state=state, reason=reason))
+        return describe_absent(replace(slot, state=state, reason=reason), self.shards)
 
     def show(self) -> None:
         """Publishes the drive as out of service."""
@@ -218,6 +243,7 @@ class SlotKeeper:
             if not self.known.is_set():
                 raise
             if isinstance(error, ConfigError):
+                self._found_at = None
                 self._slot = replace(self._slot, state=DriveState.WRONG, reason=str(error))
             else:
                 self._emit(TaskFailed(task=f"the drive {self._slot.path}", error=error))
@@ -284,6 +310,7 @@ class SlotKeeper:
 
     async def _enter_service(self, drive: IndexedDrive) -> None:
         self._is_serving, self._hold_seconds, self.mark = True, 0.0, None
+        self._index_failures = 0
         self._owner.publish(drive)
         if self.known.is_set():
             self._emit(DriveReturned(drive.drive_id, str(drive.root)))
@@ -308,6 +335,16 @@ class SlotKeeper:
 
     async def _note_opening_error(self, error: Exception) -> None:
         self._slot = slot = explain_opening_error(self._slot, error)
+        is_io_error = classify_failure(slot.reason) is FaultKind.IO_ERROR
+        if slot.state is DriveState.FAULTY and is_io_error:
+            is_index = await self._offload(partial(self._is_confined_to_index, error))
+            self._index_failures = self._index_failures + 1 if is_index else 0
+            is_known = is_index and self.fault is FaultKind.CORRUPTION
+            if is_known or self._index_failures >= _INDEX_ATTEMPTS:
+                reason = (
+                    f"{INDEX_DAMAGED}: the disk keeps failing there, and works elsewhere ({error})"
+                )
+                self._slot = slot = replace(slot, reason=reason)
         kind = classify_failure(slot.reason)
         if slot.state is DriveState.FAULTY and kind is not self.fault:
             counted = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ
@@ -317,6 +354,16 @@ class SlotKeeper:
             await self._set_mark(kind, slot.reason)
             if self.known.is_set():
                 self._report_not_opened()
+
+    def _is_confined_to_index(self, error: Exception) -> bool:
+        """Returns whether an opening has failed in the index, on a disk that reads and writes other files. Blocking."""
+        root, files = self._slot.path, self._owner.files
+        if isinstance(root, DriveUrl) or not can_read(root, files):
+            return False
+        with suppress(OSError):
+            if isinstance(error, apsw.IOError) or has_bad_sector(root / INDEX_FILE, files):
+                return can_write(root, files)
+        return False
 
     async def _set_mark(self, kind: FaultKind, reason: str) -> None:
         self.mark = FaultMark(kind, reason, self._acknowledged)
@@ -332,9 +379,7 @@ class SlotKeeper:
         owner, cleared = self._owner, replace(self._slot.member, faulty="")
         await self._store_rollback()
         while True:
-            slot = await self._offload(
-                partial(find_drive, replace(self._slot, member=cleared), owner.plan)
-            )
+            slot = await self._find(replace(self._slot, member=cleared))
             with suppress(*OPENING_ERRORS, ConfigError):  # the drive just stays out of service
                 if slot.state is DriveState.ACTIVE and await self._quarantine(slot):
                     break
@@ -347,7 +392,7 @@ class SlotKeeper:
         """Exposes the drive to forced recovery. Returns True once it is readmitted, or False if its disk fails."""
         owner = self._owner
         async with self._open(slot, quarantine=True) as drive:
-            owner.publish(QuarantinedDrive(drive, await self.describe().status()))
+            owner.publish(QuarantinedDrive(drive, await self.describe().status(), self.shards))
             self._stay_out()
             while drive.state in ANSWERING and not drive.is_readmitted:
                 await trio.sleep(owner.search_seconds)
@@ -376,20 +421,28 @@ class SlotKeeper:
     async def _wait_for_next_attempt(self) -> None:
         """Waits until the drive may be reopened and its directory is present."""
         owner = self._owner
-        if self.fault is FaultKind.CORRUPTION:
+        if self.fault is FaultKind.CORRUPTION and self._found_at is not None:
             await self._requested.wait()
         await self._hold_out()
         while self._slot.state is not DriveState.ACTIVE:
             with trio.move_on_after(max(owner.search_seconds, self._retry_seconds)):
                 await self._requested.wait()
             self._requested, self._retry_seconds = trio.Event(), 0.0
-            self._slot = await self._offload(partial(find_drive, self._slot, owner.plan))
+            self._slot = await self._find(self._slot)
             if self._slot.state is not DriveState.ACTIVE:
                 self.show()
                 self._end_attempt()
         with suppress(OSError):  # the opening will report the error
             heal = partial(repair_format_copies, files=owner.files)
             await self._offload(partial(call_for_directories, heal, [self._slot.path]))
+
+    async def _find(self, slot: Slot) -> Slot:
+        found = await self._offload(partial(find_drive, slot, self._owner.plan))
+        before = self._found_at
+        self._found_at = found.path if found.state is DriveState.ACTIVE else None
+        if self._found_at != before:
+            self.show()  # the files need not wait for the verification of the index
+        return found
 
     async def _hold_out(self) -> None:
         """Keeps a flapping drive out of service for the hold time, unless its set needs it."""
@@ -416,14 +469,14 @@ class SlotKeeper:
                 await trio.sleep(_SHORTAGE_SECONDS)
 
 
-def describe_absent(slot: Slot) -> AbsentDrive:
+def describe_absent(slot: Slot, shards: UnindexedShards | None = None) -> AbsentDrive:
     """Returns the placeholder for the drive of a slot."""
     member = slot.member
     status = DriveStatus(
         drive=member.drive, path=str(slot.path), set_id=member.set_id, position=member.position,
         state=slot.state, reason=slot.reason, usage=None, missing_shards=None,
     )  # fmt: skip
-    return AbsentDrive(status)
+    return AbsentDrive(status, shards)
 
 
 def explain_opening_error(slot: Slot, error: Exception) -> Slot:

@@ -1,4 +1,4 @@
-"""Makes a rolled-back drive accessible to forced recovery and to nothing else (ADR 21).
+"""Makes a rolled-back drive accessible to forced recovery (ADR 21).
 
 Such a drive has lost votes, so it is FAULTY. It stays open nevertheless, because its node may have no other copy of the
 layout, the operator needs to see what it still holds, and the forced layout that readmits it must be stored on it.
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drives.drive import DriveStatus
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
+from cluster.engine.local.shards.unindexed import UnindexedShards
 from cluster.register.anti_entropy import FindLacking, Sync
 from cluster.register.messages import ReadBody, ReplyTo, Request
 
@@ -16,9 +17,11 @@ from cluster.register.messages import ReadBody, ReplyTo, Request
 class QuarantinedDrive(AbsentDrive):
     """An AbsentDrive that still stores the layout and answers the survey requests of a forced recovery."""
 
-    def __init__(self, drive: IndexedDrive, status: DriveStatus) -> None:
+    def __init__(
+        self, drive: IndexedDrive, status: DriveStatus, shards: UnindexedShards | None
+    ) -> None:
         """`drive` must have been opened with `quarantine`; `status` describes its fault."""
-        super().__init__(replace(status, is_quarantined=True))
+        super().__init__(replace(status, is_quarantined=True), shards)
         self._drive = drive
         self.layout, self.fenced = drive.layout, drive.fenced
 

@@ -241,7 +241,8 @@ class DriveSlots:
         reason = (
             f"{slot.path} is still being opened: its disk is slow or hangs, or it is being verified"
         )
-        self.publish(describe_absent(replace(slot, state=DriveState.MISSING, reason=reason)))
+        missing = replace(slot, state=DriveState.MISSING, reason=reason)
+        self.publish(describe_absent(missing, self.keepers[slot.member.drive].shards))
         self.runtime.emit(DriveNotOpened(str(slot.path), DriveState.MISSING, reason))
 
     def _run(self, keeper: SlotKeeper) -> None:

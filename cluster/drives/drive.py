@@ -42,7 +42,9 @@ class DriveState(enum.Enum):
 
 FULL = frozenset({DriveState.READONLY, DriveState.OUT_OF_SPACE})
 VOTING = FULL | {DriveState.ACTIVE}
-ANSWERING = VOTING | {DriveState.REBUILDING}  # handles register messages and shard reads
+ANSWERING = VOTING | {DriveState.REBUILDING}  # handles register messages and all shard reads
+# A drive in these states may serve shard files, which need no index. A read-only directory is WRONG.
+SERVING_FILES = ANSWERING | {DriveState.FAULTY, DriveState.EXHAUSTED, DriveState.WRONG}
 STAGING = frozenset({DriveState.ACTIVE, DriveState.REBUILDING})
 
 
@@ -261,7 +263,10 @@ class Drive(Protocol):
         ...
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
-        """Returns the payload size of a durable shard in bytes, or None if the drive does not hold it."""
+        """Returns the payload size of a durable shard in bytes, or None if the drive does not hold it.
+
+        Raises DriveError if the drive cannot tell, as when it has yet to verify a file that its index does not know.
+        """
         ...
 
     async def check_references(self, checks: Sequence[ReferenceCheck]) -> None:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from cluster.base.ids import DataId, DriveId
-from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveState, DriveStatus
+from cluster.drives.drive import SERVING_FILES, Drive, DriveError, DriveState, DriveStatus
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.remote_bodies import ReferenceCheck
 
@@ -60,7 +60,7 @@ class SucceedingDrive:
         try:
             return await read(self.successor)
         except DriveError:
-            if self.former.state in ANSWERING:
+            if self.former.state in SERVING_FILES:
                 with suppress(DriveError):
                     return await read(self.former)
             raise

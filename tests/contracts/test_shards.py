@@ -1,6 +1,7 @@
 """Every drive keeps a shard that was closed, drops one that was not, and never gives wrong bytes."""
 
 import random
+from contextlib import suppress
 
 import pytest
 import trio
@@ -22,6 +23,7 @@ from tests.contracts.benches import (
     BUCKET,
     ROW,
     accept,
+    ask,
     at,
     expect,
     header,
@@ -48,6 +50,15 @@ async def until(condition):
             await trio.sleep(0.01)
 
 
+async def stat_after_crash(drive, shard):
+    """Returns the first answer of a drive, which gives none until it has verified the shard's file."""
+    with trio.fail_after(60):
+        while True:
+            with suppress(DriveError):
+                return await drive.stat_shard(shard.data_id, 0)
+            await trio.sleep(0.01)
+
+
 @SIZES
 async def test_a_closed_shard_can_be_read_also_after_a_crash(bench, blocks, monkeypatch):
     monkeypatch.setattr("tests.drives.memory.drive._RECONCILE_SECONDS", 0.05)
@@ -60,7 +71,7 @@ async def test_a_closed_shard_can_be_read_also_after_a_crash(bench, blocks, monk
         assert await read(drive, shard, blocks) == blocks
         assert await read(drive, shard, blocks, len(blocks) - 1) == blocks[-1:]
         assert await drive.read_digests(shard, len(blocks)) == digests
-        await until(lambda: drive.stat_shard(shard.data_id, 0))  # the reconciler restores its row
+        await until(lambda: stat_after_crash(drive, shard))  # the reconciler restores its row
         assert await drive.stat_shard(shard.data_id, 0) == sum(map(len, blocks))
         assert await drive.stat_shard(shard.data_id, 1) is None
         assert (await drive.status()).missing_shards == 0
@@ -91,7 +102,7 @@ async def test_what_was_not_closed_is_not_there(bench, blocks):
                 await drive.read_blocks(gone, 0, [10])
         bench.crash()
     async with bench.open() as drive:
-        assert await drive.stat_shard(other.data_id, 0) is None
+        assert await stat_after_crash(drive, other) is None
         with pytest.raises(ShardMissingError):
             await drive.read_blocks(other, 0, [10])
 
@@ -330,3 +341,19 @@ async def test_a_dead_bucket_takes_its_rows_and_data_along(bench):
         await until(is_gone)
         await expect(drive, query(bucket_epoch=1), StaleBucket)
         await expect(drive, query(other), Value)
+
+
+async def test_a_faulty_drive_serves_its_files_but_neither_votes_nor_denies_a_shard(bench, request):
+    if "postgres" in request.node.name:
+        pytest.skip("its shards are in the database of its index")
+    async with bench.open() as drive:
+        digests = await stage(drive, header(1), LARGE)
+        await stage(drive, header(2), SMALL)
+        bench.wear_out()
+        assert await read(drive, header(1), LARGE) == LARGE
+        assert await drive.read_digests(header(1), len(LARGE)) == digests
+        assert not isinstance(await ask(drive, query()), Value)
+        for number in (2, 3):
+            with pytest.raises(DriveError) as raised:
+                await read(drive, header(number), SMALL)
+            assert raised.type is DriveError

@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import attrs
@@ -275,8 +276,8 @@ def test_only_a_queue_that_stays_expensive_delays_the_next_round(rounds, delay):
     assert [pacing.delay_after(spent, is_idle=idle) for spent, idle in rounds][-1] == delay
 
 
-async def put_damaged(w: World, data: bytes, offsets: list[int]) -> None:
-    """Stores an object that cannot be read, because a byte has changed in each of its first shards."""
+async def put_damaged(w: World, data: bytes, offsets: list[int], *, is_readable=False) -> None:
+    """Stores an object, changes a byte in each of its first shards, and lets a read find that."""
     await w.local.store.put(w.bucket, b"key", put_request(data))
     await w.wait_for_writes()
     for directory, offset in zip(w.local.paths, offsets, strict=False):
@@ -284,15 +285,15 @@ async def put_damaged(w: World, data: bytes, offsets: list[int]) -> None:
         content = bytearray(path.read_bytes())
         content[offset] ^= 1
         path.write_bytes(content)
-    with pytest.raises(UnavailableError):
-        await read_all(w.local.store, w.bucket, b"key")
+    with nullcontext() if is_readable else pytest.raises(UnavailableError):
+        assert await read_all(w.local.store, w.bucket, b"key") == data
 
 
 @pytest.mark.parametrize("offsets", [[1000, 70_000, 140_000], [-1] * 6], ids=["stripes", "footers"])
 async def test_damage_in_more_shards_than_the_parity_may_still_be_repaired(tmp_path, offsets):
     async with world(tmp_path) as w:
         data = noise(5 << 20)
-        await put_damaged(w, data, offsets)
+        await put_damaged(w, data, offsets, is_readable=-1 not in offsets)
         with pytest.raises(ConfigError, match="can be read or repaired"):
             await GivingUp(w.local.store, w.bucket, b"key", ()).delete_version(None)
         await w.repair_all()

@@ -218,6 +218,15 @@ async def test_three_damaged_shards_are_an_error_and_never_wrong_bytes(tmp_path:
             await read_all(local.store, faulty.bucket, b"key")
 
 
+async def test_bad_blocks_in_all_shards_do_not_show_if_their_stripes_differ(tmp_path: Path) -> None:
+    async with open_faulty(tmp_path) as faulty:
+        local, data = faulty.local, noise(MI + 5)
+        await local.store.put(faulty.bucket, b"key", put_request(data))
+        for position in range(6):
+            flip(shard_files(local, position)[0], 1000 + position // 2 * 70_000)
+        assert await read_all(local.store, faulty.bucket, b"key") == data
+
+
 async def test_a_superseded_shard_set_is_not_an_endless_read(tmp_path: Path) -> None:
     async with open_faulty(tmp_path) as faulty:
         local = faulty.local

@@ -31,6 +31,7 @@ from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.periodic import Job
 from cluster.engine.local.kinds.storage import DriveOpening
+from cluster.engine.local.medium import is_bad_sector
 from cluster.engine.local.reconciler import Reconciler
 from cluster.engine.local.scrub.index_trees import IndexTrees
 from cluster.engine.local.scrub.local_medium import LocalMedium
@@ -42,6 +43,7 @@ from cluster.engine.local.shards.lease import ShardLease
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
 from cluster.engine.local.shards.stage import LocalStage
+from cluster.engine.local.shards.unindexed import UnindexedShards
 from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.engine.rows.shards import ShardKey
 from cluster.engine.rows.small_shards import row_shard_limit
@@ -49,6 +51,8 @@ from cluster.engine.running_calls import DiskFaultInjector
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.anti_entropy import FindLacking
 from cluster.register.messages import ReplyTo, Request
+
+_WITHOUT_INDEX = frozenset({DriveState.FAULTY, DriveState.EXHAUSTED})
 
 
 class LocalDrive(IndexedDrive):
@@ -73,6 +77,10 @@ class LocalDrive(IndexedDrive):
         self._shards = ShardReads(
             directory.root, cluster, files, threads, self._rows,
             bad_shards_allowed=settings.bad_shards_allowed, health=self.health,
+        )  # fmt: skip
+        self._unindexed = UnindexedShards(
+            directory.root, cluster, opening.drive, files, FileThreads(threads.running.injector),
+            settings.hung_seconds,
         )  # fmt: skip
         self._reconciler = Reconciler(
             directory.root, cluster, self._rows, self._commits, threads, files,
@@ -205,13 +213,23 @@ class LocalDrive(IndexedDrive):
         into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
-        self._check_answering()
-        return await self._shards.read_blocks(header, first, lengths, into)
+        try:
+            self._check_answering()
+            return await self._shards.read_blocks(header, first, lengths, into)
+        except DriveError:
+            if self.state not in _WITHOUT_INDEX:
+                raise
+        return await self._unindexed.read_blocks(header, first, lengths)
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""
-        self._check_answering()
-        return await self._shards.read_digests(header, stripes)
+        try:
+            self._check_answering()
+            return await self._shards.read_digests(header, stripes)
+        except DriveError:
+            if self.state not in _WITHOUT_INDEX:
+                raise
+        return await self._unindexed.read_digests(header, stripes)
 
     def find_local(self, header: ShardHeader) -> LocalShardFile | None:
         """See Drive."""
@@ -230,7 +248,11 @@ class LocalDrive(IndexedDrive):
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""
         self._check_answering()
-        return await self._shards.stat(data_id, position)
+        is_unscanned = self._reconciler.is_ahead((data_id, position))
+        size = await self._shards.stat(data_id, position)
+        if size is None and is_unscanned and await self._shards.has_file(data_id, position):
+            raise DriveError("the file of the shard has yet to be verified")
+        return size
 
     def _make_medium(self) -> LocalMedium:
         return LocalMedium(
@@ -252,7 +274,11 @@ class LocalDrive(IndexedDrive):
     async def _unlink(self, shards: Sequence[ShardKey]) -> None:
         def work() -> None:
             for data_id, position in shards:
-                self._files.unlink(shard_path(self.directory.root, data_id, position))
+                try:
+                    self._files.unlink(shard_path(self.directory.root, data_id, position))
+                except OSError as error:  # a file behind a bad directory block or inode stays
+                    if not is_bad_sector(error, self.directory.root, self._files):
+                        raise
 
         await self._threads.run(work)
 

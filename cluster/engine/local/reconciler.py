@@ -1,4 +1,4 @@
-"""Finds, in the background, the shard files that a crash left without a row in the index.
+"""Finds, in the background, the shard files that a crash or the renewal of the index has left without a row.
 
 An incomplete file is removed, since it was never reported as durable. A complete file gets a row, because it may have
 been (ADR 34). The scrubber later checks its references like those of any other shard.
@@ -19,6 +19,7 @@ from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.directory import RECONCILED
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.medium import is_bad_sector
 from cluster.engine.local.shards.files import (
     FANOUT,
     REPAIR_SUFFIX,
@@ -80,6 +81,10 @@ class Reconciler:
         self._directory, self._commits.batch.ctl[RECONCILED] = 0, b"0"
         self._commits.schedule()
 
+    def is_ahead(self, shard: ShardKey) -> bool:
+        """Returns whether the scan has yet to finish the directory of a shard."""
+        return shard[0][4] >= self._directory
+
     async def run(self) -> None:
         """Reconciles the remaining directories and then each file that is abandoned.
 
@@ -91,13 +96,14 @@ class Reconciler:
     async def _run(self) -> None:
         while self._directory < FANOUT:
             files = list_directory(self._root, self._directory)
-            while some := await self._threads.run(partial(_next_files, files)):
+            while some := await self._threads.run(partial(self._list, files)):
                 begun = trio.current_time()
                 wanted, self._wanted = self._wanted, set()
                 ahead = [(*shard, shard_path(self._root, *shard)) for shard in wanted]
                 await self._reconcile(ahead)
                 await self._reconcile(some)
                 await self._throttle.pause(Priority.CLEANUP, begun)
+            await self._commits.committed(self._commits.newest)  # `is_ahead` relies on the rows
             await trio.lowlevel.checkpoint_if_cancelled()
             self._directory += 1
             if self._directory == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
@@ -110,6 +116,15 @@ class Reconciler:
             shard = next(iter(self.abandoned))
             await self._reconcile_file(shard, shard_path(self._root, *shard))
             self.abandoned.discard(shard)
+
+    def _list(self, files: Iterator[File]) -> list[File]:
+        """Ends a directory at a bad sector, and leaves its other files to repair. Blocking."""
+        try:
+            return _next_files(files)
+        except OSError as error:
+            if not is_bad_sector(error, self._root, self._files):
+                raise
+            return []
 
     async def _reconcile(self, files: Sequence[File]) -> None:
         if not files:

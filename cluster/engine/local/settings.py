@@ -31,7 +31,7 @@ class DriveSettings:
     ballast_bytes: int = 8 << 20  # size of the ballast file, capped at 1 % of the file system
     min_free_bytes: int = 1 << 30  # the reserve, capped at a tenth of the file system
     min_free_ratio: float = 0.02
-    bad_shards_allowed: int = 3  # the drive fails when this many shards have had read errors
+    bad_shards_allowed: int = 3  # read errors in this many shards cause a test of the whole disk
     scrubber: Callable[[ScrubTarget], DriveScrubber] | None = None  # scrubber factory
     limits: Limits = attrs.field(factory=Limits)
     background: BackgroundSwitch = attrs.field(

@@ -88,6 +88,7 @@ class ShardRows:
             row = replace(row, body=rowid)
         seq = commits.seq
         self.restore(row, "")
+        _WRITTEN.add(row.payload_bytes)
         try:
             is_durable = await commits.committed(seq)
         except trio.Cancelled:
@@ -105,6 +106,7 @@ class ShardRows:
         if self._commits.failed:
             raise DriveError(self._commits.failed)
         self._put(row, "")
+        _WRITTEN.add(row.payload_bytes)
         self._deferred_seq = self._commits.seq
         self._commits.defer()
 
@@ -121,7 +123,6 @@ class ShardRows:
     def _put(self, row: ShardRow, corruption: str) -> None:
         batch = self._commits.batch
         batch.shards.append(row)
-        _WRITTEN.add(row.payload_bytes)
         if row.home is not None:
             self._registers.reference_checks.on_staged(row, row.home)
         batch.heal[row.data_id, row.position] = (row.owner, corruption) if corruption else None

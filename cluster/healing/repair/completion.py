@@ -365,6 +365,7 @@ class Completion:
     async def _is_excused(self, drive: Drive, target: PositionRef, shard: MissingShard) -> bool:
         """Returns whether a position can be complete without an intact shard. An error concerns only this position."""
         with suppress(ClusterError, DriveError):
+            await drive.stat_shard(shard.data_id, target.position)  # raises for an unverified file
             if await self._is_lost_for_good(target.partition, shard):
                 return True
             return await self._salvage(drive, target, shard)

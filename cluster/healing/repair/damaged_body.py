@@ -14,7 +14,14 @@ import trio
 
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import DriveId, RowKey
-from cluster.drives.drive import ANSWERING, Drive, DriveError, ShardCorruptError, ShardMissingError
+from cluster.drives.drive import (
+    ANSWERING,
+    SERVING_FILES,
+    Drive,
+    DriveError,
+    ShardCorruptError,
+    ShardMissingError,
+)
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import DIGEST_BYTES, LostBlock, ShardHeader, digest_root
@@ -64,6 +71,7 @@ class DamagedBody:
         ]
         self._written_off = written_off
         self._silent: set[DriveId] = set()
+        self._doubted: set[DriveId] = set()  # out of service, so their errors prove nothing
 
     async def is_lost(self) -> bool:
         """Returns whether some stripe cannot be decoded. It reads all shards up to that stripe.
@@ -122,7 +130,7 @@ class DamagedBody:
             yield Piece(self._part, self._shape, run, 0, size)
 
     def _require_answers(self) -> None:
-        if awaited := self._silent.difference(self._written_off):
+        if awaited := (self._silent | self._doubted).difference(self._written_off):
             raise UnavailableError(
                 f"drive {min(awaited).hex()[:8]} does not answer, and may have the missing data. Bring it back, or "
                 "if it is permanently lost, run `storectl drive replace` or `storectl drive retire`"
@@ -165,11 +173,13 @@ class DamagedBody:
 
     async def _ask(self, drive: Drive, read: Callable[[], Awaitable[_T]]) -> _T:
         """Raises DriveError. A drive that has once failed to give a definite answer is not asked again."""
-        if drive.state in ANSWERING and drive.drive_id not in self._silent:
+        if drive.state in SERVING_FILES and drive.drive_id not in self._silent:
             with trio.move_on_after(self._context.settings.stage_seconds):
                 try:
                     return await read()
                 except DriveError as error:
+                    if drive.state not in ANSWERING:
+                        self._doubted.add(drive.drive_id)
                     if isinstance(error, ShardMissingError | ShardCorruptError):
                         raise
         self._silent.add(drive.drive_id)

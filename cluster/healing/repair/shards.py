@@ -22,6 +22,7 @@ from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
+from cluster.healing.repair.kept_files import confirm_lacking
 from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
@@ -323,7 +324,7 @@ class ShardRepair:
                 or self._runtime.rng.random() < _TAKEOVER_FRACTION
             )
 
-        mine = [body for body in bodies if body.lacking and is_mine(body)]
+        mine = await self._confirm(copier, [one for one in bodies if one.lacking and is_mine(one)])
         capacity = _LEFT_KEPT - len(self._lacking)
         self._lacking.update(body.repair.data_id for body in bodies[: max(capacity, 0)])
         parts: dict[DataId, Part] = {}
@@ -361,6 +362,23 @@ class ShardRepair:
             }
             await copier.ask_each([(drive, request) for drive in drives.values()])
             self.count.dropped += len(gone)
+
+    async def _confirm(self, copier: Copier, bodies: Sequence[LackingBody]) -> list[LackingBody]:
+        """Leaves out the shards whose files a drive has kept through the renewal of its index."""
+        lacking: dict[DataId, list[int]] = {}
+
+        async def confirm(body: LackingBody) -> None:
+            data_id = body.repair.data_id
+            lacking[data_id] = await confirm_lacking(
+                self._context, copier, data_id, body.partition, body.lacking
+            )
+
+        await for_each(bodies, self._settings.at_once, confirm)
+        return [
+            msgspec.structs.replace(body, lacking=positions)
+            for body in bodies
+            if (positions := lacking.get(body.repair.data_id))
+        ]
 
     async def _find_parts(
         self,

@@ -1,11 +1,13 @@
 """Finds the objects that the surviving drives cannot decode. This needs no quorum, and changes nothing.
 
 For each row it takes the state with the highest ballot on any survivor, as reads do after a forced recovery, and counts
-the shards in the survivors' indexes. It cannot see corruption that no read or scrub has detected yet.
+the shards in the survivors' indexes, and the files of drives that have lost their index. It cannot see corruption that
+no read or scrub has detected yet.
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 from itertools import product
 
 import msgspec
@@ -13,7 +15,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import BucketId, DataId, DriveId, PartitionId, RowKey
-from cluster.drives.drive import Drive
+from cluster.drives.drive import Drive, DriveError, DriveState
+from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.healing.references import find_queued_part
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
@@ -79,6 +82,11 @@ class Survey:
             for version in decode_state(row.encoded).versions
         ]
         shards = await self._count_shards([one for *_, parts in versions for one in parts or ()])
+        for owner, part in {
+            p.data_id: (o, p) for *_, some in versions for o, p in some or ()
+        }.values():
+            if shards[part.data_id] < part.k:
+                shards[part.data_id] += await self._count_files(owner, part)
         found = []
         for owner, version, parts in versions:
             counts = [(0, 1)] if parts is None else [(shards[p.data_id], p.k) for _, p in parts]
@@ -100,7 +108,7 @@ class Survey:
 
     async def _count_shards(
         self, parts: Sequence[tuple[RowKey, Part]], assumed: Collection[int] = ()
-    ) -> Mapping[DataId, int]:
+    ) -> Counter[DataId]:
         """Counts for each part, given with its owner, the positions at which a survivor has its shard or in `assumed`."""
         counts, size = Counter[DataId](), self._settings.rows
         by_partition: dict[PartitionId, set[DataId]] = {}
@@ -120,6 +128,24 @@ class Survey:
                 held = await self._find_held(holders, page) | set(product(assumed, page))
                 counts.update(data_id for _, data_id in held)
         return counts
+
+    async def _count_files(self, owner: RowKey, part: Part) -> int:
+        """Counts the shard files of a part on faulty drives, at the positions that have no survivor."""
+        partition = self._layout.partition(partition_of(self._layout.masks, part.set_id, owner))
+        stripes, count = -(-part.size // (part.k * part.block)), 0
+        for number, position in enumerate(partition.positions[: part.k + part.m]):
+            drive, refs = self._drives.drive(position.ref), (position.ref, position.previous)
+            is_counted = any(ref is not None and ref.drive in self._survivors for ref in refs)
+            if drive.state is DriveState.FAULTY and not is_counted:
+                header = ShardHeader(
+                    data_id=part.data_id, owner=owner_row(owner), position=number, k=part.k, m=part.m,
+                    block=part.block, codec=part.codec,
+                )  # fmt: skip
+                with suppress(DriveError):
+                    count += (
+                        digest_root(await drive.read_digests(header, stripes)) == part.digest_root
+                    )
+        return count
 
     async def _find_held(
         self, holders: Sequence[tuple[int, Drive]], data: Sequence[DataId]

@@ -18,7 +18,13 @@ from msgspec.structs import replace
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import RowKey
 from cluster.drives.distance import order_by_distance, prefer_data_shards
-from cluster.drives.drive import ANSWERING, SHARD_MISSING, DriveError, ShardMissingError
+from cluster.drives.drive import (
+    ANSWERING,
+    SHARD_MISSING,
+    DriveError,
+    ShardCorruptError,
+    ShardMissingError,
+)
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import (
@@ -127,12 +133,15 @@ class ChunkRead:
         self._open_digests: set[int] = set()
         self._digests: bytes | None = None
         self._missing: list[int] = []
+        self._corrupt: set[int] = set()
         self._failures: dict[int, str] = {}  # why a position could not be read
         self._changed = trio.Event()
         self._scopes: list[trio.CancelScope] = []
 
     def _rank(self, nearest: Sequence[int], lost: Collection[int]) -> list[int]:
         staged, drives, times = self._piece.part.staged, self._drives, self._times
+        # The files of a drive that is out of service are a last resort, since its disk may be failing.
+        lost = [*lost, *(p for p in nearest if drives[p].state not in ANSWERING)]
         if times.are_alike and staged == (1 << len(drives)) - 1 and not lost:
             return list(nearest)
         now = trio.current_time()
@@ -172,7 +181,13 @@ class ChunkRead:
         """
         self._digests, self._buffer = digests, buffer or self._buffer
         k = self._piece.part.k
-        await self._gather(k)
+        try:
+            await self._gather(k)
+        except UnavailableError:
+            is_damaged = len(self._got) < k <= len(self._got) + len(self._corrupt)
+            if not is_damaged or len(self._piece.run) == 1:
+                raise
+            return await self._run_in_halves()
         work = partial(self._assemble, sorted(self._got)[:k])
         small = sum(self._lengths) * k <= _INLINE_BYTES or all(p in self._got for p in range(k))
         plain = work() if small else await self._context.runtime.offload(work)
@@ -180,6 +195,18 @@ class ChunkRead:
             plain = await self._search()
         for position in self._missing:
             self._drives[position].report_bad_shard(self._headers[position], SHARD_MISSING)
+        assert self._digests is not None
+        return plain, self._digests
+
+    async def _run_in_halves(self) -> tuple[Plain, bytes]:
+        """Reads each half from its own choice of shards, because their bad blocks may be in different stripes."""
+        run, owner = self._piece.run, self._headers[0].owner
+        plain: Plain = []
+        self._got.clear()
+        for half in (run[: len(run) // 2], run[len(run) // 2 :]):
+            read = ChunkRead(self._context, owner, replace(self._piece, run=half), self._failures)
+            stripes, self._digests = await read.run(self._digests)
+            plain += stripes
         assert self._digests is not None
         return plain, self._digests
 
@@ -333,6 +360,8 @@ class ChunkRead:
             self._failures[position] = "the shard is missing"
         except DriveError as error:  # the drive has already recorded any corruption
             self._failures[position] = str(error)
+            if isinstance(error, ShardCorruptError):
+                self._corrupt.add(position)
         self._open.discard(position)
         self._changed.set()
 

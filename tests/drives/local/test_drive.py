@@ -141,7 +141,7 @@ def test_errors_that_are_not_known_to_be_harmless_are_the_end():
     assert classify_error(OSError(errno.ENOSPC, "")) is ErrorClass.FULL
 
 
-async def test_a_few_unreadable_shards_are_debt_and_more_are_the_end(bench):
+async def test_a_disk_that_reads_nothing_leaves_service_after_a_few_shards(bench):
     async with bench.open() as drive:
         for number in (1, 2, 3):
             await stage(drive, header(number), LARGE)

@@ -430,9 +430,11 @@ class MemoryDrive:
         if self.faults.hung or self._state is DriveState.MISSING:
             await _hang()
         await self._wait(self.faults.read_seconds)
-        if self._state not in ANSWERING:
-            raise DriveError(self.reason)
         key = (header.data_id, header.position)
+        if self._state not in ANSWERING:
+            file = self.disk.shards.get(key)
+            if file is None or len(file.blocks) == 1:  # see _IndexWithShards
+                raise DriveError(self.reason)
         if key not in self.disk.shards and key not in self.disk.index.shards:
             raise ShardMissingError("missing")
         if self.faults.reads_fail:

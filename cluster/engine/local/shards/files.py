@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from cluster.base.ids import ClusterId, DataId
 from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
 from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.medium import is_bad_sector
 from cluster.engine.local.shards.direct_io import DISK_PAGE, WholePages
 from cluster.erasure.shard_format import (
     CRC_BYTES,
@@ -100,7 +101,7 @@ class ShardWriter:
         is_slow: bool = False,
     ) -> None:
         """`is_slow` describes the drive. See GroupSync."""
-        self._files, self._is_slow = files, is_slow
+        self._root, self._files, self._is_slow = root, files, is_slow
         self._cluster, self._header = cluster, header
         self._final_path = shard_path(root, header.data_id, header.position)
         self._path = self._final_path  # of the file that is being written
@@ -126,6 +127,15 @@ class ShardWriter:
 
     def begin(self, *, may_replace: bool = True) -> None:
         """Creates the file. If the shard already has one, it uses a temporary name, or raises FileExistsError."""
+        try:
+            self._create(may_replace=may_replace)
+        except OSError as error:
+            if is_bad_sector(error, self._root, self._files):
+                # Nothing was written, so the drive stays in service. See classify_error.
+                raise OSError(f"a directory for shards is damaged: {error}") from error
+            raise
+
+    def _create(self, *, may_replace: bool) -> None:
         try:
             self._fd = self._files.create(self._path)
         except FileExistsError:
@@ -330,12 +340,12 @@ def list_directory(root: Path, number: int) -> Iterator[tuple[DataId, int, Path]
 
 
 def skip_empty_directories(root: Path, first: int) -> int:
-    """Returns the first fan-out directory from `first` on that has a shard or is missing, or FANOUT if none does."""
+    """Returns the first fan-out directory from `first` on that has a shard or is unreadable, or else FANOUT."""
     for number in range(first, FANOUT):
         try:
             if next(list_directory(root, number), None) is not None:
                 return number
-        except FileNotFoundError:
+        except OSError:
             return number
     return FANOUT
 

@@ -11,6 +11,7 @@ from cluster.engine.index.rows import IndexReads, ShardRow
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads, low_priority
 from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.medium import can_read, is_medium_error
 from cluster.engine.local.shards.check import check_shard
 from cluster.engine.local.shards.files import read_blocks, read_footer, shard_path
 from cluster.engine.local.shards.page_cache import CachedFileOps
@@ -80,9 +81,17 @@ class ShardReads:
         row = await self._rows.find(data_id, position)
         if row is None:
             return None
-        path = shard_path(self._root, data_id, position)
-        is_here = row.body is not None or await self._threads.run(path.exists)
+        is_here = row.body is not None or await self.has_file(data_id, position)
         return row.payload_bytes if is_here else None
+
+    async def has_file(self, data_id: DataId, position: int) -> bool:
+        """Returns whether a shard has a file that no bad sector hides. Raises DriveError."""
+        try:
+            return await self._threads.run(shard_path(self._root, data_id, position).exists)
+        except OSError as error:
+            if is_medium_error(error):
+                return False
+            raise DriveError(str(error)) from error
 
     def begin_check(self, row: ShardRow) -> Callable[[], Awaitable[int | None]]:
         """Returns a function that verifies the next piece of a shard's file each time it is called.
@@ -152,5 +161,7 @@ class ShardReads:
             self._count_error(header, error)
             self._bad_shards.add((header.data_id, header.position))
             if len(self._bad_shards) >= self._bad_shards_allowed:
-                self._health.fail(f"reads fail: {error}")
+                self._bad_shards.clear()
+                if not await self._threads.run(lambda: can_read(self._root, self._files)):
+                    self._health.fail(f"reads fail: {error}")
             raise self._report_corrupt(header, str(error)) from error

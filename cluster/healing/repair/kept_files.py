@@ -1,0 +1,40 @@
+"""Keeps repair from rebuilding the shard files that a drive has kept through the renewal of its index (ADR 85).
+
+Such a drive queues all its shards for repair when it copies the records. Its reconciler takes them out of the queue as
+it verifies their files, which on a large drive takes days.
+"""
+
+from collections.abc import Collection
+
+from cluster.base.ids import DataId, PartitionId
+from cluster.drives.drive import Drive, DriveError
+from cluster.healing.row_repair import Copier
+from cluster.objects.context import StoreContext
+from cluster.register.anti_entropy import FindLacking, Lacking
+
+
+async def confirm_lacking(
+    context: StoreContext,
+    copier: Copier,
+    data_id: DataId,
+    partition: PartitionId,
+    lacking: Collection[int],
+) -> list[int]:
+    """Returns the positions of `lacking` except those whose new drive has an intact or unverified file of the body."""
+    positions, drives = (
+        context.layout().partition(partition).positions,
+        context.drives_of(partition),
+    )
+    new = {at for at, one in enumerate(positions) if not (one.data_complete or one.was_handed_over)}
+    return [at for at in lacking if at not in new or await _lacks(copier, drives[at], data_id, at)]
+
+
+async def _lacks(copier: Copier, drive: Drive, data_id: DataId, position: int) -> bool:
+    try:
+        if await drive.stat_shard(data_id, position) is None:
+            return True
+    except DriveError:
+        return False
+    # The file is corrupt, or it has been verified since the drive was asked.
+    reply = await copier.ask(drive, FindLacking(data=[data_id], epoch=copier.epoch))
+    return isinstance(reply, Lacking) and bool(reply.data)
