@@ -14,7 +14,7 @@ from cluster.base.ids import DataId, DriveId
 from cluster.base.wire import Uint63
 from cluster.drives.disk_errors import DiskErrors
 from cluster.erasure.shard_format import ShardHeader
-from cluster.register.messages import ReplyTo, Request
+from cluster.register.messages import ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 
 Blob: TypeAlias = bytes | bytearray | memoryview
@@ -207,11 +207,13 @@ class Drive(Protocol):
         """The approximate round-trip time in seconds: 0 for a local drive, and infinite for an unreachable one."""
         ...
 
-    def submit(self, request: Request, reply: ReplyTo) -> None:
+    def submit(self, request: Request, reply: ReplyTo) -> Withdraw | None:
         """Sends a register message to the drive. It never raises or blocks.
 
         `reply` is called at most once, on the Trio thread, possibly before `submit` returns. A dead or hung drive may
         never call it. If the drive's queue is full, the reply is an immediate Failed.
+
+        For a read that has to wait, it may return a function that withdraws the request.
         """
         ...
 

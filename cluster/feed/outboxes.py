@@ -94,7 +94,9 @@ async def scan_outboxes(
     Each change that was chosen before the call is either in its queues or in one of these copies. Raises QuorumError.
     """
     try:
-        query = await table.query_set(set_id, partial(_scan_request, set_id, start, stop))
+        query = await table.query_set(
+            set_id, partial(_scan_request, set_id, start, stop), usual_seconds=0
+        )
     except StaleBucketError:  # the changes of a bucket are queued before it is deleted
         following = successor(bucket_of(start))
         is_over = following is None or (stop is not None and following >= stop)

@@ -19,12 +19,14 @@ from cluster.register.messages import (
     Accepted,
     Failed,
     Learn,
+    Nack,
     NeedBodies,
     Prepare,
     Promise,
     Reply,
     Request,
     StaleBucket,
+    StaleEpoch,
     ignore_reply,
 )
 from cluster.register.proposer import (
@@ -40,6 +42,7 @@ from cluster.register.proposer import (
 from cluster.register.records import BodyId, KeyState
 
 AttemptEnd: TypeAlias = Outcome | Retry | LayoutChanged
+_PASSING_REFUSALS = (Nack, StaleEpoch, Failed)
 FetchBodies = Callable[[KeyState], Awaitable[Mapping[BodyId, bytes] | None]]
 
 
@@ -126,6 +129,9 @@ class Attempt:
         self._sent: Accept | None = None
         self._ended: AttemptEnd | None = None
         self._need_bodies: list[int] = []  # drives that asked for body rows
+        self._may_relent = (
+            0  # bitmap of the drives that have refused, but may accept another ballot
+        )
         self._is_sending = False
         self._held_step: Step | None = None
         self._prepare: Request
@@ -138,10 +144,12 @@ class Attempt:
         round_seconds: float,
         hedge_seconds: float,
         straggler_seconds: float,
+        is_patient: bool,
     ) -> AttemptEnd:
         """Runs the ballot, and returns how it ended. It can be cancelled only until an ACCEPT has been sent.
 
         The first PREPARE goes to the nearest read quorum, and to the other voters after a refusal or `hedge_seconds`.
+        With `is_patient`, slow drives get more than `round_seconds`.
         """
         members = self._members
         # If an earlier attempt sent an ACCEPT, it may have taken effect, so this attempt must not be cancelled.
@@ -161,7 +169,7 @@ class Attempt:
             self._unasked, self._round.hedge_at = early.unasked, early.sent_at + hedge_seconds
             self._use_early(early)
         try:
-            await self._wait(round_seconds)
+            await self._wait(round_seconds, self._needs_slow_drives if is_patient else None)
         except trio.Cancelled:
             self._round.close()  # otherwise late promises would still trigger the ACCEPT
             raise
@@ -172,9 +180,18 @@ class Attempt:
             self._round.close()
         return self._ended
 
-    async def _wait(self, round_seconds: float) -> None:
+    def _needs_slow_drives(self) -> bool:
+        """Returns whether the drives that are in service can end this ballot, and another would need them as well."""
+        unable = self._members.unable()
+        if self._may_relent & ~unable:
+            return False
+        return not self._members.electorate.cannot_accept(unable)
+
+    async def _wait(
+        self, round_seconds: float, is_worth_waiting: Callable[[], bool] | None
+    ) -> None:
         while self._ended is None:
-            if not await self._round.wait(round_seconds):
+            if not await self._round.wait(round_seconds, is_worth_waiting):
                 self._follow(self._proposer.on_timeout())
             elif self._need_bodies:
                 self._round.reopen()
@@ -229,6 +246,8 @@ class Attempt:
             return True
         step = self._proposer.on_reply(index, reply, to=self._proposer.ballot)
         if step is None:
+            if isinstance(reply, _PASSING_REFUSALS):
+                self._may_relent |= 1 << index
             if self._unasked and not isinstance(reply, Promise):
                 self._ask_others()
             return False

@@ -60,6 +60,8 @@ class TableSettings:
 
     # An attempt gives up on drives that have not replied within this time.
     round_seconds: float = 5.0
+    # It waits up to this long if it needs them, and they are in service. A node derives this from its drives' timeout.
+    slow_seconds: float = 0.0
     # A writer waits this long for the per-key write lock, and then continues without it.
     lock_seconds: float = 30.0
     hedge_seconds: float = 0.05  # delay before a request is sent to additional drives
@@ -99,6 +101,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
             raise
         settings = self.settings
         proposer = Proposer(operation, op_ttl_ms=settings.op_ttl_ms, ring_kept=settings.ring_kept)
+        patient_until = trio.current_time() + settings.slow_seconds
         while True:
             if revise is not None:
                 _update_mutation(proposer, revise)
@@ -118,6 +121,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
                 round_seconds=settings.round_seconds,
                 hedge_seconds=settings.hedge_seconds,
                 straggler_seconds=settings.straggler_seconds,
+                is_patient=begun < patient_until,
             )
             if not isinstance(step, Retry | LayoutChanged):
                 return _committed_or_error(step)

@@ -5,6 +5,7 @@ from functools import cached_property
 
 import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import QuorumError
 from cluster.base.ids import DriveId, PartitionId, RowKey
@@ -12,10 +13,10 @@ from cluster.drives.distance import order_by_distance
 from cluster.drives.drive import Drive
 from cluster.layout.quorum import Group
 from cluster.metadata.members import Members
-from cluster.metadata.queries import Refusals
+from cluster.metadata.queries import OvertakenDrives, Refusals
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.counts import DriveCounts
-from cluster.register.messages import Page, Reply, Request
+from cluster.register.messages import Page, Reply, Request, Scan, ScanUploads
 from cluster.register.partitions import partition_of
 
 # Builds the request for a layout epoch, and for a drive that votes on the given fraction of the rows.
@@ -95,18 +96,27 @@ class Cover:
 class CoverQuery:
     """A hedged read from the nearest drives that give each partition a read quorum, and from others if they fail.
 
+    The hedge of a scan asks for a single row, so that slow drives do not get more work for being slow (ADR 86). If it
+    wins, the pages are jointly complete only up to that row, and the next query avoids the drives that were late.
+
     Attributes:
         pages: The replies to a scan, by index of the drive.
         counts: The same for ReadCounts.
     """
 
-    def __init__(self, cover: Cover, ask: AskCover, timer: RoundTimer) -> None:
+    def __init__(
+        self, cover: Cover, ask: AskCover, timer: RoundTimer, overtaken: OvertakenDrives
+    ) -> None:
         self.cover, self.refusals = cover, Refusals(cover.epoch)
         self.pages: dict[int, Page] = {}
         self.counts: dict[int, DriveCounts] = {}
         self._ask = ask
-        self._requests: dict[int, Request] = {}  # equal requests to one node are sent only once
-        self._unasked = list(order_by_distance(cover.drives, list(cover.voted)))
+        # Equal requests to one node are sent only once.
+        self._requests: dict[tuple[int, bool], Request] = {}
+        nearest = order_by_distance(cover.drives, list(cover.voted))
+        self._unasked = list(overtaken.put_last(cover.drives, nearest))
+        self._overtaken = overtaken
+        self._late = 0  # bitmap of the drives that had not replied at the time of the hedge
         # By partition: how many replies it lacks, and how many drives it lacks if all that were asked reply.
         self._unanswered = {key: group.needed for key, group in cover.reads.items()}
         self._unasked_for = dict(self._unanswered)
@@ -118,8 +128,14 @@ class CoverQuery:
         self._ask_more()
         if not self._round.done and not self._is_enough():
             self._round.hedge_at = trio.current_time() + hedge_seconds
-            self._round.on_hedge = lambda: self._ask_more(everyone=True)
-            await self._round.wait(round_seconds)
+            self._round.on_hedge = self._hedge
+            await self._round.wait(round_seconds, self._needs_slow_drives)
+        # A hedge that is late itself says nothing against the other drives.
+        if self._late and trio.current_time() < self._round.hedge_at + hedge_seconds:
+            overtaken = self._late & self._round.expected
+            for index, drive in enumerate(self.cover.drives):
+                if overtaken >> index & 1:
+                    self._overtaken.add(drive)
         self._round.close()
 
     @property
@@ -136,10 +152,21 @@ class CoverQuery:
     def _is_enough(self) -> bool:
         return self.refusals.is_final or self.has_quorum or not self._pending
 
-    def _ask_more(self, *, everyone: bool = False) -> None:
+    def _needs_slow_drives(self) -> bool:
+        expected, reads = self._round.expected, self.cover.reads
+        return all(
+            (reads[key].members & expected).bit_count() >= lacking
+            for key, lacking in self._unanswered.items()
+        )
+
+    def _hedge(self) -> None:
+        self._late = self._round.expected
+        self._ask_more(is_hedge=True)
+
+    def _ask_more(self, *, is_hedge: bool = False) -> None:
         voted, chosen, left = self.cover.voted, list[int](), list[int]()
         for index in self._unasked:
-            if everyone:
+            if is_hedge:
                 is_needed = any(key in self._unanswered for key in voted[index])
             else:
                 is_needed = any(self._unasked_for[key] > 0 for key in voted[index])
@@ -149,12 +176,15 @@ class CoverQuery:
         self._unasked = left
         self._pending += len(chosen)  # before the first is asked, which may reply at once
         for index in chosen:
-            count = len(voted[index])
-            if count not in self._requests:
-                self._requests[count] = self._ask(
-                    self.cover.epoch, count / len(self.cover.partitions)
-                )
-            self._round.ask(index, self._requests[count])
+            self._round.ask(index, self._request_for(len(voted[index]), is_hedge=is_hedge))
+
+    def _request_for(self, partitions: int, *, is_hedge: bool) -> Request:
+        if (partitions, is_hedge) not in self._requests:
+            request = self._ask(self.cover.epoch, partitions / len(self.cover.partitions))
+            if is_hedge and isinstance(request, Scan | ScanUploads):
+                request = replace(request, limit=1)
+            self._requests[partitions, is_hedge] = request
+        return self._requests[partitions, is_hedge]
 
     def _on_reply(self, index: int, reply: Reply) -> bool:
         if index in self.pages or index in self.counts:

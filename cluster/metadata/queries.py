@@ -112,7 +112,7 @@ class QuorumQuery:
         if not self._round.done and not self._is_enough():
             self._round.hedge_at = trio.current_time() + hedge_seconds
             self._round.on_hedge = self._hedge
-            await self._round.wait(round_seconds)
+            await self._round.wait(round_seconds, self._needs_slow_drives)
         self._round.close()
         for index in self._asked_before_hedge:
             if index not in self.values:
@@ -122,6 +122,9 @@ class QuorumQuery:
     def has_quorum(self) -> bool:
         """Whether a read quorum has replied."""
         return len(self.values) >= self.needed
+
+    def _needs_slow_drives(self) -> bool:
+        return 0 < self.needed - len(self.values) <= self._round.expected.bit_count()
 
     def _is_enough(self) -> bool:
         if self.refusals.is_final:
@@ -179,19 +182,24 @@ class BodySearch:
         self._request, self._is_whole = request, is_whole
         self._order = iter(order_by_distance(members.drives, range(len(members.drives))))
         self._pending = 0
+        self._read_quorum, self._lacking = members.electorate.read, 0
         self._hedge_seconds = 0.0
         self._round = Round(members.drives, self._on_reply, timer)
         self.data: bytes | None = None
         self.is_corrupt = False  # a drive returned a corrupt copy
 
     async def run(self, *, hedge_seconds: float, round_seconds: float) -> None:
-        """Runs the search. `data` stays None if no drive returns an intact copy within `round_seconds`."""
+        """Runs the search. `data` stays None if no drive returns an intact copy in time."""
         self._hedge_seconds = hedge_seconds
         self._ask_next()
         if not self._round.done:
             self._hedge_later()
-            await self._round.wait(round_seconds)
+            await self._round.wait(round_seconds, self._needs_slow_drives)
         self._round.close()
+
+    def _needs_slow_drives(self) -> bool:
+        """Returns False once a read quorum lacks the body, which has then most likely been replaced."""
+        return bool(self._round.expected) and not self._read_quorum.is_met(self._lacking)
 
     def _ask_next(self) -> None:
         index = next(self._order, None)
@@ -207,13 +215,15 @@ class BodySearch:
         self._ask_next()
         self._hedge_later()
 
-    def _on_reply(self, _: int, reply: Reply) -> bool:
+    def _on_reply(self, index: int, reply: Reply) -> bool:
         self._pending -= 1
         if isinstance(reply, Body) and reply.data is not None:
             if self._is_whole(reply.data):
                 self.data = reply.data
                 return True
             self.is_corrupt = True
+        elif isinstance(reply, Body):
+            self._lacking |= 1 << index
         self._ask_next()
         return self.data is not None or not self._pending
 
@@ -221,7 +231,10 @@ class BodySearch:
 async def ask_each(
     questions: Sequence[tuple[Drive, Request]], timer: RoundTimer, seconds: float
 ) -> list[Reply | None]:
-    """Sends requests to several drives concurrently. Returns their replies in order, with None for a timeout."""
+    """Sends requests to several drives concurrently. Returns their replies in order, with None for a timeout.
+
+    Only stragglers time out after `seconds`. If most drives are slow, it waits for them.
+    """
     answers: list[Reply | None] = [None] * len(questions)
     missing = len(questions)
 
@@ -235,7 +248,7 @@ async def ask_each(
     for index, (_, request) in enumerate(questions):
         asking.ask(index, request)
     if missing:
-        await asking.wait(seconds)
+        await asking.wait(seconds, lambda: 2 * asking.expected.bit_count() > len(questions))
     asking.close()
     return answers
 

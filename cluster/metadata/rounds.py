@@ -3,6 +3,9 @@
 Each quorum operation is a Round. Every reply calls `on_reply`, and the waiting task is woken once, when that callback
 reports enough replies. Rounds use no nursery or cancel scope, because at thousands of operations per second those would
 cost more than the operation itself.
+
+A round outlasts its deadline while it can still succeed with drives that are in service, because only a drive's own node
+can tell a slow disk from a hung one (ADR 86).
 """
 
 import math
@@ -12,12 +15,13 @@ from functools import partial
 
 import trio
 
-from cluster.drives.drive import Drive
-from cluster.register.messages import Reply, Request
+from cluster.drives.drive import ANSWERING, Drive
+from cluster.register.messages import Reply, Request, Withdraw
 
 TICK_SECONDS = 0.02  # minimum interval between two checks of all rounds
 # A callback may be late by this fraction of its delay, so that several share a wake-up.
 _LATENESS = 0.25
+_EXTENSION_SECONDS = 0.25  # by which a deadline is postponed at a time
 
 # Called with a drive's index and its reply. Returns whether the round has enough replies.
 OnReply = Callable[[int, Reply], bool]
@@ -31,10 +35,13 @@ class Round:
     """
 
     __slots__ = (
+        "_begun",
         "_done",
         "_drives",
         "_is_late",
+        "_is_worth_waiting",
         "_on_reply",
+        "_open",
         "_task",
         "_timer",
         "deadline",
@@ -50,7 +57,9 @@ class Round:
         self._done = False
         self._is_late = False
         self._task: trio.lowlevel.Task | None = None
-        self.deadline = 0.0
+        self._open: dict[int, Withdraw | None] = {}  # by the drives that have yet to reply
+        self._is_worth_waiting: Callable[[], bool] | None = None
+        self._begun = self.deadline = 0.0
         self.hedge_at = 0.0
         self.on_hedge: Callable[[], None] | None = None
         # Set once the operation may have taken effect, after which it must not be cancelled.
@@ -58,12 +67,16 @@ class Round:
 
     def ask(self, index: int, request: Request) -> None:
         """Submits a request to drive `index`."""
-        self._drives[index].submit(request, partial(self.answer, index))
+        self._open[index] = None
+        withdraw = self._drives[index].submit(request, partial(self.answer, index))
+        if withdraw is not None and index in self._open:
+            self._open[index] = withdraw
 
     def answer(self, index: int, reply: Reply) -> None:
         """Handles the reply of drive `index`. Callers may also use it to inject a reply on a drive's behalf."""
         if self._on_reply is None:
             return
+        self._open.pop(index, None)
         if self._on_reply(index, reply) and not self._done:
             self._finish()
 
@@ -79,6 +92,11 @@ class Round:
         return self._done
 
     @property
+    def expected(self) -> int:
+        """The bitmap of the drives that have yet to reply, and that are in service on a node that is up."""
+        return sum(1 << index for index in self._open if self._drives[index].state in ANSWERING)
+
+    @property
     def due(self) -> float:
         """The time at which the timer must next hedge or expire the round."""
         return self.deadline if self.on_hedge is None else min(self.deadline, self.hedge_at)
@@ -88,8 +106,19 @@ class Round:
         self._done = False
 
     def close(self) -> None:
-        """Ignores further replies, and breaks the reference cycle with the callbacks."""
+        """Ignores further replies, withdraws unanswered reads, and breaks the reference cycle with the callbacks."""
         self._on_reply = self.on_hedge = None
+        while self._open:
+            _, withdraw = self._open.popitem()
+            if withdraw is not None:
+                withdraw()
+
+    def extend(self, now: float) -> bool:
+        """Postpones the deadline if the round waits for slow drives, and returns whether it did."""
+        if self._is_worth_waiting is None or now >= self._begun + self._timer.slow_seconds:
+            return False
+        self.deadline = now + _EXTENSION_SECONDS
+        return self._is_worth_waiting()
 
     def expire(self) -> None:
         """Ends the wait. The timer calls this at the deadline."""
@@ -97,15 +126,23 @@ class Round:
             self._is_late = True
             self._finish()
 
-    async def wait(self, seconds: float) -> bool:
-        """Waits for enough replies, and returns False on timeout. It cannot be cancelled while `shielded` is set."""
+    async def wait(
+        self, seconds: float, is_worth_waiting: Callable[[], bool] | None = None
+    ) -> bool:
+        """Waits for enough replies, and returns False on timeout.
+
+        After `seconds`, it goes on while `is_worth_waiting` returns True, up to the timer's `slow_seconds`.
+        A cancellation closes the round. It has no effect while `shielded` is set.
+        """
         if self._done:
             return True
         self._is_late = False
-        self.deadline = trio.current_time() + seconds
+        self._begun = trio.current_time()
+        self.deadline = self._begun + seconds
         if not self._timer.add(self):
             return False
         self._task = trio.lowlevel.current_task()
+        self._is_worth_waiting = is_worth_waiting
 
         def abort(_: object) -> trio.lowlevel.Abort:
             if self.shielded:
@@ -115,7 +152,11 @@ class Round:
 
         try:
             await trio.lowlevel.wait_task_rescheduled(abort)
+        except trio.Cancelled:
+            self.close()
+            raise
         finally:
+            self._is_worth_waiting = None
             self._timer.discard(self)
         return not self._is_late
 
@@ -126,7 +167,9 @@ class RoundTimer:
     It wakes only when something is due, because a wake-up costs a tenth as much CPU as a small PUT.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, slow_seconds: float = 0.0) -> None:
+        """See TableSettings for `slow_seconds`."""
+        self.slow_seconds = slow_seconds
         self._rounds: dict[Round, None] = {}
         self._calls: deque[tuple[float, Callable[[], None]]] = deque()
         self._slack = 0.0  # seconds by which callbacks may be late
@@ -184,7 +227,7 @@ class RoundTimer:
             if waiting.on_hedge is not None and now >= waiting.hedge_at:
                 hedge, waiting.on_hedge = waiting.on_hedge, None
                 hedge()
-            if now >= waiting.deadline:
+            if now >= waiting.deadline and not waiting.extend(now):
                 waiting.expire()
             else:
                 self._wake_by(waiting.due)

@@ -23,11 +23,12 @@ from operator import itemgetter
 from typing import TypeAlias
 
 import msgspec
+import trio
 
 from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.supervision import run_together
-from cluster.metadata.cover import CoverQuery
+from cluster.metadata.cover import AskCover, CoverQuery
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.holdings import TAG_SHIFT
 from cluster.register.keys import end_of, object_row
@@ -45,6 +46,10 @@ from cluster.register.records import KeyState, decode_state, encode_state
 
 _PAGE_ROWS = 1024  # enough for an S3 page of 1000 keys and a look at the next row
 _RESOLVED_AT_ONCE = 64
+# A page is never cut below this length. Clients test with a few keys whether a directory exists or is empty, and many
+# of them then ignore that the page is truncated.
+_SHORTEST_PAGE = 10
+_SLICE_ROWS = 64  # to request at least, after the drives have cut a page short
 _FLAGS = (1 << TAG_SHIFT) - 1
 
 
@@ -77,11 +82,18 @@ class Span(msgspec.Struct, frozen=True, kw_only=True):
     skips_corrupt: bool = False
 
 
+def is_page_due(entries: int, deadline: float) -> bool:
+    """Returns whether a page with so many entries should end, because the Trio time `deadline` has passed."""
+    return entries > _SHORTEST_PAGE and trio.current_time() >= deadline
+
+
 class Scanner:
     """Scans the sets of a bucket, and merges their rows."""
 
-    def __init__(self, table: Table) -> None:
-        self._table = table
+    def __init__(self, table: Table, deadline: float = math.inf) -> None:
+        """Without a `deadline` (see `is_page_due`), every page but the last is full."""
+        self._table, self._deadline = table, deadline
+        self._query_seconds = 0.0  # the duration of the last query
         self.skipped: set[RowKey] = set()  # by `Span.skips_corrupt`, also beyond the end of a page
 
     async def scan(
@@ -98,6 +110,7 @@ class Scanner:
             sets,
             lambda set_id, rows: self._scan_set(set_id, span, rows, only_live=only_live),
             limit,
+            self._deadline,
         )
 
     async def scan_uploads(
@@ -123,14 +136,25 @@ class Scanner:
             cursor: RowKey | None = span.start
             while cursor is not None and len(found) < rows:
                 ask = partial(_scan_uploads, set_id, bucket, bucket_epoch, cursor, rows)
-                cursor, merged_rows = _complete_rows(await self._table.query_set(set_id, ask))
+                cursor, merged_rows = _complete_rows(await self._query(set_id, ask))
                 for merged in merged_rows:
+                    if self._is_due(found):
+                        return found, merged.row
                     item = await self._read_row(set_id, span, merged, only_live=False)
                     if item is not None and (state := item.state) is not None and state.uploads:
                         found.append(item)
             return found, cursor
 
-        return await _scan_sets(sets, scan_set, limit)
+        return await _scan_sets(sets, scan_set, limit, self._deadline)
+
+    def _is_due(self, found: Sequence[ScannedRow]) -> bool:
+        return is_page_due(len(found), self._deadline)
+
+    async def _query(self, set_id: int, ask: AskCover, owner: RowKey | None = None) -> CoverQuery:
+        begun = trio.current_time()
+        query = await self._table.query_set(set_id, ask, owner, usual_seconds=self._query_seconds)
+        self._query_seconds = trio.current_time() - begun
+        return query
 
     async def _scan_set(
         self, set_id: int, span: Span, limit: int, *, only_live: bool
@@ -139,12 +163,13 @@ class Scanner:
         cursor: RowKey | None = span.start
         dead = Skip.NOT_LIVE if only_live else Skip.GONE
         skip, rows = dead, limit
-        while cursor is not None and len(found) < limit:
+        while cursor is not None and len(found) < limit and not self._is_due(found):
             if span.stop is not None and cursor >= span.stop:
                 return found, None
             ask = partial(_scan, set_id, span, cursor, min(_PAGE_ROWS, rows), skip)
-            query = await self._table.query_set(set_id, ask, span.owner)
-            rows *= 4  # if one page is not enough, many more may be needed
+            query = await self._query(set_id, ask, span.owner)
+            # If one page is not enough, many more may be needed. But what a drive reads beyond the slowest is wasted.
+            rows = min(4 * rows, max(4 * _count_complete(query), _SLICE_ROWS))
             if skip is dead and (plain := _plain_page(query)) is not None:
                 remaining = limit - len(found)
                 found += [ScannedRow(row.row, row.encoded) for row in plain.rows[:remaining]]
@@ -311,6 +336,13 @@ def _horizon(query: CoverQuery) -> RowKey | None:
     return min((page.next for page in query.pages.values() if page.next is not None), default=None)
 
 
+def _count_complete(query: CoverQuery) -> int:
+    """Returns about how many rows the pages have below their horizon."""
+    horizon, cover = _horizon(query), query.cover
+    index, page = next(one for one in query.pages.items() if one[1].next == horizon)
+    return len(page.rows) * len(cover.partitions) // len(cover.voted[index])
+
+
 def _count_asked(query: CoverQuery) -> Callable[[RowKey], int]:
     """Returns a function that counts the drives that have replied for the partition of a row."""
     replied, cover = sum(1 << index for index in query.pages), query.cover
@@ -369,7 +401,10 @@ def _merge_copies(row: RowKey, copies: list[ScanRow], asked: int) -> _MergedRow:
 
 
 async def _scan_sets(
-    sets: Sequence[int], scan_set: Callable[[int, int], Awaitable[_Rows]], limit: int
+    sets: Sequence[int],
+    scan_set: Callable[[int, int], Awaitable[_Rows]],
+    limit: int,
+    deadline: float,
 ) -> _Rows:
     """Scans the sets concurrently, and merges their rows. `scan_set` takes a set and a number of rows.
 
@@ -389,6 +424,8 @@ async def _scan_sets(
         rows, cursor = _merge_sets(list(pages.values()), limit)
         if share == limit or cursor is None or all(end != cursor for _, end in pages.values()):
             return rows, cursor
+        if is_page_due(len(rows), deadline):
+            return rows, cursor
         share = limit
 
 
@@ -405,4 +442,8 @@ def _merge_sets(results: Sequence[_Rows], limit: int) -> _Rows:
         if len(merged) == limit:
             return merged, item.row
         merged.append(item)
+        if horizon is not None and item.prefix_end is not None:
+            horizon = max(
+                horizon, item.prefix_end
+            )  # another set may have stopped within the prefix
     return merged, horizon

@@ -57,6 +57,7 @@ from cluster.register.tiering import (
 )
 
 _LAYOUTS_TRIED = 4  # attempts of one query while a newer layout cannot be fetched
+_SCAN_HEDGES = 8  # a slice of a scan may take this many times as long as a lookup
 _QUERY_SECONDS = HistogramMeter(
     "metadata_query_duration_seconds", "The duration of quorum reads of metadata."
 )
@@ -127,8 +128,9 @@ class Table:
         self._runtime = runtime
         self._settings = settings if settings is not None else TableSettings()
         self._fetch_layout = fetch_layout
-        self.timer = RoundTimer()
-        self._overtaken = OvertakenDrives()
+        self.timer = RoundTimer(self._settings.slow_seconds)
+        # Cold lookups overtake each other all the time, while a listing should stay on the drives that it has warmed.
+        self._overtaken, self._overtaken_in_scans = OvertakenDrives(), OvertakenDrives()
         self._locks = WriteLocks(locks)
         self._committer = Committer(
             timer=self.timer,
@@ -222,24 +224,32 @@ class Table:
         return layout.code_of(ref.set_id).k if layout.feature_level >= SECOND_LEVEL else 0
 
     async def query_set(
-        self, set_id: int, ask: AskCover, owner: RowKey | None = None
+        self,
+        set_id: int,
+        ask: AskCover,
+        owner: RowKey | None = None,
+        *,
+        usual_seconds: float | None = None,
     ) -> CoverQuery:
         """Queries a read quorum of each partition of a set, or only of the partition that holds the rows of `owner`.
+
+        For a scan, `usual_seconds` is how long its previous query took, or 0. The hedge then waits for much longer.
 
         Raises:
             QuorumError: Too few drives of a partition replied.
             StaleBucketError: The bucket is fenced at a higher epoch.
         """
         settings, tried = self._settings, 0
+        hedge_seconds, round_seconds = settings.hedge_seconds, settings.round_seconds
+        if usual_seconds is not None:
+            longest = max(round_seconds / 2, settings.slow_seconds / 4)
+            hedge_seconds = min(max(_SCAN_HEDGES * hedge_seconds, 3 * usual_seconds), longest)
+            round_seconds = max(round_seconds, 2 * hedge_seconds)
         while True:
-            query, tried = (
-                CoverQuery(self.directory.of_set(set_id, owner), ask, self.timer),
-                tried + 1,
-            )
+            cover, tried = self.directory.of_set(set_id, owner), tried + 1
+            query = CoverQuery(cover, ask, self.timer, self._overtaken_in_scans)
             begun = trio.current_time()
-            await query.run(
-                hedge_seconds=settings.hedge_seconds, round_seconds=settings.round_seconds
-            )
+            await query.run(hedge_seconds=hedge_seconds, round_seconds=round_seconds)
             _QUERY_SECONDS.observe(trio.current_time() - begun)
             if not await self._prepare_retry(query, tried):
                 query.require_quorum()

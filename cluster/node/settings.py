@@ -10,6 +10,7 @@ from cluster.engine.local.settings import DriveSettings
 from cluster.feed.model import FeedSettings
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.healing.settings import HealingSettings
+from cluster.metadata.commit import TableSettings
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.node.coordinator import CoreSettings
 from cluster.objects.settings import AckPolicy, ObjectSettings
@@ -18,17 +19,26 @@ from cluster.rpc.node import PeerSettings
 from cluster.state.config import BUFFERS_MIB, Config
 from cluster.state.locations import only_directories
 
+_MIN_SLOW_SECONDS, _MAX_SLOW_SECONDS = (
+    30.0,
+    24 * 3600.0,
+)  # the latter fits into the header of an RPC
+
 
 def core_settings(
     config: Config, write_locks: ProcessLocks | None, *, is_restart: bool = True
 ) -> CoreSettings:
     """Derives the settings of the store for one process."""
     ack: AckPolicy = "node" if config.ack == "node" else "shards"
+    # A hung drive fails its requests by itself, within 1.5 times its timeout. This limit is only for long queues.
+    slow_seconds = min(max(2 * config.drive_timeout_seconds, _MIN_SLOW_SECONDS), _MAX_SLOW_SECONDS)
     return CoreSettings(
         is_restart=is_restart,
         write_locks=write_locks,
+        table=TableSettings(slow_seconds=slow_seconds),
         objects=ObjectSettings(
             ack=ack,
+            stage_seconds=slow_seconds,
             buffer_budget=(config.buffer_mib or BUFFERS_MIB) << 20,
             record_cache_bytes=config.row_cache_mib << 20,
         ),
@@ -41,7 +51,7 @@ def core_settings(
             max_queue_ratio=config.max_queue_ratio,
             max_queue_bytes=int(config.max_queue_mib * (1 << 20)),
         ),
-        peers=PeerSettings().with_timeout(config.peer_timeout_seconds),
+        peers=PeerSettings(call_seconds=slow_seconds).with_timeout(config.peer_timeout_seconds),
     )
 
 

@@ -1,9 +1,10 @@
 """Lists the objects of a bucket, or all their versions, in byte order of the keys."""
 
+import math
 from collections.abc import Iterator, Sequence
 
 from cluster.base.ids import RowKey
-from cluster.metadata.scan import Scanner, Span
+from cluster.metadata.scan import Scanner, Span, is_page_due
 from cluster.objects.context import StoreContext
 from cluster.objects.model import (
     Bucket,
@@ -18,6 +19,7 @@ from cluster.register.keys import MAX_OBJECT_KEY, end_of, object_key, object_row
 from cluster.register.records import KeyState, Version, decode_outline
 
 _PAGE_ROWS = 128  # keys per scan, each with all its versions
+_ROWS_PER_ENTRY = 16  # the most to scan for each entry that the previous scan has yielded
 
 
 async def list_objects(
@@ -28,6 +30,7 @@ async def list_objects(
     delimiter: bytes,
     start: bytes,
     limit: int,
+    deadline: float = math.inf,
 ) -> Listing:
     """Lists a page of live keys. The drives roll keys up into common prefixes."""
     if len(delimiter) > MAX_OBJECT_KEY:  # no key contains it, and it does not fit into an RPC
@@ -38,7 +41,7 @@ async def list_objects(
     span = Span(
         start=low, stop=stop, bucket_epoch=bucket.epoch, delimiter=delimiter, prefix_len=len(first)
     )
-    found, cursor = await Scanner(context.table).scan(bucket.placement_sets, span, limit)
+    found, cursor = await Scanner(context.table, deadline).scan(bucket.placement_sets, span, limit)
     entries = tuple(
         Entry(
             key=object_key(item.row), versions=decode_outline(item.encoded) if item.encoded else ()
@@ -59,6 +62,7 @@ async def list_versions(
     start: VersionPosition,
     limit: int,
     skips_corrupt: bool = False,
+    deadline: float = math.inf,
 ) -> VersionListing:
     """Lists a page of versions and delete markers, newest first within each key.
 
@@ -70,16 +74,19 @@ async def list_versions(
     position = start if start.key >= prefix else VersionPosition(prefix)
     cursor: RowKey | None = object_row(bucket.bucket_id, position.key)
     entries: list[VersionEntry] = []
-    scanner = Scanner(context.table)
+    scanner = Scanner(context.table, deadline)
 
     def make_page(resume: VersionPosition | None) -> VersionListing:
         keys = map(object_key, sorted(scanner.skipped))
         skipped = tuple(key for key in keys if resume is None or key < entries[-1].key)
         return VersionListing(entries=tuple(entries), resume=resume, skipped=skipped)
 
+    rows = _PAGE_ROWS
     while cursor is not None and cursor < stop:
+        if is_page_due(len(entries), deadline):
+            return make_page(position_after(entries[-1]))
         span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt)
-        rows = min(_PAGE_ROWS, limit - len(entries) + 1)
+        listed, rows = len(entries), min(rows, limit - len(entries) + 1)
         found, cursor = await scanner.scan(bucket.placement_sets, span, rows, only_live=False)
         # The first key after the common prefix that was listed last, or None if no key can follow it.
         after_prefix: bytes | None = b""
@@ -105,6 +112,8 @@ async def list_versions(
             break
         if after_prefix and cursor is not None:
             cursor = max(cursor, object_row(bucket.bucket_id, after_prefix))
+        # The rest of a large common prefix would be read in vain.
+        rows = min(_ROWS_PER_ENTRY * (len(entries) - listed), _PAGE_ROWS) or _PAGE_ROWS
     return make_page(None)
 
 

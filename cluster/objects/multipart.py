@@ -201,9 +201,10 @@ async def list_uploads(
     start: bytes,
     limit: int,
     skips_corrupt: bool,
+    deadline: float,
 ) -> tuple[Sequence[UploadInfo], bool]:
     """Returns open uploads by key and creation time, and whether more follow."""
-    found, cursor = await Scanner(context.table).scan_uploads(
+    found, cursor = await Scanner(context.table, deadline).scan_uploads(
         bucket.placement_sets, bucket.bucket_id, bucket.epoch, max(start, prefix), limit, skips_corrupt=skips_corrupt
     )  # fmt: skip
     infos: list[UploadInfo] = []

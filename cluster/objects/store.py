@@ -1,5 +1,6 @@
 """The object store of a process, which implements every operation that the S3 layer calls."""
 
+import math
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -339,12 +340,20 @@ class ObjectStore:
         return await self._run(list_key_versions, bucket, key, behind, count)
 
     async def list(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        delimiter: bytes,
+        start: bytes,
+        limit: int,
+        deadline: float = math.inf,
     ) -> Listing:
         """See Objects."""
         return await self._run(
-            list_objects, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit
-        )
+            list_objects, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
+            deadline=deadline,
+        )  # fmt: skip
 
     async def list_versions(
         self,
@@ -355,11 +364,12 @@ class ObjectStore:
         start: VersionPosition,
         limit: int,
         skips_corrupt: bool = False,
+        deadline: float = math.inf,
     ) -> VersionListing:
         """See Objects."""
         return await self._run(
             list_versions, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
-            skips_corrupt=skips_corrupt,
+            skips_corrupt=skips_corrupt, deadline=deadline,
         )  # fmt: skip
 
     # -- multipart uploads
@@ -414,8 +424,10 @@ class ObjectStore:
         start: bytes,
         limit: int,
         skips_corrupt: bool = False,
+        deadline: float = math.inf,
     ) -> tuple[Sequence[UploadInfo], bool]:
         """See Objects."""
         return await self._run(
-            multipart.list_uploads, bucket, prefix=prefix, start=start, limit=limit, skips_corrupt=skips_corrupt
+            multipart.list_uploads, bucket, prefix=prefix, start=start, limit=limit,
+            skips_corrupt=skips_corrupt, deadline=deadline,
         )  # fmt: skip

@@ -310,7 +310,10 @@ class ScanRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Page(msgspec.Struct, frozen=True):
-    """The reply to a scan. It holds all rows from `start` up to `next`, or up to `stop` if `next` is None."""
+    """The reply to a scan. It holds all rows from `start` up to `next`, or up to `stop` if `next` is None.
+
+    It may have fewer rows than were requested, or none, although more follow.
+    """
 
     rows: Sequence[ScanRow]
     next: RowKey | None
@@ -374,6 +377,9 @@ Reply = (
 )
 
 ReplyTo: TypeAlias = Callable[[Reply], None]  # called with the reply, on the Trio thread
+# Says that the result of a read is no longer wanted. If the read has not begun, it is dropped and fails with WITHDRAWN.
+Withdraw: TypeAlias = Callable[[], None]
+WITHDRAWN = "the read was withdrawn"
 
 
 def ignore_reply(_: Reply) -> None:

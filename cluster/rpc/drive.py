@@ -20,7 +20,7 @@ from cluster.drives.drive import (
     Stage,
 )
 from cluster.erasure.shard_format import ShardHeader, block_crcs
-from cluster.register.messages import ReplyTo, Request
+from cluster.register.messages import ReplyTo, Request, Withdraw
 from cluster.register.records import SMALL_SHARD_BYTES
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc import messages as rpc
@@ -58,9 +58,9 @@ class RemoteDrive:
         """See Drive."""
         return self._node.cost
 
-    def submit(self, request: Request, reply: ReplyTo) -> None:
+    def submit(self, request: Request, reply: ReplyTo) -> Withdraw | None:
         """See Drive."""
-        self._node.submit(self._drive_id, request, reply)
+        return self._node.submit(self._drive_id, request, reply)
 
     def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
         """See Drive."""

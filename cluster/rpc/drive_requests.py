@@ -10,7 +10,7 @@ from cluster.base.ids import DataId, DriveId
 from cluster.base.wire import CallRefused, Header, WireError
 from cluster.drives.drive import Blob, Drive, DriveError
 from cluster.erasure.shard_format import ShardHeader
-from cluster.register.messages import Failed, Page, Reply, Request, ignore_reply
+from cluster.register.messages import Failed, Page, Reply, Request, Withdraw, ignore_reply
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.framing import MAX_MESSAGE
@@ -67,6 +67,7 @@ class RegisterAnswers:
         self._is_due = False  # `_answers` completes a request, or a refusal is to be sent
         self._answered = Waiter()
         self._refused: CallRefused | None = None
+        self._reads: dict[int, Withdraw] = {}  # the unanswered ones that can be withdrawn
         self.open = 0  # operations without an answer
 
     def submit(self, submit: rpc.Submit) -> None:
@@ -75,6 +76,10 @@ class RegisterAnswers:
         requests = [_unpack(operation) for operation in submit.operations]
         drives, storing = self._drives(), set[int]()
         for request, operation in zip(requests, submit.operations, strict=True):
+            if isinstance(request, rpc.WithdrawRead):
+                if withdraw := self._reads.pop(request.number, None):
+                    withdraw()
+                continue
             pending = {number for _, number in operation.drives if number is not None}
             for drive_id, number in operation.drives:
                 drive = drives.get(DriveId(drive_id))
@@ -86,11 +91,20 @@ class RegisterAnswers:
                 if drive is None:
                     self._add(pending, number, None, Failed("the node has no such drive"))
                 elif isinstance(request, ShardHeader):
+                    assert isinstance(operation.request, rpc.StoreShard)
                     storing.add(number)
                     done = partial(self._add, storing, number, drive)
                     self._nursery.start_soon(_store_small, drive, request, operation.request, done)
                 else:
-                    drive.submit(request, partial(self._add, pending, number, drive))
+                    withdraw = drive.submit(request, partial(self._add, pending, number, drive))
+                    if withdraw is not None and number in pending:
+                        self._reads[number] = withdraw
+
+    def withdraw_reads(self) -> None:
+        """Withdraws the unanswered reads, after the RPC has ended."""
+        while self._reads:
+            _, withdraw = self._reads.popitem()
+            withdraw()
 
     def refuse(self, refused: CallRefused) -> None:
         """Ends the RPC with a refusal."""
@@ -121,13 +135,18 @@ class RegisterAnswers:
         packed = reply if isinstance(reply, rpc.ShardStored) else pack_reply(reply)
         self._answers.append(rpc.Answer(number, state, packed))
         pending.discard(number)
+        self._reads.pop(number, None)
         self._is_due = self._is_due or not pending
         self._answered.wake()
 
 
-def _unpack(operation: rpc.RegisterCall) -> Request | ShardHeader:
+def _unpack(operation: rpc.RegisterCall) -> Request | ShardHeader | rpc.WithdrawRead:
     """Returns the register message, or the header of a StoreShard. Raises WireError."""
     request = operation.request
+    if isinstance(request, rpc.WithdrawRead):
+        if any(number is not None for _, number in operation.drives):
+            raise WireError("a withdrawal must not ask for an answer")
+        return request
     if not isinstance(request, rpc.StoreShard):
         return unpack_request(request)
     if len(operation.drives) != 1 or operation.drives[0][1] is None:

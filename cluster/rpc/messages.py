@@ -123,13 +123,19 @@ class StoreShard(Wire, frozen=True, tag=50):
     digest: Bytes16
 
 
+class WithdrawRead(Wire, frozen=True, tag=51):
+    """Says that the read with this number on the same stream is no longer wanted (level 3). It has no answer."""
+
+    number: Uint63
+
+
 class RegisterCall(Wire, frozen=True):
     """One register message for several drives, each with a number for its answer, or None if none is wanted."""
 
     drives: Annotated[
         tuple[tuple[Bytes16, Uint63 | None], ...], msgspec.Meta(min_length=1, max_length=256)
     ]
-    request: RequestTwin | StoreShard
+    request: RequestTwin | StoreShard | WithdrawRead
 
 
 class Submit(Wire, frozen=True, tag=1):

@@ -18,11 +18,11 @@ from cluster.base.wire import CallRefused, Header, WireError, make_header, merge
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import DriveState
 from cluster.layout.document import EXCLUDED
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL
 from cluster.membership.detector import DetectorSettings
 from cluster.membership.gossip import Rumors
 from cluster.membership.monitor import PeerMonitor
-from cluster.register.messages import Accept, Failed, Learn, Prepare, Query, ReadBody
+from cluster.register.messages import Accept, Failed, Learn, Prepare, Query, ReadBody, Withdraw
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS, TooLargeError
@@ -279,7 +279,7 @@ class RemoteNode:
         is_busy = len(self._streams[Traffic.SHARDS]) >= _MAX_SMALL_SHARDS
         return not is_busy and self._me.feature_level() >= SECOND_LEVEL
 
-    def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> None:
+    def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> Withdraw | None:
         """See Drive. All operations of one Trio tick are sent in one message."""
         stream = self._streams[traffic_for(request)]
         if isinstance(request, _OF_A_ROW):  # overtaking a write of the row would cost a round
@@ -292,7 +292,10 @@ class RemoteNode:
         elif len(stream) >= self.settings.max_waiting:
             reply(Failed(f"{len(stream)} operations wait for node {self.name}"))
         else:
-            stream.submit(drive, request, reply)
+            withdraw = stream.submit(drive, request, reply)
+            if withdraw is not None and self._me.feature_level() >= THIRD_LEVEL:
+                return withdraw
+        return None
 
     async def run(self) -> None:
         """Sends submitted operations and pings the peer, until cancelled."""

@@ -8,13 +8,15 @@ import attrs
 from cluster.base.ids import DriveId, RowKey
 from cluster.base.wire import WireError
 from cluster.drives.drive import DriveState
-from cluster.register.messages import Accept, Failed, Learn, Request
+from cluster.register.messages import WITHDRAWN, Accept, Failed, Learn, Query, Request
 from cluster.rpc import messages as rpc
 from cluster.rpc.register_codec import pack_request, unpack_reply
 
-StreamRequest: TypeAlias = Request | rpc.StoreShard
+StreamRequest: TypeAlias = Request | rpc.StoreShard | rpc.WithdrawRead
 # Gets a Reply, or else ShardStored if the request is a StoreShard.
 OnAnswer: TypeAlias = Callable[[Any], None]
+_NOT_PACKED = (rpc.StoreShard, rpc.WithdrawRead)
+_CACHED_SECONDS = 0.02  # the answer to a younger Query is probably on its way
 
 
 @attrs.define
@@ -42,12 +44,23 @@ class OpenOperations:
         """Returns the number of queued and unanswered operations."""
         return len(self._open) + len(self._one_way)
 
-    def add(self, drive: DriveId, request: StreamRequest, reply: OnAnswer, now: float) -> None:
-        """Queues an operation whose answer is passed to `reply`."""
+    def add(self, drive: DriveId, request: StreamRequest, reply: OnAnswer, now: float) -> int:
+        """Queues an operation whose answer is passed to `reply`, and returns its number."""
         self._open[self._next] = _Operation(drive, request, reply, now)
         if isinstance(request, Accept):
             self._accepting[request.row] = self._next
         self._next += 1
+        return self._next - 1
+
+    def withdraw(self, number: int, now: float) -> None:
+        """Withdraws a read. One that was sent stays open, because the peer answers it in any case."""
+        operation = self._open.get(number)
+        if operation is None:
+            return
+        if number >= self._unsent:
+            self._remove(number).reply(Failed(WITHDRAWN))
+        elif not isinstance(operation.request, Query) or now - operation.since > _CACHED_SECONDS:
+            self.tell(operation.drive, rpc.WithdrawRead(number))
 
     def tell(self, drive: DriveId, request: StreamRequest) -> None:
         """Queues an operation that needs no answer, and may therefore be delayed for batching."""
@@ -97,7 +110,7 @@ class OpenOperations:
         return [
             rpc.RegisterCall(
                 tuple(drives),
-                request if isinstance(request, rpc.StoreShard) else pack_request(request),
+                request if isinstance(request, _NOT_PACKED) else pack_request(request),
             )
             for request, drives in groups.values()
         ]

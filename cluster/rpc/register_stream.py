@@ -20,6 +20,7 @@ from cluster.register.anti_entropy import (
     GetBallots,
     Install,
     ListChecks,
+    ListHints,
     ListMissingShards,
     ListRows,
     ListShards,
@@ -34,6 +35,7 @@ from cluster.register.messages import (
     ReadBody,
     Scan,
     ScanUploads,
+    Withdraw,
     ignore_reply,
 )
 from cluster.rpc import messages as rpc
@@ -47,6 +49,7 @@ from cluster.transport.mux.stream import Waiter
 _LINGER_SECONDS = 0.005
 _BULK_ROWS = 32  # fewer rows fit into a few packets
 _PAGES = (Scan, ScanUploads, Sync, ListRows, ListMissingShards, ListChecks, ListShards)
+_WITHDRAWABLE = (Query, Scan, ScanUploads, Sync, ListRows, ListHints)
 _ROW_BATCHES = (GetBallots, Purge, DropHints, DropUnneeded)
 _BODY_BATCHES = (FindLacking, DropMissingShards)
 
@@ -89,13 +92,19 @@ class RegisterStream:
         """Returns the number of queued and unanswered operations."""
         return len(self._operations)
 
-    def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> None:
+    def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> Withdraw | None:
         """Queues an operation. All those of one Trio tick are sent in one message."""
+        self._submitted.wake()
         if reply is ignore_reply:
             self._operations.tell(drive, request)
-        else:
-            self._operations.add(drive, request, reply, trio.current_time())
-        self._submitted.wake()
+            return None
+        number = self._operations.add(drive, request, reply, trio.current_time())
+        return partial(self._withdraw, number) if isinstance(request, _WITHDRAWABLE) else None
+
+    def _withdraw(self, number: int) -> None:
+        self._operations.withdraw(number, trio.current_time())
+        if self._operations.has_unsent:
+            self._submitted.wake()
 
     def fail(self, reason: str) -> None:
         """Answers all operations with Failed. They may nevertheless have taken effect."""

@@ -186,6 +186,8 @@ class DriveServer:
                 await run_together(listen, answers.run)
             except (FramingError, WireError, TransportError) as error:
                 failure = error  # raised below, outside the nursery that would wrap it
+            finally:
+                answers.withdraw_reads()
             nursery.cancel_scope.cancel()
         if failure is not None:
             raise failure

@@ -1,6 +1,7 @@
 """The socket of one HTTP client. tls.py has the subclass for HTTPS."""
 
 import os
+import select
 from collections.abc import Sequence
 
 import trio
@@ -60,6 +61,12 @@ class ClientSocket:
     async def wait_writable(self) -> None:
         """Waits until the kernel can take more bytes."""
         await trio.lowlevel.wait_writable(self.socket)
+
+    def has_hung_up(self) -> bool:
+        """Returns whether the client has closed or reset the connection. It reads nothing."""
+        poll = select.poll()
+        poll.register(self.socket, select.POLLRDHUP)
+        return bool(poll.poll(0))
 
     def announce_end(self) -> None:
         """Tells the client that no bytes follow, if the protocol has a message for that. It never waits or fails."""

@@ -69,6 +69,7 @@ class Connection:
         self.reading_head = False  # or waiting for the TLS handshake, which has the same time limit
         self.is_download = False  # the current or last response is that of a successful GET
         self._head: RequestHead | None = None  # of the current or last request
+        self._is_handling = False  # the handler has yet to return the response
         self._early: EarlyResponse | None = None
         self._early_unsent = b""
         self._sent = 0  # bytes of the body of the current response
@@ -139,6 +140,11 @@ class Connection:
             await self._linger(longest=math.inf, quiet=math.inf, most=MAX_HEAD_BYTES)
         return keep
 
+    def is_read_abandoned(self) -> bool:
+        """Returns whether the handler works on a GET or HEAD whose client has gone."""
+        is_read = self._head is not None and self._head.method in {"GET", "HEAD"}
+        return self._is_handling and is_read and self._client.has_hung_up()
+
     def disconnect_slow_client(self, reason: str) -> None:
         """Closes the connection, and logs the request that this interrupts."""
         head = self._head
@@ -165,7 +171,7 @@ class Connection:
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
         if busy != self.busy:
             self._count_idle(-1 if busy else 1)
-        self.busy, self.reading_head = busy, False
+        self.busy, self.reading_head, self._is_handling = busy, False, handling
         self.since = trio.current_time()
         if busy:  # otherwise the client may still be reading the last response
             self.progress.restart(math.inf if handling else self.since)

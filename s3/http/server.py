@@ -48,6 +48,7 @@ class ServerSettings:
     download_pause_seconds: float = 900.0  # the same for the response to a successful GET
     rate_bytes: int = 30 * 1024
     stop_seconds: float = 20.0  # time for the requests in flight when the server stops
+    abandoned_seconds: float = 2.0  # after which a read is cancelled if its client has gone
     sweep_seconds: float = 1.0
     proxies: TrustedProxies = attrs.field(factory=TrustedProxies)
 
@@ -255,6 +256,10 @@ def _enforce_time_limits(connection: Connection, settings: ServerSettings, now: 
     if connection.reading_head:
         if spent > settings.head_seconds:
             connection.scope.cancel()
+        return
+    # A client that has only closed its sending side looks the same, so quick requests are still answered.
+    if spent > settings.abandoned_seconds and connection.is_read_abandoned():
+        connection.scope.cancel()
         return
     if not connection.busy:
         if spent <= settings.idle_seconds:

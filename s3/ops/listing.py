@@ -16,6 +16,7 @@ from cluster.objects.model import (
     VersionEntry,
     VersionListing,
     VersionPosition,
+    is_page_due,
 )
 from s3.buckets.ownership import owner_xml
 from s3.encryption.digests import is_encrypted
@@ -30,6 +31,7 @@ from s3.protocol.xml import element, text, timestamp, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_count
 
 _MAX_KEYS = 1000
+_PAGE_SECONDS = 5.0  # after which a page is cut short; well below the read timeouts of clients
 _TOKEN_PREFIX = b"1:"  # the version of the token format
 
 
@@ -86,6 +88,11 @@ async def parse_list(_context: Context, request: S3Request) -> ListRequest:
     return ListRequest(params, needs=[request.target.given(arguments)])
 
 
+def page_deadline() -> float:
+    """Returns the Trio time at which a listing that begins now should return what it has."""
+    return trio.current_time() + _PAGE_SECONDS
+
+
 def query_bytes(value: str | None) -> bytes:
     """Returns the bytes of a key, prefix or delimiter in a query."""
     return b"" if value is None else value.encode("utf-8", "surrogateescape")
@@ -100,7 +107,7 @@ def _plain(key: bytes) -> str:
 
 
 async def _page(context: Context, bucket: Bucket, params: ListParams, start: bytes) -> Listing:
-    """Reads a full page, or the last one.
+    """Reads a page, which is full unless it is the last one or the drives are slow.
 
     The store's `resume` does not say whether another key follows, so one extra key is requested.
     """
@@ -108,6 +115,7 @@ async def _page(context: Context, bucket: Bucket, params: ListParams, start: byt
         return Listing(entries=(), resume=None)
     entries: list[Entry] = []
     resume: bytes | None = max(start, params.prefix)
+    deadline = page_deadline()
     while resume is not None:
         page = await context.objects.list(
             bucket,
@@ -115,9 +123,11 @@ async def _page(context: Context, bucket: Bucket, params: ListParams, start: byt
             delimiter=params.delimiter,
             start=resume,
             limit=params.max_keys + 1 - len(entries),
+            deadline=deadline,
         )
         entries += await _with_client_etags(context, bucket, page.entries)
-        if len(entries) > params.max_keys:
+        is_cut = page.resume is not None and is_page_due(len(entries), deadline)
+        if is_cut or len(entries) > params.max_keys:
             following = entries.pop()
             return Listing(entries=tuple(entries), resume=following.key)
         resume = page.resume
@@ -283,6 +293,7 @@ async def list_object_versions(
             delimiter=params.delimiter,
             start=start,
             limit=params.max_keys,
+            deadline=page_deadline(),
         )
     xml = element("Name", request.bucket) + params.element("Prefix", params.prefix)
     xml += params.element("KeyMarker", marker) + element("VersionIdMarker", version_marker or "")

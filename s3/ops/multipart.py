@@ -9,7 +9,15 @@ from collections.abc import Sequence
 import msgspec
 
 from cluster.base.ids import UploadId
-from cluster.objects.model import Bucket, Precondition, PutRequest, Seal, Upload, UploadInfo
+from cluster.objects.model import (
+    Bucket,
+    Precondition,
+    PutRequest,
+    Seal,
+    Upload,
+    UploadInfo,
+    is_page_due,
+)
 from s3.authorization.arguments import condition_needs
 from s3.buckets.ownership import initiator_xml
 from s3.errors import S3Error
@@ -28,7 +36,7 @@ from s3.objects.metadata import (
     part_with_checksums,
 )
 from s3.ops import objects
-from s3.ops.listing import ListParams, query_bytes
+from s3.ops.listing import ListParams, page_deadline, query_bytes
 from s3.ops.new_objects import PREPARES, check_importable, in_bucket, parse_new_object
 from s3.ops.objects import quoted
 from s3.protocol.checksums import (
@@ -224,8 +232,7 @@ async def list_multipart_uploads(context: Context, request: S3Request) -> Respon
     key_marker = query_bytes(request.query.get("key-marker"))
     id_marker = request.query.get("upload-id-marker") or ""
     bucket = await find_bucket(request)
-    rows = await _collect_uploads(context, bucket, params, key_marker, id_marker)
-    shown, more = rows[: params.max_keys], len(rows) > params.max_keys > 0
+    shown, more = await _collect_uploads(context, bucket, params, key_marker, id_marker)
     xml = (
         element("Bucket", request.bucket)
         + params.element("KeyMarker", key_marker)
@@ -274,14 +281,16 @@ def _index_after_marker(uploads: Sequence[UploadInfo], key_marker: bytes, id_mar
 
 async def _collect_uploads(
     context: Context, bucket: Bucket, params: ListParams, key_marker: bytes, id_marker: str
-) -> list[tuple[bytes, Upload | None]]:
-    """Collects the rows of a page, plus one to detect truncation. A row without an upload is a common prefix."""
+) -> tuple[list[tuple[bytes, Upload | None]], bool]:
+    """Returns the rows of a page, and whether more follow. A row without an upload is a common prefix."""
     rows: list[tuple[bytes, Upload | None]] = []
     start = max(key_marker, params.prefix)
-    more = True
+    more, deadline = True, page_deadline()
     while more and len(rows) <= params.max_keys:
+        if is_page_due(len(rows), deadline):
+            return rows[:-1], True
         uploads, more = await context.objects.list_uploads(
-            bucket, prefix=params.prefix, start=start, limit=_PAGE
+            bucket, prefix=params.prefix, start=start, limit=_PAGE, deadline=deadline
         )
         first = _index_after_marker(uploads, key_marker, id_marker)
         for info in uploads[first:]:
@@ -296,4 +305,4 @@ async def _collect_uploads(
             start = uploads[-1].key + b"\0"
         else:
             break
-    return rows
+    return rows[: params.max_keys], len(rows) > params.max_keys > 0

@@ -184,6 +184,7 @@ async def test_the_outbox_lists_rows_until_their_changes_are_dropped(bench):
 async def test_a_long_run_of_dead_rows_costs_a_few_pages(bench, monkeypatch):
     for module in (queries, index):
         monkeypatch.setattr(module, "ROWS_PASSED", 20)
+    monkeypatch.setattr(queries, "SLICE_SECONDS", 60)
     async with bench.open() as drive:
         await fill(bench, drive, dead=[b"%03d" % number for number in range(100)], lives=[b"z"])
         for delimiter, most in ((b"", 7), (b"/", 1)):

@@ -1,6 +1,7 @@
 """An `Objects` in memory: the register's own rules over a dict, and bodies beside them. No drives, no quorum, no clock."""
 
 import hashlib
+import math
 import sys
 from collections.abc import Callable, Sequence
 
@@ -344,7 +345,14 @@ class FakeObjects:
         return await self.change_attributes(bucket, key, version.version_id or b"", merge)
 
     async def list(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        delimiter: bytes,
+        start: bytes,
+        limit: int,
+        deadline: float = math.inf,
     ) -> Listing:
         assert limit >= 1
         entries: dict[bytes, Entry] = {}
@@ -372,6 +380,7 @@ class FakeObjects:
         start: VersionPosition,
         limit: int,
         skips_corrupt: bool = False,
+        deadline: float = math.inf,
     ) -> VersionListing:
         assert limit >= 1
         entries: dict[tuple[bytes, bytes | None], VersionEntry] = {}
@@ -484,6 +493,7 @@ class FakeObjects:
         start: bytes,
         limit: int,
         skips_corrupt: bool = False,
+        deadline: float = math.inf,
     ) -> tuple[Sequence[UploadInfo], bool]:
         infos: list[UploadInfo] = []
         for bucket_id, key in sorted(self.rows):

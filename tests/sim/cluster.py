@@ -111,8 +111,9 @@ class LocalFace:
         return getattr(self._drive, name)
 
     def submit(self, request, reply):
-        if not self._died.is_set():
-            self._drive.submit(request, lambda m: None if self._died.is_set() else reply(m))
+        if self._died.is_set():
+            return None
+        return self._drive.submit(request, lambda m: None if self._died.is_set() else reply(m))
 
     def open_stage(self, header, size_hint, **options):
         self._check()

@@ -97,6 +97,7 @@ class Nasty:
             healing=healing,
             table=TableSettings(
                 round_seconds=(round_limit := turn("round", round_seconds, 0.1)),
+                slow_seconds=2 * round_limit,
                 lock_seconds=round_limit,
                 hedge_seconds=turn("hedge", hedge_seconds, 0.0, 1.0),
                 reread_seconds=turn("reread", 0.02, 0.0),
@@ -173,4 +174,4 @@ class LossyFace:
             if not self.rate or self._rng.random() >= self.rate:
                 reply(message)
 
-        self._drive.submit(request, maybe)
+        return self._drive.submit(request, maybe)

@@ -419,7 +419,7 @@ class WatchedDrive:
                 self._oracle.on_reply(self._bare, request, message, asked)
             reply(message)
 
-        self._drive.submit(request, heard)
+        return self._drive.submit(request, heard)
 
     def open_stage(self, header, size_hint, **options):
         return WatchedStage(

@@ -169,7 +169,9 @@ class Life:
             nursery=world.nursery,
             settings=CoreSettings(
                 table=plan.table, objects=plan.objects, healing=healing,
-                peers=PeerSettings(call_seconds=5.0, ping_seconds=0.5, ping_timeout_seconds=1.0),
+                peers=PeerSettings(
+                    call_seconds=max(5.0, plan.table.slow_seconds), ping_seconds=0.5, ping_timeout_seconds=1.0
+                ),
             ),
         )  # fmt: skip
         self.store = self.core.store
@@ -230,8 +232,9 @@ class Face:
             self._inner.exclude_unreferenced(bodies)
 
     def submit(self, request, reply):
-        if not self._died.is_set():
-            self._inner.submit(request, lambda m: None if self._died.is_set() else reply(m))
+        if self._died.is_set():
+            return None
+        return self._inner.submit(request, lambda m: None if self._died.is_set() else reply(m))
 
     def report_bad_shard(self, header, reason):
         if not self._died.is_set():

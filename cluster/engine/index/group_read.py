@@ -2,10 +2,16 @@
 
 While that statement runs, further head rows are collected for the next one. Submitted individually, they would only
 wait in the reader's queue, and each would cost a wakeup of both threads.
+
+Scans have a reader of their own, so that a lookup never waits for one (ADR 86). They run one at a time and in order,
+each after the lookups that were under way when it was queued. A scan thus ends before a later one can lead to the
+deletion of its rows.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
+from itertools import islice
 from typing import Any, TypeAlias, TypeVar
 
 import msgspec
@@ -15,9 +21,11 @@ from cluster.base.ids import RowKey
 from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import call_all
 from cluster.engine.index.rows import HeadRow, IndexReads, newest_body
+from cluster.register.messages import WITHDRAWN, Withdraw
 
 _T = TypeVar("_T")
 _MAX_READS = 4096  # limit on outstanding reads
+_MAX_HEADS = 256  # in one read, which must not look like a hung call if every row costs a seek
 
 Read: TypeAlias = tuple[Callable[[IndexReads], Any], Callable[[Any, str], None]]  # work, done
 Result: TypeAlias = tuple[
@@ -40,6 +48,11 @@ class FoundHeads(msgspec.Struct, frozen=True):
     lost: Collection[RowKey] = ()  # the keys that have no row, but are in a lost range
 
 
+class _Scan(msgspec.Struct, frozen=True, eq=False):
+    read: Read
+    behind: int  # the number of the last launch that must end first
+
+
 class GroupRead:
     """Collects the reads of one tick and passes them to `begin`, which delivers all results together.
 
@@ -47,8 +60,17 @@ class GroupRead:
     """
 
     def __init__(
-        self, begin: _Begin, soon: _Soon, on_broken: Callable[[str], None] = lambda _: None
+        self,
+        begin: _Begin,
+        soon: _Soon,
+        on_broken: Callable[[str], None] = lambda _: None,
+        *,
+        begin_scan: _Begin | None = None,
     ) -> None:
+        """`begin_scan` takes the place of `begin` for scans."""
+        self._begin_scan = begin_scan or begin
+        self._scans: OrderedDict[_Scan, None] = OrderedDict()
+        self._last_scan = 0  # its launch number
         self._begin, self._soon = begin, soon
         self._on_broken = on_broken
         self._pending = 0
@@ -75,6 +97,10 @@ class GroupRead:
         self._heads[row] = with_body or self._heads.get(row, False)
         self._schedule()
 
+    def withdraw_head(self, row: RowKey) -> bool:
+        """Drops the read of a head row unless it has begun, and returns whether it did."""
+        return self._heads.pop(row, None) is not None
+
     def submit(
         self, work: Callable[[IndexReads], _T], done: Callable[[_T | None, str], None]
     ) -> None:
@@ -83,8 +109,34 @@ class GroupRead:
         self._pending += 1
         self._schedule()
 
+    def submit_scan(
+        self, work: Callable[[IndexReads], _T], done: Callable[[_T | None, str], None]
+    ) -> Withdraw:
+        """Like `submit`, for work that reads many rows. It gets one slice of time; see IndexReads.has_time."""
+        scan = _Scan((partial(_run_slice, work), done), self._launched)
+        self._scans[scan] = None
+        self._pending += 1
+        self._schedule()
+        return partial(self._withdraw_scan, scan)
+
+    def _withdraw_scan(self, scan: _Scan) -> None:
+        if scan in self._scans:
+            del self._scans[scan]
+            self._pending -= 1
+            _, done = scan.read
+            done(None, WITHDRAWN)
+
     async def run(self, work: Callable[[IndexReads], _T]) -> _T:
         """Runs `work` on the index and returns its result. Raises DriveError if the index cannot be read."""
+        return await self._wait_for(self.submit, work)
+
+    async def run_scan(self, work: Callable[[IndexReads], _T]) -> _T:
+        """Like `run`, with `submit_scan`. A cancellation withdraws the scan."""
+        return await self._wait_for(self.submit_scan, work)
+
+    async def _wait_for(
+        self, submit: Callable[..., Withdraw | None], work: Callable[[IndexReads], _T]
+    ) -> _T:
         is_done = trio.Event()
         result: list[Any] = []
 
@@ -92,8 +144,12 @@ class GroupRead:
             result.extend((value, error))
             is_done.set()
 
-        self.submit(work, done)
-        await is_done.wait()
+        withdraw = submit(work, done)
+        try:
+            await is_done.wait()
+        finally:
+            if withdraw is not None:
+                withdraw()
         if result[1]:
             raise DriveError(result[1])
         value: _T = result[0]
@@ -110,6 +166,10 @@ class GroupRead:
         if self._heads and not self._reads_heads and self._head_receiver is not None:
             self._reads_heads = True
             asked, self._heads = self._heads, {}
+            if len(asked) > _MAX_HEADS:
+                asked, self._heads = dict(islice(asked.items(), _MAX_HEADS)), asked
+                for row in asked:
+                    del self._heads[row]
             receiver = self._head_receiver
 
             def on_heads(found: FoundHeads | None, error: str) -> None:
@@ -121,18 +181,32 @@ class GroupRead:
             self._pending += 1
             reads.insert(0, (partial(_read_heads, asked), on_heads))
         if self._failed:
-            self._refuse(reads)
+            scans, self._scans = self._scans, OrderedDict()
+            self._refuse(reads + [scan.read for scan in scans])
             return
-        if not reads:
+        if reads:
+            self._hand_over(self._begin, reads)
+        self._launch_scan()
+
+    def _launch_scan(self) -> None:
+        if not self._scans or self._failed or self._last_scan in self._in_flight:
             return
+        scan = next(iter(self._scans))
+        if not self._in_flight or next(iter(self._in_flight)) > scan.behind:
+            del self._scans[scan]
+            self._last_scan = self._launched + 1
+            self._hand_over(self._begin_scan, [scan.read])
+
+    def _hand_over(self, begin: _Begin, reads: list[Read]) -> None:
         self._launched += 1
         self._in_flight[self._launched] = reads
-        self._begin(reads, partial(self._deliver, self._launched))
+        begin(reads, partial(self._deliver, self._launched))
 
     def _deliver(self, launched: int, results: list[Result]) -> None:
         if self._in_flight.pop(launched, None) is None:
             return  # `fail` has already given these reads the error
         self._pending -= len(results)
+        self._launch_scan()
         call_all((self._answer, result) for result in results)
 
     def _answer(
@@ -150,6 +224,8 @@ class GroupRead:
         if self._failed:
             return
         self._failed = reason
+        if self._scans:
+            self._schedule()
         in_flight, self._in_flight = self._in_flight, {}  # they may never return
         for reads in in_flight.values():
             self._refuse(reads)
@@ -157,6 +233,11 @@ class GroupRead:
     def _refuse(self, reads: list[Read]) -> None:
         self._pending -= len(reads)
         call_all((done, (None, self._failed)) for _, done in reads)
+
+
+def _run_slice(work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
+    index.begin_slice()
+    return work(index)
 
 
 def _read_heads(asked: Mapping[RowKey, bool], index: IndexReads) -> FoundHeads:

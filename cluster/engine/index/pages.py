@@ -17,7 +17,7 @@ from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.holdings import Holdings
 from cluster.register.keys import bucket_of, owner_row, part_upload, parts_span, successor
-from cluster.register.messages import CHOSEN, Failed, ReplyTo
+from cluster.register.messages import CHOSEN, Failed, ReplyTo, Withdraw
 from cluster.register.order import DELETIONS_KEPT_MS
 from cluster.register.records import decode_state
 
@@ -30,7 +30,7 @@ class IndexPages:
     def __init__(self, control: Control, reads: GroupRead) -> None:
         self._control, self._reads = control, reads
 
-    def show(self, request: ListRows, holdings: Holdings, reply: ReplyTo) -> None:
+    def show(self, request: ListRows, holdings: Holdings, reply: ReplyTo) -> Withdraw:
         """Reads one page from the index, and replies with the rows of the requested set on which the drive votes."""
 
         def work(index: IndexReads) -> RowPage:
@@ -43,7 +43,7 @@ class IndexPages:
         def on_read(page: RowPage | None, error: str) -> None:
             reply(Failed(error) if page is None else self._without_deleted(page))
 
-        self._reads.submit(work, on_read)
+        return self._reads.submit_scan(work, on_read)
 
     def _without_deleted(self, page: RowPage) -> RowPage:
         dead = self._control.dead

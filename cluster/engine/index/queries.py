@@ -1,5 +1,7 @@
 """The reads of a drive's index, in SQL that both SQLite and PostgreSQL accept. All calls block."""
 
+import math
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Generic, Self, TypeVar
@@ -29,6 +31,9 @@ from cluster.register.records import INLINE_LIMIT
 
 _Db = TypeVar("_Db", bound=SqlConnection)
 _T = TypeVar("_T")
+SLICE_SECONDS = 0.1
+# A scan looks at the time between its statements. Unless they are cached, eight rows cost about one seek.
+_FIRST_STEP_ROWS, _MAX_STEP_ROWS = 32, 256
 _MAX_KEYS = 64  # in one statement
 # The condition must match that of the partial index `gone` literally, or SQLite cannot use the index.
 _GONE = "head INDEXED BY gone WHERE flags & 5 = 5 AND"
@@ -40,6 +45,7 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def __init__(self, db: _Db) -> None:
         self._db = db
+        self._slice_ends = math.inf
         self.losses = NO_LOSSES
 
     def run(self, work: Callable[[Self], _T]) -> _T:
@@ -61,6 +67,22 @@ class SqlIndex(ABC, Generic[_Db]):
     @abstractmethod
     def spare_bytes(self) -> int:
         """See IndexReads."""
+
+    def begin_slice(self) -> None:
+        """See IndexReads."""
+        self._slice_ends = time.monotonic() + SLICE_SECONDS  # noqa: TID251 - threads have no Trio clock
+
+    def has_time(self) -> bool:
+        """See IndexReads."""
+        return time.monotonic() < self._slice_ends  # noqa: TID251 - as above
+
+    def _steps(self) -> Iterator[int]:
+        """Yields how many rows each statement of a scan may visit, at least once and until the slice ends."""
+        step = _FIRST_STEP_ROWS
+        yield step
+        while self.has_time():
+            step = min(4 * step, _MAX_STEP_ROWS)
+            yield step
 
     def _one(self, sql: str, arguments: Sequence[Any] = ()) -> Any:
         return next(iter(self._db.execute(sql, arguments)), None)
@@ -157,29 +179,46 @@ class SqlIndex(ABC, Generic[_Db]):
             span, arguments = _span(start, stop)
             rows = self._read_page(span, arguments, limit, f"{_OUTBOX} AND")
             return rows, _next_key(rows[-1].row) if len(rows) == limit else None
-        rows = self.scan(start, stop, limit)
-        cursor = _next_key(rows[-1].row) if len(rows) == limit else None
         mask, hidden = skip.pattern
-        shown = [row for row in rows if row.flags & mask != hidden]
-        if cursor is None or 2 * len(shown) > limit:
-            return shown, cursor
-        bound = self._skip_rows("head WHERE", cursor, stop)
-        left = limit - len(shown)
-        rows = self._scan(cursor, stop if bound is None else bound, left, skip)
-        return shown + rows, _next_key(rows[-1].row) if len(rows) == left else bound
+        found: list[ScanRow] = []
+        is_sparse = False  # most rows are skipped, which the database then does faster
+        passed = 0
+        for step in self._steps():
+            wanted = min(step, limit - len(found))
+            if is_sparse:
+                bound = self._skip_rows("head WHERE", start, stop, step)
+                rows = shown = self._scan(start, stop if bound is None else bound, wanted, skip)
+                passed += step
+            else:
+                rows, bound = self.scan(start, stop, wanted), None
+                shown = [row for row in rows if row.flags & mask != hidden]
+                is_sparse = 2 * len(shown) <= wanted
+            found += shown
+            cursor = _next_key(rows[-1].row) if len(rows) == wanted else bound
+            if cursor is None or len(found) == limit or passed >= ROWS_PASSED:
+                return found, cursor
+            start = cursor
+        return found, start
 
     def tombstones(
         self, start: RowKey, stop: RowKey | None, before_ms: int, limit: int
     ) -> tuple[list[RowAt], RowKey | None]:
         """See IndexReads."""
-        bound = self._skip_rows(_GONE, start, stop)
-        span, arguments = _span(start, stop if bound is None else bound)
-        rows: list[Any] = self._db.execute(
-            f"SELECT row, ballot FROM {_GONE} {span} AND ballot < ? ORDER BY row LIMIT ?",
-            (*arguments, Ballot(before_ms, 0, 0).pack(), limit),
-        ).fetchall()
-        found = [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows]
-        return found, _next_key(found[-1].row) if len(found) == limit else bound
+        found: list[RowAt] = []
+        for step in self._steps():
+            bound = self._skip_rows(_GONE, start, stop, step)
+            span, arguments = _span(start, stop if bound is None else bound)
+            rows: list[Any] = self._db.execute(
+                f"SELECT row, ballot FROM {_GONE} {span} AND ballot < ? ORDER BY row LIMIT ?",
+                (*arguments, Ballot(before_ms, 0, 0).pack(), limit - len(found)),
+            ).fetchall()
+            found += [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows]
+            if len(found) == limit:
+                return found, _next_key(found[-1].row)
+            if bound is None:
+                return found, None
+            start = bound
+        return found, start
 
     def find_unchosen(self, start: RowKey, count: int) -> tuple[list[RowAt], RowKey | None]:
         """See IndexReads."""
@@ -190,7 +229,7 @@ class SqlIndex(ABC, Generic[_Db]):
         return [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows], bound
 
     def _skip_rows(
-        self, source: str, start: RowKey, stop: RowKey | None, count: int = ROWS_PASSED
+        self, source: str, start: RowKey, stop: RowKey | None, count: int
     ) -> RowKey | None:
         """Returns the key `count` rows after `start`, which bounds one read, or None if the range is shorter."""
         span, arguments = _span(start, stop)
@@ -353,8 +392,13 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def backlog(self, without: Collection[DataId]) -> Backlog:
         """See IndexReads."""
+        self.begin_slice()
         return read_backlog(
-            self._db, without, self._count_queued_repairs(), self._count_queued_moves()
+            self._db,
+            self._steps(),
+            without,
+            self._count_queued_repairs(),
+            self._count_queued_moves(),
         )
 
     def count(self, table: str) -> int:

@@ -24,7 +24,7 @@ from cluster.register.records import BodyId
 _BODY = struct.Struct(">16sQ")  # body id and rowid
 NOT_STAGED = "not staged at commit"  # why a shard is in the repair queue if its write was late
 MOVING = "moving"  # level 3: why it is there if the drive is taking over its position
-ROWS_PASSED = 16_384  # rows that one read may skip; bounds the delay for other reads
+ROWS_PASSED = 16_384  # rows that one read may skip, however fast it is
 
 
 class HeadRow(msgspec.Struct, frozen=True, gc=False):
@@ -182,13 +182,21 @@ class IndexReads(Protocol):
         """Returns up to `limit` rows of a range, without decoding their states."""
         ...
 
+    def begin_slice(self) -> None:
+        """Starts the slice of time of one scan."""
+        ...
+
+    def has_time(self) -> bool:
+        """Returns whether the slice still lasts. After it, a scan should return what it has, with a cursor."""
+        ...
+
     def scan_past(
         self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip
     ) -> tuple[list[ScanRow], RowKey | None]:
         """Scans a range, omitting the rows that match `skip`.
 
         Returns the rows and the next cursor, which is None at the end of the range. A page may be short even if more
-        rows follow, because a long run of skipped rows takes several reads.
+        rows follow, because the slice has ended, or because a long run of skipped rows takes several reads.
         """
         ...
 

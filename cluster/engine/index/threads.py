@@ -1,4 +1,4 @@
-"""The writer thread and the reader thread of an index."""
+"""The writer thread and the reader threads of an index."""
 
 import queue
 import threading
@@ -69,7 +69,7 @@ class WriterThread:
 
 
 class ReaderThread:
-    """The thread that runs reads, on its own connection."""
+    """A thread that runs reads, on its own connection."""
 
     def __init__(
         self, open_index: Callable[[], SqlIndex[Any]], running: RunningCalls, on_error: OnError

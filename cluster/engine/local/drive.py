@@ -50,7 +50,7 @@ from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.engine.running_calls import DiskFaultInjector
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.anti_entropy import FindLacking
-from cluster.register.messages import ReplyTo, Request
+from cluster.register.messages import ReplyTo, Request, Withdraw
 
 _WITHOUT_INDEX = frozenset({DriveState.FAULTY, DriveState.EXHAUSTED})
 
@@ -142,12 +142,12 @@ class LocalDrive(IndexedDrive):
 
     # -- registers
 
-    def submit(self, request: Request, reply: ReplyTo) -> None:
+    def submit(self, request: Request, reply: ReplyTo) -> Withdraw | None:
         """See Drive."""
         if isinstance(request, FindLacking):
             for position in self._acceptor.holdings.positions:
                 self._reconciler.advance(request.data, position)
-        IndexedDrive.submit(self, request, reply)
+        return IndexedDrive.submit(self, request, reply)
 
     async def _reconcile(self) -> None:
         if self._acceptor.holdings.positions:  # shard rows refer to the drive's position

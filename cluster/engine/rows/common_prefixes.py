@@ -10,7 +10,9 @@ from cluster.register.keys import successor
 from cluster.register.messages import ScanRow
 
 ROWS_SEEN = 16_384  # rows read per page at most, even if the page is then short
-_PAGE_ROWS = 128  # rows per read of the index
+_PAGE_ROWS = 128  # rows per read of the index at most
+_FIRST_ROWS = 16
+_SEEK_ROWS = 4  # rows per read while the common prefixes are large
 
 ScanPage: TypeAlias = Callable[
     [RowKey, RowKey | None, int], tuple[list[ScanRow], RowKey | None]
@@ -24,22 +26,25 @@ def roll_up(
     limit: int,
     delimiter: bytes,
     prefix_len: int,
+    has_time: Callable[[], bool] = lambda: True,
 ) -> tuple[list[ScanRow], RowKey | None]:
     """Scans a range, representing each common prefix by its first row that is live or not known to be chosen.
 
-    Returns the rows and the next cursor, which is None at the end of the range.
+    Returns the rows and the next cursor, which is None at the end of the range. It seeks past a large prefix, which
+    thus costs about one page of the index, and reads small prefixes and plain keys in bulk.
     """
     found: list[ScanRow] = []
     cursor: RowKey | None = start
-    seen = 0
+    seen, count = 0, _FIRST_ROWS
     while cursor is not None and len(found) < limit and seen < ROWS_SEEN:
-        page, cursor = scan(cursor, stop, _PAGE_ROWS)
-        # A short page has already skipped many rows, so it uses up the budget of this request.
-        seen += len(page) if len(page) == _PAGE_ROWS else ROWS_SEEN
-        skip_to = b""
+        count = min(count, _PAGE_ROWS, ROWS_SEEN - seen)
+        page, cursor = scan(cursor, stop, count)
+        seen += count
+        skip_to, used = b"", 0
         for row in page:
             if row.row < skip_to:
                 continue
+            used += 1
             if len(found) == limit:
                 return found, row.row
             cut = row.row.find(delimiter, prefix_len)
@@ -53,4 +58,7 @@ def roll_up(
                 skip_to = end
         if cursor is not None and cursor < skip_to:
             cursor = RowKey(skip_to)
+        if not has_time():
+            break
+        count = _SEEK_ROWS if used == 1 < len(page) else 8 * (used or count)
     return found, cursor

@@ -55,14 +55,15 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.holdings import TAG_SHIFT, DriveRole, Holdings
 from cluster.register.keys import bucket_of, is_part
-from cluster.register.messages import Done, Failed, Learn, Reply, ReplyTo
+from cluster.register.messages import Done, Failed, Learn, Reply, ReplyTo, Withdraw
 from cluster.register.records import BOTTOM, BodyId
 
 _PURGED_BUDGET = 16 << 20  # bytes for tracking purged rows; older purges share one batch number
 _PURGE_BYTES = 200  # memory per tracked row, without its key
 _ROWS_AT_A_TIME = 64
 _UNDECIDED_SCAN = "undecided"
-_SEARCHED_ROWS = 4096  # for undecided rows at a time; about 1 MiB of the index
+# One search for undecided rows makes so many reads of so many rows, which is about 1 MiB of the index.
+_SEARCH_READS, _SEARCHED_ROWS = 16, 256
 
 
 AntiEntropyRequest: TypeAlias = (
@@ -97,12 +98,12 @@ class RowComparison:
         self._purged_bytes = 0
         self._last_other_purge = commits.durable  # no row outside `_purged` was deleted later
 
-    def handle(self, request: AntiEntropyRequest, reply: ReplyTo) -> None:
+    def handle(self, request: AntiEntropyRequest, reply: ReplyTo) -> Withdraw | None:
         """Handles one message, and replies once the state that the reply reflects is durable."""
         refusal = self._refuse(request)
         if refusal is not None:
             reply(refusal)
-            return
+            return None
         match request:
             case GetBallots():
                 self._get_ballots(request, reply)
@@ -120,21 +121,22 @@ class RowComparison:
                 self._report_holdings(request, reply)
             case Sync() | ListHints() | ListRows():
                 # The page must include everything that was accepted before the drive switched to this epoch.
-                self._rows.with_stored_flags(partial(self._show_page, request, reply), reply)
+                return self._rows.with_stored_flags(partial(self._show_page, request, reply), reply)
             case RaiseFloor() | DropFences():
                 self._change_drive(request)
                 self._confirm(reply)
+        return None
 
-    def _show_page(self, request: PageRequest, reply: ReplyTo) -> None:
+    def _show_page(self, request: PageRequest, reply: ReplyTo) -> Withdraw | None:
         holdings = self._acceptor.holdings
         if refusal := self._refuse(request):  # the layout has changed meanwhile
             reply(refusal)
-        elif isinstance(request, Sync):
-            self._sync(request, reply)
-        elif isinstance(request, ListHints):
-            self._rows.hints.show(request, holdings, reply, self._note_undecided)
-        else:
-            self._pages.show(request, holdings, reply)
+            return None
+        if isinstance(request, Sync):
+            return self._sync(request, reply)
+        if isinstance(request, ListHints):
+            return self._rows.hints.show(request, holdings, reply, self._note_undecided)
+        return self._pages.show(request, holdings, reply)
 
     def _refuse(self, request: AntiEntropyRequest) -> Reply | None:
         refusal, holdings = self._acceptor.check_epoch(request.epoch), self._acceptor.holdings
@@ -213,12 +215,16 @@ class RowComparison:
             if self._searched_for == left_out:
                 return
             await self._commits.committed(self._commits.newest)  # the index must show these rows
-        rows, flags, following = await self._reads.run(partial(_find_unchosen, start))
-        if start == FIRST_ROW:
-            self._searched_for = left_out
-        for row in rows:
-            self._note_undecided(row, flags.get(row.row, 0))
-        cursors.note(_UNDECIDED_SCAN, following)
+        for _ in range(_SEARCH_READS):
+            rows, flags, following = await self._reads.run_scan(partial(_find_unchosen, start))
+            if start == FIRST_ROW:
+                self._searched_for = left_out
+            for row in rows:
+                self._note_undecided(row, flags.get(row.row, 0))
+            cursors.note(_UNDECIDED_SCAN, following)
+            if following is None:
+                break
+            start = following
 
     def _note_undecided(self, stored: RowAt, flags: int) -> None:
         """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""
@@ -388,7 +394,7 @@ class RowComparison:
                 self._rows.undecided.drop(request.row)
             self._rows.reply_when_durable(row.seq, reply, decision)
 
-    def _sync(self, request: Sync, reply: ReplyTo) -> None:
+    def _sync(self, request: Sync, reply: ReplyTo) -> Withdraw:
         holdings = self._acceptor.holdings
 
         def on_read(result: tuple[list[SyncRow], RowKey | None] | None, error: str) -> None:
@@ -415,7 +421,7 @@ class RowComparison:
                 )
             )
 
-        self._reads.submit(partial(_read_known, request, holdings), on_read)
+        return self._reads.submit_scan(partial(_read_known, request, holdings), on_read)
 
 
 def _find_unchosen(
@@ -460,6 +466,8 @@ def _read_page(
             if holdings.locate(holdings.set_of(flags), key) in wanted
         ]
         for at in range(0, len(found), _ROWS_AT_A_TIME):
+            if at and not index.has_time():
+                return rows, found[at][0]
             some = dict(found[at : at + _ROWS_AT_A_TIME])
             for key, head in sorted(index.heads(list(some)).items()):
                 if len(rows) == request.limit or (rows and size >= request.max_bytes):
@@ -470,7 +478,7 @@ def _read_page(
         if len(listed) < request.limit:
             return rows, None
         cursor = RowKey(listed[-1][0] + b"\0")
-        if len(rows) == request.limit:
+        if len(rows) == request.limit or not index.has_time():
             break
     return rows, cursor
 

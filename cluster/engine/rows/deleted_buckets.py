@@ -43,7 +43,7 @@ class DeletedBuckets:
         for bucket in sorted(unswept):
             accepted = self._accepted.setdefault(bucket, self._commits.newest)
             is_durable = accepted <= self._commits.durable
-            heads = await self._reads.run(partial(_read_some, bucket))
+            heads = await self._reads.run_scan(partial(_read_some, bucket))
             for head, parts, removed in heads:
                 self._drop(head, parts, removed)
             if not heads and is_durable and bucket in dead:

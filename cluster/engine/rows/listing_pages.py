@@ -27,12 +27,14 @@ from cluster.register.messages import (
     Scan,
     ScanRow,
     ScanUploads,
+    Withdraw,
 )
 from cluster.register.partitions import family_of
 
 _Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows and next cursor
 _DURABLE = 0  # batch number for rows read from the index, which are always durable
 _SAMPLED_HINTS = 64
+_UPLOADS_AT_A_TIME = 32  # each may cost a lookup
 _READS_PER_PAGE = 4  # of the index, if it has rows of other partitions than the requested ones
 
 
@@ -42,19 +44,18 @@ class ListingPages:
     def __init__(self, acceptor: Acceptor, reads: GroupRead, rows: RegisterRows) -> None:
         self._acceptor, self._reads, self._rows = acceptor, reads, rows
 
-    def handle(self, request: Scan | ScanUploads, reply: ReplyTo) -> None:
-        """Replies with one page."""
+    def handle(self, request: Scan | ScanUploads, reply: ReplyTo) -> Withdraw | None:
+        """Replies with one page, which holds what the drive can read in one slice of time."""
         refusal = self._acceptor.check_scan(request)
         if refusal is not None:
             reply(refusal)
-        elif isinstance(request, Scan):
-            scan = partial(self._scan, request, reply)
-            if self._rows.chosen_flags.has_dead:
-                self._rows.with_stored_flags(scan, reply)
-            else:
-                scan()
-        else:
-            self._scan_uploads(request, reply)
+            return None
+        if isinstance(request, ScanUploads):
+            return self._scan_uploads(request, reply)
+        scan = partial(self._scan, request, reply)
+        if self._rows.chosen_flags.has_dead:
+            return self._rows.with_stored_flags(scan, reply)
+        return scan()
 
     def show_counts(self, request: ReadCounts, reply: ReplyTo) -> None:
         """Replies with the totals of some buckets."""
@@ -72,13 +73,13 @@ class ListingPages:
             work = partial(_read_counts, holdings, request.buckets, asked)
             self._rows.with_stored_flags(partial(self._reads.submit, work, on_read), reply)
 
-    def _scan(self, request: Scan, reply: ReplyTo) -> None:
+    def _scan(self, request: Scan, reply: ReplyTo) -> Withdraw:
         holdings = self._acceptor.holdings
 
         def work(index: IndexReads) -> _Found:
             scan: ScanPage = partial(index.scan_past, skip=request.skip)
             if not holdings.is_plain:
-                scan = partial(_scan_voted, scan, holdings, request.set_id)
+                scan = partial(_scan_voted, scan, index.has_time, holdings, request.set_id)
             if not request.delimiter:
                 return scan(request.start, request.stop, request.limit)
             return roll_up(
@@ -88,6 +89,7 @@ class ListingPages:
                 request.limit,
                 request.delimiter,
                 request.prefix_len,
+                index.has_time,
             )
 
         def on_read(result: _Found | None, error: str) -> None:
@@ -101,7 +103,7 @@ class ListingPages:
                 ]
                 self._rows.reply_when_durable(_DURABLE, reply, Page(rows, result[1]))
 
-        self._reads.submit(partial(_cut_at_loss, work, request), on_read)
+        return self._reads.submit_scan(partial(_cut_at_loss, work, request), on_read)
 
     def _with_newest_flag(self, found: ScanRow) -> ScanRow:
         """Returns the stored row, with the chosen flag added if the cache has it for the same ballot."""
@@ -115,7 +117,7 @@ class ListingPages:
             return replace(found, flags=found.flags | CHOSEN)
         return found
 
-    def _scan_uploads(self, request: ScanUploads, reply: ReplyTo) -> None:
+    def _scan_uploads(self, request: ScanUploads, reply: ReplyTo) -> Withdraw:
         stop = end_of(object_row(request.bucket, b""))
         holdings = self._acceptor.holdings
 
@@ -124,14 +126,19 @@ class ListingPages:
             if lost == request.start:
                 return ROW_CORRUPT
             rows = index.uploads(request.start, lost or stop, request.limit)
-            voted = find_voted_rows(index, holdings, request.set_id, rows)
-            more = RowKey(rows[-1] + b"\0") if len(rows) == request.limit else lost
-            return Page([ScanRow(row, None, 0, b"") for row in rows if row in voted], more)
+            found: list[ScanRow] = []
+            for at in range(0, len(rows), _UPLOADS_AT_A_TIME):
+                if at and not index.has_time():
+                    return Page(found, rows[at])
+                some = rows[at : at + _UPLOADS_AT_A_TIME]
+                voted = find_voted_rows(index, holdings, request.set_id, some)
+                found += [ScanRow(row, None, 0, b"") for row in some if row in voted]
+            return Page(found, RowKey(rows[-1] + b"\0") if len(rows) == request.limit else lost)
 
         def on_read(page: Reply | None, error: str) -> None:
             self._rows.reply_when_durable(_DURABLE, reply, page or Failed(error))
 
-        self._reads.submit(work, on_read)
+        return self._reads.submit_scan(work, on_read)
 
 
 def _cut_at_loss(scan: Callable[[IndexReads], _Found], request: Scan, index: IndexReads) -> _Found:
@@ -144,7 +151,13 @@ def _cut_at_loss(scan: Callable[[IndexReads], _Found], request: Scan, index: Ind
 
 
 def _scan_voted(
-    scan: ScanPage, holdings: Holdings, set_id: int, start: RowKey, stop: RowKey | None, limit: int
+    scan: ScanPage,
+    has_time: Callable[[], bool],
+    holdings: Holdings,
+    set_id: int,
+    start: RowKey,
+    stop: RowKey | None,
+    limit: int,
 ) -> _Found:
     """Scans like `scan`, but returns only the rows of a set on which the drive votes."""
     found: list[ScanRow] = []
@@ -157,6 +170,8 @@ def _scan_voted(
             home = holdings.set_of(row.flags)
             if set_id in {SYSTEM, home} and holdings.votes_on(home, row.row):
                 found.append(row)
+        if not has_time():
+            break
     return (found[:limit], found[limit].row) if len(found) > limit else (found, cursor)
 
 

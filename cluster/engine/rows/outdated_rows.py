@@ -114,7 +114,7 @@ class OutdatedRows:
         self, start: RowKey, limit: int = _PAGE_ROWS
     ) -> tuple[list[OutdatedRow], RowKey | None]:
         """Returns the outdated ones of the next rows, and the start of the next page. Raises DriveError."""
-        found, following = await self._reads.run(
+        found, following = await self._reads.run_scan(
             partial(_find_outdated, self._acceptor.holdings, start, limit)
         )
         dead = self._acceptor.control.dead

@@ -60,7 +60,9 @@ class PartitionCleanup:
         """Requests a pass if one of these shards does not belong here, as after a slow PUT. Raises DriveError."""
         holdings = self._registers.holdings
         if _may_delete_shards(holdings):
-            self._has_strays |= bool(await self._reads.run(partial(_find_strays, holdings, shards)))
+            self._has_strays |= bool(
+                await self._reads.run_scan(partial(_find_strays, holdings, shards))
+            )
 
     async def step(self, remove: RemoveShards) -> bool:
         """Handles a page of each table that the pass reaches, and returns whether more remains. Raises DriveError."""
@@ -104,7 +106,7 @@ class PartitionCleanup:
             shards = index.shards_after(after, _AT_A_TIME)
             return shards, _find_strays(holdings, shards, index)
 
-        shards, strays = await self._reads.run(find)
+        shards, strays = await self._reads.run_scan(find)
         if holdings is not self._registers.holdings:
             return after  # the new layout may want them
         if strays:
@@ -122,7 +124,7 @@ class PartitionCleanup:
 
     async def _drop_repairs(self, after: DataId) -> DataId | None:
         holdings = self._registers.holdings
-        page = await self._reads.run(partial(read_queue_page, holdings, after, _AT_A_TIME))
+        page = await self._reads.run_scan(partial(read_queue_page, holdings, after, _AT_A_TIME))
         if holdings is not self._registers.holdings:
             return after
         self._registers.repair_queue.drop(page.unwanted)
@@ -130,7 +132,7 @@ class PartitionCleanup:
 
     async def _clean_rows(self, now: _Pass, start: RowKey) -> RowKey | None:
         holdings, rows = now.holdings, self._registers.rows
-        heads = await self._reads.run(
+        heads = await self._reads.run_scan(
             lambda index: index.scan_heads(start, now.last_row, _AT_A_TIME)
         )
         untagged = []

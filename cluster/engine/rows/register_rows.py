@@ -39,9 +39,11 @@ from cluster.register.messages import (
     CHOSEN,
     GONE,
     LIVE,
+    WITHDRAWN,
     Failed,
     Reply,
     ReplyTo,
+    Withdraw,
     ignore_reply,
 )
 from cluster.register.records import BOTTOM, KeyState, Register, encode_state
@@ -129,6 +131,14 @@ class RegisterRows:
             if not keep:
                 self._not_kept.add(key)
             self._reads.read_head(key, with_body=with_body)
+
+    def withdraw(self, key: RowKey, then: Callable[[Row], None]) -> None:
+        """Withdraws a call of `with_row`, unless the read has begun or another call waits for it."""
+        waiting = self._waiting.get(key, ())
+        if len(waiting) == 1 and waiting[0][0] is then and self._reads.withdraw_head(key):
+            ((_, reply),) = self._waiting.pop(key)
+            self._not_kept.discard(key)
+            reply(Failed(WITHDRAWN))
 
     async def visit(self, keys: Sequence[RowKey], then: Callable[[RowKey, Row], None]) -> None:
         """Calls `then` for each of these rows, without keeping them in the cache. Raises DriveError."""
@@ -237,10 +247,27 @@ class RegisterRows:
         else:
             self._commits.when_durable(seq, lambda ok: reply(answer if ok else LOST))
 
-    def with_stored_flags(self, then: Callable[[], None], reply: ReplyTo) -> None:
-        """Calls `then` once all states accepted so far, and their chosen flags, are in the index."""
+    def with_stored_flags(self, read: Callable[[], Withdraw | None], reply: ReplyTo) -> Withdraw:
+        """Calls `read` once all states accepted so far, and their chosen flags, are in the index."""
+        is_wanted = True
+        withdraw_read: Withdraw | None = None
+
+        def on_durable(ok: bool) -> None:
+            nonlocal withdraw_read
+            if ok and is_wanted:
+                withdraw_read = read()
+            else:
+                reply(Failed(WITHDRAWN) if ok else LOST)
+
+        def withdraw() -> None:
+            nonlocal is_wanted
+            is_wanted = False
+            if withdraw_read is not None:
+                withdraw_read()
+
         self.chosen_flags.write()
-        self._commits.when_durable(self._commits.newest, lambda ok: then() if ok else reply(LOST))
+        self._commits.when_durable(self._commits.newest, on_durable)
+        return withdraw
 
     # -- changing
 

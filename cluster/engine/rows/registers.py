@@ -56,6 +56,7 @@ from cluster.register.messages import (
     Scan,
     ScanUploads,
     Value,
+    Withdraw,
 )
 from cluster.register.records import BodyId, Register
 
@@ -125,7 +126,7 @@ class Registers:
 
     async def _delete_system_rows(self) -> None:
         """Durably deletes all system registers, which no request may be able to change. Raises DriveError."""
-        while heads := await self._reads.run(
+        while heads := await self._reads.run_scan(
             lambda index: index.scan_heads(FIRST_ROW, AFTER_SYSTEM, _ROWS_AT_A_TIME)
         ):
             for head in heads:
@@ -148,12 +149,11 @@ class Registers:
         """Whether the drive's layout forbids the removal of garbage."""
         return self._acceptor.is_gc_paused
 
-    def handle(self, request: Request, reply: ReplyTo) -> None:
+    def handle(self, request: Request, reply: ReplyTo) -> Withdraw | None:
         """Handles one message, and replies once the state that the reply reflects is durable."""
         if self._commits.is_full or self._reads.is_full:
             reply(Failed("the drive is overloaded"))
-            return
-        if isinstance(request, _OF_A_ROW):
+        elif isinstance(request, _OF_A_ROW):
             on_row = self._on_row[type(request)]
             row = self._cache.get(request.row)
             if row is not None:
@@ -162,8 +162,10 @@ class Registers:
                 with_body = isinstance(request, Query) and request.bodies
                 then = partial(on_row, request, reply)
                 self.rows.with_row(request.row, then, reply, with_body=with_body)
+                if isinstance(request, Query):
+                    return partial(self.rows.withdraw, request.row, then)
         elif isinstance(request, Scan | ScanUploads):
-            self._listings.handle(request, reply)
+            return self._listings.handle(request, reply)
         elif isinstance(request, ReadCounts):
             self._listings.show_counts(request, reply)
         elif isinstance(request, DropChanges):
@@ -174,7 +176,8 @@ class Registers:
         elif isinstance(request, RepairRequest):
             self.repair_queue.handle(request, reply)
         else:
-            self._comparison.handle(request, reply)
+            return self._comparison.handle(request, reply)
+        return None
 
     async def sweep(self) -> bool:
         """Writes pending chosen flags, deletes some rows of deleted buckets, and scans a page for undecided rows.

@@ -222,7 +222,7 @@ class ShardRows:
             return due, not index.due_garbage(sys.maxsize, 1)
 
         end_read = self._no_garbage.begin_read()
-        found, is_empty = await self.read(find)
+        found, is_empty = await self._reads.run_scan(find)
         end_read(is_empty)
         return found
 

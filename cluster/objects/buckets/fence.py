@@ -33,6 +33,9 @@ async def fence_set(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
         is_outdated |= isinstance(reply, StaleEpoch) and reply.epoch > cover.epoch
         return any(group.is_lost(refused) for group in unmet)
 
+    def needs_slow_drives() -> bool:
+        return all(group.is_met(done | fencing.expected) for group in unmet)
+
     fencing = Round(drives, count_reply, timer)
     to_ask = (1 << len(drives)) - 1
     until = trio.current_time() + FENCE_SECONDS
@@ -40,7 +43,7 @@ async def fence_set(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
         for index in range(len(drives)):
             if to_ask >> index & 1:
                 fencing.ask(index, fence)
-        if not await fencing.wait(left) or not unmet or is_outdated:
+        if not await fencing.wait(left, needs_slow_drives) or not unmet or is_outdated:
             break
         await trio.sleep(_RETRY_SECONDS)  # an overloaded node refuses at once
         to_ask, refused = refused, 0

@@ -1,5 +1,6 @@
 """The interface between S3 and the object store: buckets, objects, uploads, listings, and the operations on them."""
 
+from cluster.metadata.scan import is_page_due
 from cluster.objects.model.buckets import Bucket, Quota, Sharing, Versioning
 from cluster.objects.model.listings import (
     Entry,
@@ -89,4 +90,5 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "VersionOutline",
     "VersionPosition",
     "Versioning",
+    "is_page_due",
 ]  # fmt: skip

@@ -1,5 +1,6 @@
 """The operations that the S3 layer can run against the object store."""
 
+import math
 import sys
 from collections.abc import Callable, Sequence
 from typing import Protocol
@@ -195,11 +196,19 @@ class Objects(Protocol):
         ...
 
     async def list(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int
+        self,
+        bucket: Bucket,
+        *,
+        prefix: bytes,
+        delimiter: bytes,
+        start: bytes,
+        limit: int,
+        deadline: float = math.inf,
     ) -> Listing:
         """Lists the live keys from `start` on that begin with `prefix`, in byte order.
 
-        `limit` must be at least 1, and counts keys and common prefixes alike.
+        `limit` must be at least 1, and counts keys and common prefixes alike. After the Trio time `deadline`, the page
+        ends as soon as `is_page_due` allows it.
         """
         ...
 
@@ -212,11 +221,12 @@ class Objects(Protocol):
         start: VersionPosition,
         limit: int,
         skips_corrupt: bool = False,
+        deadline: float = math.inf,
     ) -> VersionListing:
         """Lists the versions and delete markers, from `start` on, of the keys that begin with `prefix`.
 
         `limit` must be at least 1, and also counts common prefixes. A key whose metadata is corrupt raises
-        CorruptRowError, unless `skips_corrupt` is set.
+        CorruptRowError, unless `skips_corrupt` is set. `deadline` is as in `list`.
         """
         ...
 
@@ -271,10 +281,11 @@ class Objects(Protocol):
         start: bytes,
         limit: int,
         skips_corrupt: bool = False,
+        deadline: float = math.inf,
     ) -> tuple[Sequence[UploadInfo], bool]:
         """Returns the open uploads of the keys from `start` on, by key and creation time, and whether more follow.
 
-        The uploads of one key are never split across pages, so a page may exceed `limit`. `skips_corrupt` is as in
-        `list_versions`.
+        The uploads of one key are never split across pages, so a page may exceed `limit`. `skips_corrupt` and
+        `deadline` are as in `list_versions`.
         """
         ...

@@ -36,6 +36,7 @@ from cluster.engine.index.group_commit import (
 )
 from cluster.engine.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.engine.index.incarnations import INCARNATIONS, Incarnations
+from cluster.engine.index.queries import SLICE_SECONDS
 from cluster.engine.index.rows import Batch, ShardRow
 from cluster.engine.rows.layout_copy import LayoutCopy, state_by_vote
 from cluster.engine.rows.outdated_rows import OutdatedRows
@@ -50,7 +51,7 @@ from cluster.erasure.shard_format import ShardHeader, block_crc
 from cluster.register.acceptor import Acceptor
 from cluster.register.age_rule import Limits
 from cluster.register.keys import AFTER_SYSTEM
-from cluster.register.messages import Failed, Reply, ReplyTo, Request
+from cluster.register.messages import Failed, Reply, ReplyTo, Request, ScanRow, Skip, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 from tests.drives.memory.disk_image import DiskImage, StoredShard
 from tests.sim.clock import call_at
@@ -67,6 +68,8 @@ class Faults:
 
     commit_seconds: float = 0.002
     read_seconds: float = 0.001
+    row_seconds: float = 0.0  # for each row that a listing reads, as from a cold disk
+    asleep_until: float = 0.0  # the Trio time before which the disk does nothing
     hung: bool = False  # accepts all requests, answers none
     full: bool = False
     out_of_space: bool = False  # full, with hardly any space for records
@@ -104,6 +107,7 @@ class MemoryDrive:
         self._on_write = on_write
         self.disk = DiskImage()
         self.faults = Faults()
+        self.rows_scanned = 0  # for listings, while `row_seconds` is set
         self._state, self.reason = DriveState.ACTIVE, ""
         self._failed_batch: Batch | None = (
             None  # its fsync failed, and it may be on the disk or not
@@ -198,9 +202,11 @@ class MemoryDrive:
                 deliver(results if is_early else self._read_index(reads))
 
         # Half of the reads miss commits of the last moment, as a late thread of a real drive does.
-        is_early = self._runtime.rng.random() < 0.5
+        is_early = self._runtime.rng.random() < 0.5 or self.faults.row_seconds > 0
+        before = self.rows_scanned
         results = self._read_index(reads) if is_early else []
-        self._later(self._about(self.faults.read_seconds), answer)
+        scanning = (self.rows_scanned - before) * self.faults.row_seconds
+        self._later(self._about(self.faults.read_seconds + scanning), answer)
 
     def _read_index(self, reads: list[Read]) -> list[Result]:
         index = _IndexWithShards(self)
@@ -210,7 +216,8 @@ class MemoryDrive:
         await trio.sleep(self._about(seconds))
 
     def _about(self, seconds: float) -> float:
-        return seconds * (0.5 + self._runtime.rng.random())
+        waking = max(0.0, self.faults.asleep_until - trio.current_time())
+        return waking + seconds * (0.5 + self._runtime.rng.random())
 
     def hits_eio(self) -> bool:
         """Draw whether this write fails."""
@@ -332,20 +339,20 @@ class MemoryDrive:
             self._rollback = lost
             self.fail(lost)
 
-    def submit(self, request: Request, reply: ReplyTo) -> None:
+    def submit(self, request: Request, reply: ReplyTo) -> Withdraw | None:
         """See Drive."""
         if self.faults.hung or self._state is DriveState.MISSING:
-            return
+            return None
         if self._state not in ANSWERING:
             reply(Failed(self.reason))
-            return
+            return None
         start = self._starts
 
         def answer(message: Reply) -> None:
             if start == self._starts and not self.faults.hung:
                 reply(message)
 
-        self._registers.handle(request, answer)
+        return self._registers.handle(request, answer)
 
     # -- shards
 
@@ -500,9 +507,31 @@ class _IndexWithShards:
 
     def __init__(self, drive: MemoryDrive) -> None:
         self._drive, self._index = drive, drive.disk.index
+        self._slice_seconds = 0.0  # that are left
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._index, name)
+
+    def begin_slice(self) -> None:
+        """See IndexReads."""
+        self._slice_seconds = SLICE_SECONDS
+
+    def has_time(self) -> bool:
+        """See IndexReads."""
+        return self._slice_seconds > 0
+
+    def scan_past(
+        self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip
+    ) -> tuple[list[ScanRow], RowKey | None]:
+        """See IndexReads. On a cold disk, the rows that are skipped use up the slice, too."""
+        row_seconds = self._drive.faults.row_seconds
+        if not row_seconds or skip is Skip.NO_CHANGES:
+            return self._index.scan_past(start, stop, limit, skip)
+        count = max(1, min(limit, int(self._slice_seconds / row_seconds)))
+        rows, cursor = self._index.scan_past(start, stop, count, Skip.NOTHING)
+        self._drive.rows_scanned += len(rows)
+        self._slice_seconds -= len(rows) * row_seconds
+        return [row for row in rows if not skip.hides(row.flags)], cursor
 
     def small_shards(self, data: Sequence[DataId]) -> dict[DataId, dict[int, bytes]]:
         """See IndexReads."""

@@ -61,7 +61,7 @@ from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
 from cluster.engine.running_calls import InjectedDiskFault, inject_disk_fault
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.acceptor import Acceptor
-from cluster.register.messages import Failed, NotVoting, ReplyTo, Request
+from cluster.register.messages import Failed, NotVoting, ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 
 
@@ -90,6 +90,7 @@ class IndexedDrive(ABC):
             storage.apply, threads.running, self._report_bug, on_idle=storage.drop_cache
         )
         self._reader = ReaderThread(storage.open_reader, threads.running, self._report_bug)
+        self._scanner = ReaderThread(storage.open_reader, threads.running, self._report_bug)
         self._commits = GroupCommit(
             lambda batch, on_committed: self._writer.begin(
                 batch, partial(self._end_commit, on_committed)
@@ -105,6 +106,7 @@ class IndexedDrive(ABC):
         self._reads = GroupRead(
             lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
             soon, partial(self.health.fail, kind=DiskErrorKind.READ),
+            begin_scan=lambda some, deliver: self._scanner.begin(some, partial(self._run_callback, deliver)),
         )  # fmt: skip
         self.health.when_out(self._commits.fail, self._reads.fail, threads.fail)
         self._acceptor = Acceptor(
@@ -360,14 +362,15 @@ class IndexedDrive(ABC):
             self._commits.batch.ctl[ROLLBACK] = lost.encode()
             self._commits.when_durable(self._commits.seq, lambda _: self.health.fail(lost))
 
-    def submit(self, request: Request, reply: ReplyTo) -> None:
+    def submit(self, request: Request, reply: ReplyTo) -> Withdraw | None:
         """See Drive."""
         if self.health.state in ANSWERING:
-            self._registers.handle(request, reply)
-        elif self._commits.failed:
+            return self._registers.handle(request, reply)
+        if self._commits.failed:
             reply(Failed(self.reason))
         else:
             reply(NotVoting(self.reason))
+        return None
 
     # -- shards
 
@@ -468,6 +471,7 @@ class IndexedDrive(ABC):
             await self._commits.drain()
         self._writer.stop()
         self._reader.stop()
+        self._scanner.stop()
         self.drop_caches()  # the cycle collector frees a drive late, and never one that was opened at the start
         with trio.move_on_after(3) as scope:
             scope.shield = True
@@ -486,6 +490,7 @@ class IndexedDrive(ABC):
         # A hung commit may still complete and overwrite later writes, so the lock is held until it has returned.
         self._writer.join()
         self._reader.join()
+        self._scanner.join()
         self._threads.join()
         try:
             self.storage.close(checkpoint=checkpoint)

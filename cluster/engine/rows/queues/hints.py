@@ -14,7 +14,7 @@ from cluster.layout.votes import voters_of
 from cluster.register.anti_entropy import DropHints, ListHints, RowAt, RowPage
 from cluster.register.holdings import Holdings
 from cluster.register.keys import AFTER_SYSTEM
-from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo
+from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo, Withdraw
 
 _SAMPLED_HINTS = 1024  # for one status
 _DATED_HINTS = 4  # for each drive, of these
@@ -53,7 +53,7 @@ class HintedHandoff:
         holdings: Holdings,
         reply: ReplyTo,
         on_undecided: Callable[[RowAt, int], None],
-    ) -> None:
+    ) -> Withdraw | None:
         """Replies with a page of the rows that one drive has missed.
 
         A hinted row may lack the chosen flag if it was rewritten just before a crash. Such a row is passed to
@@ -61,7 +61,7 @@ class HintedHandoff:
         """
         if self.is_empty:
             reply(RowPage([], None))
-            return
+            return None
         durable = self._commits.durable
 
         def on_read(found: _FoundHints | None, error: str) -> None:
@@ -76,7 +76,7 @@ class HintedHandoff:
                 on_undecided(row, flags)
             reply(found.page)
 
-        self._reads.submit(partial(_find_hints, request, holdings), on_read)
+        return self._reads.submit_scan(partial(_find_hints, request, holdings), on_read)
 
     def drop(self, request: DropHints, rows: Sequence[RowKey], reply: ReplyTo) -> None:
         """Removes one drive from the hints of the given rows."""

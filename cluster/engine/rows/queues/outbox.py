@@ -48,7 +48,7 @@ class Outbox:
     async def read(self, start: RowKey, limit: int) -> tuple[list[ScanRow], RowKey | None]:
         """Returns a page of the stored rows with changes, and where to continue, if anywhere. Raises DriveError."""
         durable = self._commits.durable
-        page = await self._reads.run(
+        page = await self._reads.run_scan(
             lambda index: index.scan_past(start, None, limit, Skip.NO_CHANGES)
         )
         if start <= AFTER_SYSTEM and page == ([], None) and (self._last_write or 0) <= durable:

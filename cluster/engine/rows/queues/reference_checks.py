@@ -165,7 +165,9 @@ class ReferenceChecks:
         holdings = self._acceptor.holdings
         old_ms = max(self._clock.hybrid_ms() - self._first_check_ms, 0)
         old = DataId(old_ms.to_bytes(6, "big") + bytes(10))
-        found = await self._reads.run(partial(_find_unreferenced, after, min(last, old), holdings))
+        found = await self._reads.run_scan(
+            partial(_find_unreferenced, after, min(last, old), holdings)
+        )
         for data_id, (owner, set_id) in found.items():
             if set_id is None:
                 self._note_homeless(data_id, owner)
@@ -216,7 +218,7 @@ class ReferenceChecks:
         if self._no_checks[kind].is_known:
             return []
         now, end_read = self._clock.now_ms(), self._no_checks[kind].begin_read()
-        rows, first = await self._reads.run(
+        rows, first = await self._reads.run_scan(
             lambda index: (
                 index.due_checks(int(kind), now, CHECKS_AT_A_TIME),
                 index.due_checks(int(kind), _NEVER_MS, 1),
@@ -228,13 +230,13 @@ class ReferenceChecks:
     async def has_undecided(self) -> bool:
         """Returns whether a pending check may still reveal that a referenced shard is missing. Raises DriveError."""
         limit, until_ms = len(self._unnamed) + 1, self._clock.now_ms() + _UNDECIDED_MS
-        found = await self._reads.run(lambda index: index.due_without_shard(until_ms, limit))
+        found = await self._reads.run_scan(lambda index: index.due_without_shard(until_ms, limit))
         return len(found) == limit or not self._unnamed.issuperset(found)
 
     async def has_outgoing(self, matters: Callable[[ReferenceCheck], bool]) -> bool:
         """Returns whether any undelivered check satisfies `matters`. This may read all checks. Raises DriveError."""
         after = NO_DATA_ID
-        while rows := await self._reads.run(partial(_read_outgoing, after)):
+        while rows := await self._reads.run_scan(partial(_read_outgoing, after)):
             checks = [self._read(row) for row in rows]
             if any(map(matters, checks)):
                 return True

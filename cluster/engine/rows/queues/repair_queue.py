@@ -101,7 +101,7 @@ class RepairQueue:
             repairs = [one for one, set_id in found.wanted if request.set_id in {-1, set_id}]
             reply(MissingShardPage(repairs, found.next))
 
-        self._reads.submit(
+        self._reads.submit_scan(
             partial(read_queue_page, holdings, request.after, request.limit), on_read
         )
 
@@ -111,7 +111,7 @@ class RepairQueue:
 
         def read(is_durable: bool) -> None:
             if is_durable:
-                self._reads.submit(work, lambda found, error: reply(found or Failed(error)))
+                self._reads.submit_scan(work, lambda found, error: reply(found or Failed(error)))
             else:
                 reply(Failed(self._commits.failed))
 

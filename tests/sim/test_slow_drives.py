@@ -1,0 +1,201 @@
+"""Slow drives make requests slow, but do not make them fail, and dead ones are still passed over (ADR 86)."""
+
+from functools import partial
+from random import Random
+
+import pytest
+import trio
+
+from cluster.base.errors import UnavailableError
+from cluster.base.supervision import run_for_each, run_together
+from cluster.metadata.commit import TableSettings
+from cluster.objects.model import PartChoice, Seal, VersionPosition
+from tests.sim.content import put_request
+from tests.sim.run import simulate
+from tests.sim.spread import Plan, in_a_spread
+from tests.sim.test_reads import SIZE, read
+
+pytestmark = pytest.mark.sim
+KEYS = [b"%02d/%d" % (folder, number) for folder in range(30) for number in range(2)]
+
+
+def run(work, keys=KEYS, **plan):
+    """Runs `work(world, store, bucket)` when the bucket has these keys, and no cache has them."""
+
+    async def main(world):
+        store = world.lives[world.nodes[0]].store
+        bucket = await store.create_bucket("sim", "me", b"")
+        await run_for_each(keys, partial(put, store, bucket), 64)
+        await trio.sleep(0.1)
+        for drive in world.drives():
+            await drive.collect()  # stores the chosen flags
+        await trio.sleep(0.1)
+        drop_caches(world)
+        await work(world, store, bucket)
+
+    simulate(in_a_spread(Plan(table=TableSettings(slow_seconds=60), **plan), main, 1), seed=1)
+
+
+def drop_caches(world):
+    for life in world.lives.values():
+        life.core.drop_caches()
+
+
+def set_faults(drives, **faults):
+    for drive in drives:
+        for name, value in faults.items():
+            setattr(drive.faults, name, value)
+
+
+def rows_scanned(world):
+    return sum(drive.rows_scanned for drive in world.drives())
+
+
+async def put(store, bucket, key, size=10):
+    await store.put(bucket, key, put_request((1, size), Random(1)))
+
+
+async def list_keys(store, bucket, delimiter=b""):
+    page = await store.list(bucket, prefix=b"", delimiter=delimiter, start=b"", limit=1000)
+    assert page.resume is None
+    return [entry.key for entry in page.entries]
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_every_kind_of_request_waits_for_disks_that_spin_up(nodes):
+    async def work(world, store, bucket):
+        await put(store, bucket, b"large", SIZE)
+        await store.create_bucket("other", "me", b"")
+        empty = await store.create_bucket("empty", "me", b"")
+        upload = await store.create_upload(bucket, b"parts", b"")
+        part = await store.put_part(bucket, b"parts", upload, 1, put_request((1, 9), Random(1)))
+        choices = [PartChoice(number=1, etag=part.etag)]
+        seal = Seal(etag="e", attributes=b"")
+        drop_caches(world)
+        for number, drive in enumerate(world.drives()):
+            drive.faults.asleep_until = trio.current_time() + 12 + 2 * number
+        await run_together(
+            partial(read, store, bucket, KEYS[0], 10),
+            partial(read, store, bucket, b"large"),
+            partial(put, store, bucket, b"small"),
+            partial(put, store, bucket, b"new", SIZE),
+            partial(store.delete, bucket, KEYS[1]),
+            partial(list_keys, store, bucket),
+            partial(store.list_uploads, bucket, prefix=b"", start=b"", limit=9),
+            partial(store.complete_upload, bucket, b"parts", upload, choices, lambda *_: seal),
+            partial(store.create_bucket, "third", "me", b""),
+            partial(store.delete_bucket, empty),
+            partial(world.lives[world.nodes[-1]].core.credentials.find_providers),
+        )
+
+    run(work, KEYS[:2], nodes=nodes)
+
+
+def test_writes_succeed_although_every_commit_takes_longer_than_a_round():
+    async def work(world, store, bucket):
+        set_faults(world.drives(), commit_seconds=12)
+        await put(store, bucket, b"key")
+        await store.delete_bucket(await store.create_bucket("empty", "me", b""))
+
+    run(work, KEYS[:1], nodes=1)
+
+
+def test_a_lost_quorum_is_reported_within_a_round():
+    async def work(world, store, bucket):
+        async def refused(request):
+            with pytest.raises(UnavailableError):
+                await request(store, bucket)
+
+        world.cut_off(world.nodes[0])
+        begun = trio.current_time()
+        requests = list_keys, partial(read, key=KEYS[0]), partial(put, key=b"key")
+        await run_together(*(partial(refused, request) for request in requests))
+        assert trio.current_time() - begun < 6
+
+    run(work, KEYS[:1])
+
+
+@pytest.mark.parametrize("hung", [1, 3])
+def test_hung_drives_do_not_stall_a_listing(hung):
+    async def work(world, store, bucket):
+        set_faults(world.drives()[:hung], hung=True)
+        for seconds in 0.5, 0.05:
+            with trio.fail_after(seconds):
+                assert await list_keys(store, bucket) == KEYS
+
+    run(work, nodes=1)
+
+
+def test_a_hedge_does_not_multiply_a_scan():
+    async def work(world, store, bucket):
+        set_faults(world.drives(), row_seconds=0.001, asleep_until=trio.current_time() + 2)
+        assert await list_keys(store, bucket) == KEYS
+        await trio.sleep(1)
+        assert sum(drive.rows_scanned > len(KEYS) / 2 for drive in world.drives()) == 3
+
+    run(work, nodes=1)
+
+
+def test_lookups_pass_many_cold_listings_which_all_complete():
+    async def work(world, store, bucket):
+        async def list_all():
+            assert await list_keys(store, bucket) == KEYS
+
+        async def look_up():
+            for key in KEYS[:10]:
+                await trio.sleep(0.3)
+                with trio.fail_after(0.05):
+                    await read(store, bucket, key, 10)
+
+        set_faults(world.drives(), row_seconds=0.005)
+        await run_together(look_up, *[list_all] * 16)
+        assert rows_scanned(world) < 1.3 * 16 * 3 * len(KEYS)
+
+    run(work)
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_abandoned_scans_are_dropped(nodes):
+    async def work(world, store, bucket):
+        set_faults(world.drives(), row_seconds=0.005)
+        with trio.move_on_after(0.03):
+            await run_together(*[partial(list_keys, store, bucket)] * 16)
+        await trio.sleep(3)
+        assert 0 < max(drive.rows_scanned for drive in world.drives()) < len(KEYS)
+
+    run(work, nodes=nodes)
+
+
+def test_the_folders_of_a_bucket_cost_a_few_rows_each():
+    async def work(world, store, bucket):
+        set_faults(world.drives(), row_seconds=0.0001)
+        assert await list_keys(store, bucket, b"/") == [b"%d/" % folder for folder in range(8)]
+        assert rows_scanned(world) <= 3 * 8 * 8
+
+    run(work, [b"%d/%d" % (number % 8, number) for number in range(200)], nodes=1)
+
+
+@pytest.mark.parametrize("plan", [{}, {"sets": 2}, {"first_drives": 9}], ids=str)
+def test_short_pages_continue_each_other(plan):
+    async def list_pages(ask, start):
+        pages = []
+        while start is not None:
+            page = await ask(prefix=b"", start=start, limit=1000, deadline=trio.current_time())
+            pages.append([entry.key for entry in page.entries])
+            start = page.resume
+        return pages
+
+    async def work(world, store, bucket):
+        deleted = KEYS[::5] + KEYS[20:26]
+        for key in deleted:
+            await store.delete(bucket, key)
+        keys = [key for key in KEYS if key not in deleted]
+        for drive in world.drives():
+            drive.faults.row_seconds = world.rng.uniform(0.02, 0.1)
+        for delimiter, wanted in (b"", keys), (b"/", sorted({key[:3] for key in keys})):
+            for ask, start in (store.list, b""), (store.list_versions, VersionPosition(b"")):
+                pages = await list_pages(partial(ask, bucket, delimiter=delimiter), start)
+                assert [key for page in pages for key in page] == wanted
+                assert min(map(len, pages[:-1])) >= 10
+
+    run(work, nodes=1, **plan)
