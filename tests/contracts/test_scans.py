@@ -259,3 +259,13 @@ async def test_rolled_up_pages_are_what_a_model_says(bench, rows, limit, prefix)
             found += keys_of(page.rows)
             cursor = page.next
         assert found == expected
+
+
+async def test_scans_whose_slices_end_at_once_still_find_every_row(bench, monkeypatch):
+    monkeypatch.setattr(queries, "SLICE_SECONDS", 0)
+    keys = [b"%02d/" % number for number in range(45)]
+    async with bench.open() as drive:
+        await fill(bench, drive, dead=keys[3:40], lives=keys[:3] + keys[40:])
+        for delimiter in b"", b"/":
+            found = await pages(drive, 100, skip=Skip.NOT_LIVE, delimiter=delimiter)
+            assert [key for rows in found for key in keys_of(rows)] == keys[:3] + keys[40:]

@@ -1,6 +1,7 @@
 """Disks that are slow, but within drive.timeout_seconds, make requests slow and not fail."""
 
 import itertools
+import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -52,3 +53,28 @@ def test_requests_wait_for_disks_that_spin_up(tmp_path, shape):
         assert [request.exception() for request in requests] == [None] * len(requests)
         assert time.monotonic() - begun >= SPIN_UP_SECONDS
         assert "DriveTakenOut" not in store.log()
+
+
+def test_concurrent_cold_listings_succeed_through_the_gateways_of_a_cluster(tmp_path):
+    keys = hashed_keys(400)
+    with running_store(tmp_path, Shape(nodes=3, workers=2)) as store:
+        store.bucket.put_all(keys, KIB)
+        store.wait_healthy()
+        store.set_slowness(5)
+        for disk in store.disks:
+            evict(disk.path)
+            disk.stall(SPIN_UP_SECONDS)
+        with ThreadPoolExecutor(32) as pool:
+            requests = [pool.submit(store.bucket.check_listing, "data/") for _ in range(16)]
+            requests += [pool.submit(store.bucket.check, key) for key in keys[::60]]
+            requests += [pool.submit(store.bucket.put, f"new/{n}", MIB) for n in range(3)]
+        store.set_slowness(0)
+        assert [request.exception() for request in requests] == [None] * len(requests)
+        assert "DriveTakenOut" not in store.log()
+
+
+def evict(drive):
+    """Removes an index from the page cache while its node runs."""
+    for path in drive.glob("meta.db*"):
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

@@ -10,6 +10,7 @@ from cluster.base.errors import UnavailableError
 from cluster.base.supervision import run_for_each, run_together
 from cluster.metadata.commit import TableSettings
 from cluster.objects.model import PartChoice, Seal, VersionPosition
+from tests.s3.client import Client
 from tests.sim.content import put_request
 from tests.sim.run import simulate
 from tests.sim.spread import Plan, in_a_spread
@@ -199,3 +200,50 @@ def test_short_pages_continue_each_other(plan):
                 assert min(map(len, pages[:-1])) >= 10
 
     run(work, nodes=1, **plan)
+
+
+# For each listing of S3: its query, its entries, and which elements of a page become which parameters of the next.
+LISTINGS = [
+    ("", "Contents", {"NextMarker": "marker"}),
+    ("list-type=2", "Contents", {"NextContinuationToken": "continuation-token"}),
+    (
+        "versions",
+        "Version",
+        {"NextKeyMarker": "key-marker", "NextVersionIdMarker": "version-id-marker"},
+    ),
+    (
+        "uploads",
+        "Upload",
+        {"NextKeyMarker": "key-marker", "NextUploadIdMarker": "upload-id-marker"},
+    ),
+]
+
+
+def test_a_client_can_continue_the_short_pages_of_every_listing():
+    async def list_pages(client, query, entry, markers):
+        pages, following = [], ""
+        while True:
+            page = await client("GET", "/bkt", query + following)
+            pages.append(page.texts(f"{entry}/Key") + page.texts("CommonPrefixes/Prefix"))
+            if page.text("IsTruncated") == "false":
+                return pages
+            given = [f"&{name}={page.text(tag)}" for tag, name in markers.items() if page.text(tag)]
+            following = "".join(given) or f"&marker={pages[-1][-1]}"
+
+    async def work(world, store, _):
+        client, keys = Client(store), [key.decode() for key in KEYS[:50]]
+        await client("PUT", "/bkt")
+        for key in keys:
+            await client("PUT", f"/bkt/{key}", body=b"x")
+            await client("POST", f"/bkt/{key}", "uploads")
+        for drive in world.drives():
+            await drive.collect()
+        for query, *form in LISTINGS:
+            for delimiter, wanted in ("", keys), ("/", [key[:3] for key in keys[::2]]):
+                drop_caches(world)
+                set_faults(world.drives(), row_seconds=0.05, read_seconds=0.6)
+                pages = await list_pages(client, f"delimiter={delimiter}&{query}", *form)
+                assert [name for page in pages for name in page] == wanted
+                assert 10 <= len(pages[0]) < len(wanted)
+
+    run(work, KEYS[:1], nodes=1)

@@ -215,16 +215,17 @@ class RowComparison:
             if self._searched_for == left_out:
                 return
             await self._commits.committed(self._commits.newest)  # the index must show these rows
+        is_first = start == FIRST_ROW
         for _ in range(_SEARCH_READS):
             rows, flags, following = await self._reads.run_scan(partial(_find_unchosen, start))
-            if start == FIRST_ROW:
-                self._searched_for = left_out
             for row in rows:
                 self._note_undecided(row, flags.get(row.row, 0))
-            cursors.note(_UNDECIDED_SCAN, following)
             if following is None:
                 break
             start = following
+        if is_first:
+            self._searched_for = left_out
+        cursors.note(_UNDECIDED_SCAN, following)
 
     def _note_undecided(self, stored: RowAt, flags: int) -> None:
         """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""

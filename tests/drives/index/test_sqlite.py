@@ -14,6 +14,7 @@ import cluster.engine.index.sqlite as sqlite_module
 import cluster.engine.rows.common_prefixes as roll_up_module
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
+from cluster.engine.index import queries
 from cluster.engine.index.rows import (
     Batch,
     CheckRow,
@@ -34,7 +35,7 @@ from cluster.engine.index.totals import QUEUED_REPAIRS
 from cluster.engine.rows.common_prefixes import roll_up
 from cluster.register.counts import NO_COUNTS, Counts
 from cluster.register.keys import object_row
-from cluster.register.messages import CHOSEN, LIVE, ScanRow, Skip
+from cluster.register.messages import CHOSEN, GONE, LIVE, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 from tests.drives.memory.index import MemoryIndex
 
@@ -486,3 +487,29 @@ def test_a_log_that_is_truncated_gives_its_space_back_and_loses_nothing(tmp_path
     again = Index(tmp_path, writable=True)
     assert again.heads([object_row(BUCKET, b"a")])
     again.close()
+
+
+def test_long_reads_end_with_their_slice(index, monkeypatch):
+    rows = [
+        HeadRow(
+            RowKey(b"b" * 17 + b"%03d" % n),
+            Ballot(7 if n == 499 else 8, 0, 0),
+            CHOSEN | GONE,
+            b"",
+            b"",
+        )
+        for n in range(500)
+    ]
+    index.apply(Batch(heads={one.row: one for one in rows}, hints={one.row: 1 for one in rows}))
+    for seconds, is_whole in (60, True), (0, False):
+        monkeypatch.setattr(queries, "SLICE_SECONDS", seconds)
+        index.begin_slice()
+        for found, cursor in (
+            index.scan_past(rows[0].row, None, 1000, Skip.NOTHING),
+            index.tombstones(rows[0].row, None, 9, 1000),
+        ):
+            assert found
+            assert (cursor is None) == is_whole
+            assert [one.row for one in found] == [r.row for r in rows if is_whole or r.row < cursor]
+        backlog = index.backlog(())
+        assert (backlog.hints, backlog.oldest_hint_ms) == (500, 7 if is_whole else 0)

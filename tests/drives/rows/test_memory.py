@@ -11,7 +11,7 @@ from cluster.layout.document import Partition, Position, encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.register.anti_entropy import GetBallots, HeldBallots, ListMissing, MissingRows, RowAt
 from cluster.register.keys import object_row
-from cluster.register.messages import CHOSEN, Accepted, Done, Value
+from cluster.register.messages import CHOSEN, WITHDRAWN, Accepted, Done, Failed, Value
 from tests.contracts.benches import (
     BUCKET,
     ROW,
@@ -163,3 +163,15 @@ async def test_a_drive_that_is_closed_keeps_no_rows_in_memory(tmp_path):
         cache = drive._registers.rows.cache
         assert cache.get(ROW) is not None
     assert cache.get(ROW) is None
+
+
+async def test_a_withdrawn_lookup_is_dropped_unless_another_waits_for_its_row(autojump_clock):
+    async with MemoryBench().open() as drive:
+        alone, shared = [], []
+        withdrawals = drive.submit(query(), alone.append), drive.submit(query(OTHER), shared.append)
+        drive.submit(query(OTHER), shared.append)
+        for withdraw in withdrawals:
+            withdraw()
+        await expect(drive, query(), Value)
+        assert alone == [Failed(WITHDRAWN)]
+        assert isinstance(shared[1], Value)

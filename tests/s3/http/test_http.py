@@ -687,3 +687,18 @@ def test_a_server_does_not_inherit_the_counts_of_the_process_that_it_replaces():
     former.add("192.0.2.1", -1)  # but closed its connection before it was killed
     HttpServer(Echo(), emit=[].append, counts=counts.for_process(1))
     assert (counts.total, counts.of_address("192.0.2.1")) == (1, 1)
+
+
+async def test_a_slow_read_is_cancelled_when_its_client_has_gone_and_a_write_is_not(serving):
+    async with serving(abandoned_seconds=0, sweep_seconds=0.01) as (connect, _, handler):
+        handler.gate = trio.Event()
+        writer, patient, reader = [await connect() for _ in range(3)]
+        for stream, method in (writer, b"DELETE"), (patient, b"GET"), (reader, b"GET"):
+            await stream.send_all(method + b" /x HTTP/1.1\r\nHost: h\r\n\r\n")
+        await until(lambda: handler.waiting == 3)
+        for stream in writer, reader:
+            await tcp_of(stream).send_eof()
+        await until(lambda: handler.gate.statistics().tasks_waiting == 2)
+        handler.gate.set()
+        for stream in writer, patient:
+            assert b"200 OK" in await stream.receive_some()
