@@ -28,6 +28,7 @@ from cluster.engine.local.format import (
     store_fault,
     write_format,
 )
+from cluster.engine.local.opened_mark import mark_opened
 from cluster.state.locations import DriveLocation, only_directories
 
 
@@ -128,6 +129,7 @@ def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> Non
     try:
         if not store_fault([path], former, reason, files):
             raise ConfigError(f"{path} cannot be written: its disk is broken, or hangs")
+        mark_opened(path, former)  # a damaged file would count for the new drive, too
         for file in path.glob(f"{INDEX_FILE}*"):
             files.unlink(file)
         files.sync_directory(path)

@@ -41,12 +41,11 @@ from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.engine.index.schema import IndexVersionError
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.block_devices import name_device
-from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.drive import open_local_drive
 from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
-from cluster.engine.local.format import repair_format_copies, store_fault
+from cluster.engine.local.format import store_fault
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lookup import find_drive_kind
 from cluster.engine.local.kinds.storage import NO_SPACE_FOR_DELETES, DriveOpening
@@ -432,9 +431,6 @@ class SlotKeeper:
             if self._slot.state is not DriveState.ACTIVE:
                 self.show()
                 self._end_attempt()
-        with suppress(OSError):  # the opening will report the error
-            heal = partial(repair_format_copies, files=owner.files)
-            await self._offload(partial(call_for_directories, heal, [self._slot.path]))
 
     async def _find(self, slot: Slot) -> Slot:
         found = await self._offload(partial(find_drive, slot, self._owner.plan))

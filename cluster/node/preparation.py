@@ -7,8 +7,6 @@ creates at most one store per state directory, and never replaces that store.
 
 import os
 from collections.abc import Sequence
-from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -28,13 +26,11 @@ from cluster.drive_lifecycle.start_plan import (
     refuse_used_directories,
 )
 from cluster.drives.drive import DriveState
-from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import (
     SYSTEM_ENTRIES,
     DirectoryContent,
     FoundDirectory,
-    repair_format_copies,
 )
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import DEFAULT_STATE, FORK_FILE, NodeRecord, StateDirectory
@@ -158,8 +154,6 @@ def prepare_drives(
             f"formatting failed: {error}. Correct that and start again: the start continues where it stopped."
         ) from error
     healthy = [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE]
-    with suppress(OSError):  # opening the drive will report the error
-        call_for_directories(partial(repair_format_copies, files=files), healthy)
     store_list(plan, healthy, files)  # some may have missed a change of the drive list
     return plan
 

@@ -156,7 +156,10 @@ def _write_copy(path: Path, data: bytes) -> None:
     # After this, even a write within the same tick of the kernel's clock gives the file another mtime.
     with suppress(PermissionError):
         os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns - 1))
-    body, copy = _stamp(path.stat()) + data, _copy_of(path)
+    stamp, present = _read(path)
+    if present != data:
+        return  # an operator has just replaced the file, and this copy would undo that
+    body, copy = stamp + data, _copy_of(path)
     write_private(copy, _checksum(body, path) + body)
     if os.geteuid() == 0:  # as in `sudo storectl cluster backup`
         owner = copy.parent.stat()

@@ -114,7 +114,7 @@ async def test_small_files_are_rewritten_in_place(bench, fault, is_cached):
 
     paths = [bench.root / name for name in SMALL_FILES]
     for path in paths[4:]:
-        path.write_text(path.name)
+        path.write_text(f'{{"name": "{path.name}"}}')
     async with bench.open() as drive:
         before, bench.tools.is_cached = describe(), is_cached
         bench.tools.bad = {(name, 1): fault for name in SMALL_FILES}

@@ -67,7 +67,12 @@ class DriveTasks:
 
     async def guard_directory(self) -> None:
         """Takes the drive out of service if its directory has disappeared or been replaced."""
-        found = await self._threads.run(self._directory.guard.check)
+
+        def check() -> tuple[DriveState, str] | None:
+            self._directory.small_files.remember()  # while the page cache still has the new ones
+            return self._directory.guard.check()
+
+        found = await self._threads.run(check)
         if found is not None and found[0] is DriveState.FAULTY:
             self._health.fail(found[1], DiskErrorKind.READ)
         elif found is not None:

@@ -23,15 +23,13 @@ from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
 from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
+from cluster.engine.local.opened_mark import was_opened
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.local.scrub.small_files import SmallFiles
 from cluster.engine.local.shards.files import make_directories, skip_empty_directories
 from cluster.engine.os_errors import ErrorClass, classify_error
 
 RECONCILED = "reconciled"  # control value: the next shard directory to reconcile
-# Holds the id of the drive from its first commit on. Without it, a drive whose index has been deleted would look like a
-# new one, and would vote as if it had promised nothing.
-OPENED_FILE = "opened"
 _READ_BYTES = 1 << 20
 # The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
 # of the log, so the reserve of a full drive is enough for both.
@@ -96,8 +94,7 @@ class DriveDirectory:
             self.was_clean = self.writer.value("clean") == b"1"
             self.last_body = self.repair.read(self.writer, Index.last_body)
             self.has_changes = self.repair.read(self.writer, Index.has_changes)
-            was_opened = _was_opened(root, drive)
-            if was_opened and not acknowledged and self.writer.value("clean") is None:
+            if was_opened(root, drive) and not acknowledged and self.writer.value("clean") is None:
                 raise apsw.CorruptError("it is missing or empty")
             self.durable, self.rollback = resume_commits(
                 self.writer, self.apply, drive, acknowledged
@@ -109,9 +106,8 @@ class DriveDirectory:
             reconciled = self.writer.value(RECONCILED) if self.was_clean else None
             self.reconciled = skip_empty_directories(root, int(reconciled or 0))
             self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
-            if not was_opened:  # no fsync, because the next open rewrites a lost file
-                (root / OPENED_FILE).write_text(drive.hex())
             self.small_files = SmallFiles(root, drive, files)
+            self.small_files.repair_at_opening()
             self.guard = DirectoryGuard(root, drive)
             self._ballast.restore()
             on_error.pop_all()
@@ -246,13 +242,6 @@ class DriveDirectory:
     def release(self) -> None:
         """Unlocks the directory without blocking."""
         self._lock.release()
-
-
-def _was_opened(root: Path, drive: DriveId) -> bool:
-    try:
-        return (root / OPENED_FILE).read_bytes() == drive.hex().encode()
-    except FileNotFoundError:
-        return False
 
 
 def _evict_index(root: Path, files: FileOps, *, whole: bool) -> None:

@@ -10,6 +10,7 @@ import trio
 from cluster.base.ids import ClusterId, DataId
 from cluster.base.runtime import Runtime
 from cluster.base.threads import loop_calls
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import (
     ANSWERING,
     DriveError,
@@ -68,6 +69,8 @@ class LocalDrive(IndexedDrive):
     ) -> None:
         self.directory, self._cluster, self._files = directory, cluster, files
         super().__init__(directory, opening, threads)
+        for name, damage in directory.small_files.found_at_opening.items():
+            self.health.report_error(DiskErrorKind.of_read(damage), name, damage)
         self._leased: set[ShardKey] = set()
         self._is_closing = False
         self._busy_gateways: set[object] = set()  # those with a long call in progress

@@ -5,6 +5,7 @@ import errno
 import json
 import stat
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 
 import crc32c
@@ -280,12 +281,11 @@ def write_format(root: DriveLocation, form: Format, files: FileOps) -> None:
 
 
 def repair_format_copies(root: DriveLocation, files: FileOps) -> None:
-    """Rewrites all copies of format.json if one of them is missing or corrupt. Only a directory has copies."""
+    """Rewrites all copies of format.json if one of them is missing or damaged. Only a directory has copies."""
     if isinstance(root, DriveUrl) or (form := inspect_directory(root).format) is None:
         return
     data = encode_format(form)
-    for name in COPIES:
-        copy = root / name
-        if not copy.exists() or copy.read_bytes() != data:
-            write_format(root, form, files)
+    with suppress(OSError):
+        if all((root / name).read_bytes() == data for name in COPIES):
             return
+    write_format(root, form, files)

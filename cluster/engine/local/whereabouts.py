@@ -10,8 +10,8 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.engine.local.directory import OPENED_FILE
-from cluster.state.durable_files import write_private
+from cluster.engine.local.opened_mark import OPENED_FILE
+from cluster.state.durable_files import is_disk_error, write_private
 
 WHEREABOUTS_FILE = "whereabouts.json"
 _PERMANENT = "0"  # NET_ADDR_PERM in linux/netdevice.h
@@ -87,6 +87,10 @@ def read_whereabouts(root: Path) -> Whereabouts | None:
     try:
         return msgspec.json.decode((root / WHEREABOUTS_FILE).read_bytes(), type=Whereabouts)
     except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+        return None
+    except OSError as error:
+        if not is_disk_error(error):
+            raise
         return None
 
 

@@ -5,6 +5,7 @@ secret derived from the CA's key. A stolen drive therefore does not reveal it, a
 secret, does not have the drive.
 """
 
+import json
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -48,7 +49,7 @@ async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: 
     def write(root: Path) -> None:
         is_mounted = (root / COPIES[0]).exists()
         if is_mounted and (held := _read_copy(secret, root)) != key:
-            if held is None and (root / KEY_COPY_FILE).exists():
+            if held is None and _is_well_formed(root / KEY_COPY_FILE):
                 # If this node was restored from an outdated backup, that is the last copy of its pinned key.
                 (root / KEY_COPY_FILE).replace(root / _EARLIER_COPY_FILE)
             write_private(root / KEY_COPY_FILE, encrypted)
@@ -93,6 +94,12 @@ def _read_copy(secret: bytes, root: Path, name: str = KEY_COPY_FILE) -> bytes | 
     with suppress(OSError, SealedError):
         return unseal((root / name).read_bytes(), secret).secret_key.encode()
     return None
+
+
+def _is_well_formed(path: Path) -> bool:
+    with suppress(OSError, ValueError):
+        return isinstance(json.loads(path.read_bytes()), dict)
+    return False
 
 
 def _has_fingerprint(key: bytes, wanted: bytes) -> bool:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cluster.engine.local.directory import OPENED_FILE
+from cluster.engine.local.opened_mark import OPENED_FILE
 from cluster.engine.local.whereabouts import (
     WHEREABOUTS_FILE,
     Whereabouts,

@@ -1,11 +1,14 @@
 """Verifies the small files at the top of a drive, and rewrites those that the disk has damaged. All of it blocks."""
 
+import json
 import os
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
 from cluster.base.ids import DriveId
+from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import (
     COPIES,
@@ -13,12 +16,14 @@ from cluster.engine.local.format import (
     decode_format,
     encode_format,
     inspect_directory,
+    repair_format_copies,
 )
+from cluster.engine.local.opened_mark import OPENED_FILE, is_mark, mark_opened
 from cluster.engine.local.scrub.direct_file import DIFFERS, PIECE_BYTES, Damage, DirectFile
+from cluster.state.durable_files import is_disk_error
 
-SMALL_FILES = (
-    *COPIES, "opened", "whereabouts.json", "key-share", "key-share.next", "node-key", "node-key.old",
-)  # fmt: skip
+_LEFTOVERS = ("key-share.next", "node-key.old")  # nothing writes them again
+SMALL_FILES = (*COPIES, OPENED_FILE, "whereabouts.json", "key-share", "node-key", *_LEFTOVERS)
 _Version: TypeAlias = tuple[int, int, int]  # the inode, the mtime and the size of a file
 
 
@@ -33,9 +38,39 @@ class SmallFiles:
     def __init__(self, root: Path, drive: DriveId, files: FileOps) -> None:
         self._root, self._drive, self._files = root, drive, files
         self._known: dict[str, tuple[_Version, bytes | None]] = {}
+        self.found_at_opening: dict[str, Damage] = {}
+
+    def repair_at_opening(self) -> None:
+        """Finds the damage from while the drive was closed, and marks the drive as opened. Raises OSError.
+
+        The node rewrites its keys and the whereabouts whenever a drive enters service. The other files are done here.
+        """
+        self.found_at_opening = self.remember()
+        mark_opened(self._root, self._drive)
+        with suppress(OSError):  # the drive can serve without these repairs
+            call_for_directories(partial(repair_format_copies, files=self._files), [self._root])
+            for name in self.found_at_opening.keys() & _LEFTOVERS:
+                self._files.unlink(self._root / name)
+        self.remember()
+
+    def remember(self) -> dict[str, Damage]:
+        """Reads the files that have been written since the last call, and returns the damaged ones among them."""
+        found: dict[str, Damage] = {}
         for name in SMALL_FILES:
-            with suppress(OSError), (root / name).open("rb") as file:
-                self._known[name] = _version(os.fstat(file.fileno())), file.read(PIECE_BYTES)
+            try:
+                with (self._root / name).open("rb") as file:
+                    version = _version(os.fstat(file.fileno()))
+                    if name in self._known and self._known[name][0] == version:
+                        continue
+                    self._known[name] = version, None
+                    if _is_valid(name, content := file.read(PIECE_BYTES)):
+                        self._known[name] = version, content
+                    elif content:  # a power failure can leave a file empty
+                        found[name] = DIFFERS
+            except OSError as error:
+                if is_disk_error(error):
+                    found[name] = error
+        return found
 
     def check(self, name: str) -> Damage | None:
         """Returns what is wrong with a file on the disk. Raises OSError, also if the file does not exist."""
@@ -52,7 +87,7 @@ class SmallFiles:
         if piece.unreadable:
             return next(iter(piece.unreadable.values()))
         if name in COPIES:
-            return None if _is_format(piece.data) else DIFFERS
+            return None if _is_valid(name, piece.data) else DIFFERS
         return None if content in {None, piece.data} else DIFFERS
 
     def rewrite(self, name: str) -> None:
@@ -76,9 +111,11 @@ def _version(status: os.stat_result) -> _Version:
     return status.st_ino, status.st_mtime_ns, status.st_size
 
 
-def _is_format(data: bytes) -> bool:
+def _is_valid(name: str, data: bytes) -> bool:
+    if name == OPENED_FILE:
+        return is_mark(data)
     try:
-        decode_format(data)
-    except FormatError:
+        (decode_format if name in COPIES else json.loads)(data)
+    except (FormatError, ValueError):
         return False
     return True
