@@ -42,7 +42,7 @@ from cluster.engine.index.schema import IndexVersionError
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.block_devices import name_device
 from cluster.engine.local.drive import open_local_drive
-from cluster.engine.local.error_counter import ErrorCounter
+from cluster.engine.local.error_counter import ErrorCounter, classify_outage
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.format import store_fault
@@ -346,10 +346,8 @@ class SlotKeeper:
                 self._slot = slot = replace(slot, reason=reason)
         kind = classify_failure(slot.reason)
         if slot.state is DriveState.FAULTY and kind is not self.fault:
-            counted = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ
-            if kind is FaultKind.CORRUPTION:
-                counted = DiskErrorKind.CHECKSUM
-            self.errors.add(slot.path, counted, "", slot.reason)
+            attempted = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ
+            self.errors.add(slot.path, classify_outage(slot.reason, attempted), "", slot.reason)
             await self._set_mark(kind, slot.reason)
             if self.known.is_set():
                 self._report_not_opened()

@@ -76,9 +76,6 @@ def test_errors_that_clients_meet_lead_to_advice_that_works(tmp_path):
         (advice,) = (one for one in other.status()["warnings"] if "Replace the disk" in one)
         assert advice in other.storectl("doctor", "--json").stdout
         retire, clear = (one.split() for one in re.findall(r"run `storectl (.*?)`", advice))
-        print(
-            other.storectl("cluster", "status").stdout, other.storectl("drive", "info", path).stdout
-        )
         assert other.storectl(*clear).returncode == 0
         assert errors()["checksum"] == 0
         owner.drive(3).mkdir()

@@ -1,5 +1,7 @@
 """Records and logs the errors of a drive's disk, whether or not the drive is open."""
 
+import errno
+import os
 from collections.abc import Callable
 
 import attrs
@@ -8,6 +10,7 @@ import msgspec
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drives.disk_errors import DiskErrorKind, DiskErrors, ErrorHistory
+from cluster.engine.os_errors import INDEX_DAMAGED
 from cluster.state.locations import DriveLocation
 
 _EVENTS_PER_MINUTE = 10  # a dying disk must not flood the log
@@ -59,3 +62,10 @@ class ErrorCounter:
     def summarize(self) -> DiskErrors:
         """Returns the errors for the drive's status."""
         return self.history.summarize(self._runtime.wall_ms(), self.device)
+
+
+def classify_outage(reason: str, attempted: DiskErrorKind) -> DiskErrorKind:
+    """Returns as what the fault counts that has taken a drive out. Even a commit can fail on a page that it reads."""
+    if not reason.startswith(INDEX_DAMAGED):
+        return attempted
+    return DiskErrorKind.READ if os.strerror(errno.EIO) in reason else DiskErrorKind.CHECKSUM

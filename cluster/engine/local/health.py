@@ -14,8 +14,8 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, DriveState
-from cluster.engine.local.error_counter import ErrorCounter
-from cluster.engine.os_errors import INDEX_DAMAGED, ErrorClass, classify_error
+from cluster.engine.local.error_counter import ErrorCounter, classify_outage
+from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.state.locations import DriveLocation
 
 _OUT = frozenset(DriveState) - ANSWERING
@@ -88,8 +88,7 @@ class DriveHealth:
         With `kind`, this counts as one error of the disk, however many calls fail together.
         """
         if kind is not None and self.state not in _OUT:
-            is_corrupt = reason.startswith(INDEX_DAMAGED)
-            self.report_error(DiskErrorKind.CHECKSUM if is_corrupt else kind, "", reason)
+            self.report_error(classify_outage(reason, kind), "", reason)
         self.take_out(DriveState.FAULTY, reason)
 
     def report_error(self, kind: DiskErrorKind, place: str, error: Exception | str) -> None:
