@@ -13,11 +13,12 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, STATE, YES, absolute_drive, confirm
 from cli.exits import fail
-from cli.output.console import WorkLeft, follow_progress, paragraph, print_warning, show
+from cli.output.console import WorkLeft, follow_progress, paragraph, print_warning, show, warn
 from cli.output.healing import (
     describe_repairs_left,
     print_background_state,
     print_repairs,
+    print_scrub_window,
     print_scrubs,
 )
 from cluster.admin.api import healing as api
@@ -141,6 +142,13 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
         _wait(partial(_poll_tiers, state), "the scrub of the tiers has ended", quiet=as_json)
     report = call_node(state, api.GetScrubStatus())
     show(report, print_scrubs, as_json=as_json)
+    reporting = {row.drive for row in report.drives if row.progress is not None}
+    for row in rows:
+        if row.drive in before.keys() - reporting:
+            warn(
+                f"the scrub of {row.path} on {row.node_name} has no result, because that drive has left service: "
+                "see `storectl drive list` and the node's log"
+            )
     if not drive and any(tier.problem for tier in report.tiers or ()):
         fail("not all tiers could be scrubbed", exits.UNAVAILABLE)
 
@@ -151,6 +159,23 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
 def scrub_status(*, state: Path | None, as_json: bool) -> None:
     """Show the progress, expected end and findings of each drive's scrub."""
     show(call_node(state, api.GetScrubStatus()), print_scrubs, as_json=as_json)
+
+
+@scrub.command("window")
+@click.argument("hours", metavar="[HOURS|always]", required=False)
+@STATE
+@JSON
+def scrub_window(*, hours: str | None, state: Path | None, as_json: bool) -> None:
+    """Show or set the hours in which drives are scrubbed.
+
+    HOURS are in UTC, as in 22:00-06:00 or "Sat,Sun 00:00-24:00". Outside them, an idle store lets its disks sleep.
+    With `always`, the scrub is spread evenly over `healing.scrub_days`.
+    """
+    if hours is None:
+        found = call_node(state, api.GetScrubWindow())
+    else:
+        found = call_node(state, api.SetScrubWindow(None if hours == "always" else hours))
+    show(found, lambda one: print_scrub_window(one.window), as_json=as_json)
 
 
 def _wait(poll: Callable[[], WorkLeft | None], end: str, *, quiet: bool) -> None:

@@ -178,3 +178,4 @@ class Declaration(_Declared, frozen=True):
     tiers: dict[str, TierLocation] | UnsetType = UNSET
     targets: dict[str, DeclaredTarget] | UnsetType = UNSET
     buckets: dict[str, DeclaredBucket | None] | UnsetType = UNSET
+    scrub_window: str | UnsetType | None = UNSET

@@ -18,6 +18,7 @@ from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.buckets import plan_buckets
 from cli.declared.ldap import plan_ldap, read_ldap
 from cli.declared.model import Declaration, DeclaredLdap
+from cli.declared.scrub import plan_scrub_window, read_scrub_window
 from cli.declared.steps import DeclarationPlan, PlanStep, given
 from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.groups import ListGroups
@@ -41,6 +42,7 @@ _PLANNERS: dict[str, Any] = {
     "tiers": destinations.plan_tiers,
     "targets": destinations.plan_targets,
     "buckets": plan_buckets,
+    "scrub_window": plan_scrub_window,
 }
 
 
@@ -108,6 +110,7 @@ def export_declaration(state: Path | None) -> Declaration:
         tiers=_if_served(current.read_tiers, state),
         targets=_if_served(current.read_targets, state),
         buckets=_without_defaults(buckets),
+        scrub_window=_if_served(read_scrub_window, state),
     )
 
 

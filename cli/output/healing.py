@@ -110,10 +110,22 @@ def print_scrubs(report: ScrubReport) -> None:
         for row in report.drives
     ]  # fmt: skip
     table(("drive", "node", "done", "ends in", "oldest", "corrupt", "path"), cells)
+    if report.scrub_window:
+        print_scrub_window(report.scrub_window)
+    if needed := [row.needed_seconds or 0 for row in report.drives if row.is_window_too_short]:
+        print_warning(
+            f"The scrub of a drive needs about {format_duration(max(2, *needed))}, and the window is not open for that "
+            "long in every period of healing.scrub_days. Widen it with `storectl scrub window`, or raise that setting."
+        )
     for tier in report.tiers or ():
         paragraph(format_tier_scrub(tier, report.now_ms))
         for warning in tier.warnings:
             print_warning(warning)
+
+
+def print_scrub_window(window: str | None) -> None:
+    """Prints when drives are scrubbed."""
+    paragraph(f"the scrub window is {window} UTC" if window else "the scrub may run at any time")
 
 
 def format_tier_scrub(scrub: TierScrub, now_ms: int) -> str:

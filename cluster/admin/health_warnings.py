@@ -66,11 +66,7 @@ def list_warnings(
         is_space_short = any(drive.state in FULL for drive in drives)
         warnings += list_queue_warnings(queues, is_space_short=is_space_short)
     warnings += [warning for tier in tiers for warning in tier.warnings]
-    settings = core.background.switch.settings
-    if settings is not None and settings.is_paused:
-        warnings.append(
-            "repair, scrubbing and moves of data are paused: `storectl heal resume` resumes them"
-        )
+    warnings += _warn_of_background_work(node, drives)
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
     warnings += _warn_of_secrets(node)
     warnings += list_state_warnings(node, drives)
@@ -84,6 +80,20 @@ def list_warnings(
     if has_parity(layout) and len({layout.machines[entry.node] for entry in layout.nodes}) == 1:
         warnings.append("all drives are on one node: the store is down whenever this machine is")
     return list(dict.fromkeys(warnings))
+
+
+def _warn_of_background_work(node: Node, drives: Sequence[DriveStatus]) -> list[str]:
+    warnings = []
+    settings = node.core.background.switch.settings
+    if settings is not None and settings.is_paused:
+        warnings.append(
+            "repair, scrubbing and moves of data are paused: `storectl heal resume` resumes them"
+        )
+    if any(drive.scrub and drive.scrub.is_window_too_short for drive in drives):
+        warnings.append(
+            "the scrub window is too short to verify all data within healing.scrub_days: see `storectl scrub status`"
+        )
+    return warnings
 
 
 def _warn_of_secrets(node: Node) -> Iterator[str]:

@@ -142,6 +142,8 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
             progress=scrub.share,
             end_ms=scrub.end_ms,
             corruptions=scrub.corruptions,
+            needed_seconds=scrub.needed_seconds or None,
+            is_window_too_short=scrub.is_window_too_short,
         ),
     )
 

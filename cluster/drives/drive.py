@@ -86,6 +86,8 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
     share: float  # fraction of the data verified; 1 when finished
     end_ms: int | None  # estimated end; None if finished or unknown
     corruptions: int  # corrupt or missing shards, rows, pages and files found
+    needed_seconds: int = 0  # the estimated working time of a whole scrub; 0 if unknown
+    is_window_too_short: bool = False
 
 
 class Backlog(msgspec.Struct, frozen=True, array_like=True):

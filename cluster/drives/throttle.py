@@ -15,10 +15,12 @@ import msgspec
 import trio
 
 from cluster.base.ids import DriveId
+from cluster.drives.scrub_window import ScrubWindow
 
 ACTIVE_SECONDS = 1.0  # clients count as active for this long after a request
 TARGET_QUEUE_SECONDS = 0.010  # target queueing delay of a commit
 LATE_SECONDS = 10.0  # work that is overdue for longer, and is not catching up, speeds up
+_CLOCK_SECONDS = 60.0  # a wait for the wall clock notices within this time that it was set
 LEAST_SHARE = 1 / 64  # smallest fraction of the time for work on a congested drive
 _BASE_SECONDS = 60.0  # the quickest commit is remembered for one to two such periods
 _SMALL_BYTES = 256 * 1024  # repairs up to this size share commits, and mostly wait for them
@@ -47,6 +49,7 @@ class BackgroundSettings(msgspec.Struct, frozen=True, array_like=True):
     is_paused: bool = False
     mib_per_second: float = 0.0  # I/O limit for each drive, or 0 for none
     scrub_request: int = 0  # a new number starts a scrub now
+    scrub_window: ScrubWindow | None = None  # from feature level 3
 
 
 class DriveLoad(msgspec.Struct, frozen=True):
@@ -133,6 +136,16 @@ class BackgroundSwitch:
     def scrub_request(self) -> int:
         """The number of the last request for a scrub."""
         return 0 if self.settings is None else self.settings.scrub_request
+
+    @property
+    def scrub_window(self) -> ScrubWindow | None:
+        """The hours to which routine checks are confined, if there are any."""
+        return None if self.settings is None else self.settings.scrub_window
+
+    def closed_seconds(self, wall_ms: int) -> float:
+        """Returns 0 if routine checks may run now, and otherwise how long they should wait before they ask again."""
+        window = self.scrub_window
+        return 0.0 if window is None else min(window.closed_seconds(wall_ms), _CLOCK_SECONDS)
 
     async def wait_running(self) -> None:
         """Waits until background work is not paused."""

@@ -55,6 +55,10 @@ class BackgroundControl:
             with trio.move_on_after(pause):
                 await self._outdated.wait()
 
+    async def read(self) -> BackgroundSettings:
+        """Returns the settings as a quorum has them. Raises ClusterError."""
+        return await self._document.read()
+
     def invalidate(self, names: Sequence[bytes]) -> None:
         """Triggers another read if the document is among the changed documents `names`."""
         if BACKGROUND_DOCUMENT in names:

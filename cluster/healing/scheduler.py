@@ -75,10 +75,15 @@ class Healing:
         settings: HealingSettings,
         throttle: Throttle,
         count_outages: Callable[[], int] = lambda: 0,
+        may_sleep: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Creates the scheduler. `count_outages` returns the number of known outages of this node and its peers."""
+        """Creates the scheduler.
+
+        `count_outages` returns the number of known outages of this node and its peers, and `may_sleep` whether the
+        scrub window is closed.
+        """
         self._agreement, self._table = agreement, table
-        self._is_routable = is_routable
+        self._is_routable, self._may_sleep = is_routable, may_sleep
         self._own, self._emit, self._settings = own, emit, settings
         self._throttle, self._count_outages = throttle, count_outages
         self.layout_changer = LayoutChanger(
@@ -214,9 +219,10 @@ class Healing:
                 for one in copier.partitions_of(drive.drive_id)
                 if self._first_of(voters_of(layout, one).refs) == drive.drive_id
             }
+            after_ms, may_sleep = self._settings.purge_after_ms, self._may_sleep()
             with suppress(DriveError):  # the other drives go on
                 pauses.append(
-                    await scan.step(copier, drive, layout, self._settings.purge_after_ms, leads)
+                    await scan.step(copier, drive, layout, after_ms, leads, may_sleep=may_sleep)
                 )
         return min(pauses, default=None)
 

@@ -114,6 +114,7 @@ class Core(Coordinator):
             settings.healing,
             switch.throttle(),
             count_outages=self._count_outages,
+            may_sleep=lambda: switch.closed_seconds(runtime.wall_ms()) > 0,
         )
         self.repair = ShardRepair(self.store.context, settings.healing, switch)
         self._completion = Completion(

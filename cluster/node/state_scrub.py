@@ -45,6 +45,10 @@ class StateScrub:
             with trio.move_on_after(_RETRY_SECONDS if self.unrepaired else _PERIOD_SECONDS):
                 while switch.scrub_request == request:
                     await switch.wait_changed()
+            while switch.scrub_request == request and not self.unrepaired:
+                if not (seconds := switch.closed_seconds(self._runtime.wall_ms())):
+                    break
+                await switch.sleep(seconds)
 
     async def scrub(self, *, creates_mirror: bool = False) -> None:
         """Makes one pass, and logs what it finds."""

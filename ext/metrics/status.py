@@ -215,9 +215,14 @@ _OF_DRIVE: Measures[DriveInfo] = {
     ): lambda drive: drive.scrub.progress,
     GaugeMeter(
         "drive_scrub_corruptions",
-        "The corrupt or missing shards and rows that a drive's current or last scrub has found.",
+        "The corrupt or missing shards, rows, pages and files that a drive's current or last scrub has found.",
         *_DRIVE,
     ): lambda drive: drive.scrub.corruptions,
+    GaugeMeter(
+        "drive_scrub_window_too_short",
+        "Whether the scrub window is too short to verify a drive within the scrub period.",
+        *_DRIVE,
+    ): lambda drive: drive.scrub.is_window_too_short,
     GaugeMeter(
         "drive_verified_timestamp_seconds",
         "The time since which all data of a drive has been verified or written.",

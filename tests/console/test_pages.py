@@ -187,6 +187,16 @@ def test_a_scrub_shows_a_damaged_shard_among_the_errors_of_its_drive(console, no
     expect(console.page.get_by_text("Failing")).to_have_count(0)
 
 
+def test_the_scrub_window_is_set_and_removed(console, node):
+    console.sign_in(node)
+    console.visit("/nodes")
+    for hours, shown in ("sat 1:00-5:00", "Sat 01:00-05:00 UTC"), ("", "Any time"):
+        console.press("Window…")
+        console.page.get_by_label("Hours in UTC").fill(hours)
+        console.press("Set the window")
+        expect(console.page.get_by_text(shown, exact=True)).to_be_visible()
+
+
 def test_the_table_of_nodes_shows_versions(console, node):
     console.sign_in(node)
     console.visit("/nodes?view=nodes")

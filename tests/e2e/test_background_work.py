@@ -8,6 +8,7 @@ import pytest
 
 from tests.e2e.client import Client
 from tests.e2e.node import running_node
+from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 SIZES = (300_000, 9 << 20)
@@ -112,7 +113,11 @@ def test_what_is_beyond_repair_is_named_until_it_comes_back(tmp_path):
 
 def test_a_pause_lasts_over_a_restart(tmp_path):
     with running_node(tmp_path) as node:
-        assert ask(node, "heal", "speed", "50") == {"paused": False, "mib_per_second": 50}
+        assert ask(node, "heal", "speed", "50") == {
+            "paused": False,
+            "mib_per_second": 50,
+            "scrub_window": None,
+        }
         assert ask(node, "heal", "pause")["paused"] is True
         assert node.storectl("heal", "speed", "fast").returncode == 3
         assert node.stop() == 0
@@ -122,5 +127,31 @@ def test_a_pause_lasts_over_a_restart(tmp_path):
             assert time.monotonic() < deadline
         assert (status["paused"], status["mib_per_second"]) == (True, 50)
         assert "paused" in node.storectl("scrub", "start").stdout
-        assert ask(node, "heal", "speed", "max") == {"paused": True, "mib_per_second": None}
+        assert ask(node, "heal", "speed", "max") == {
+            "paused": True,
+            "mib_per_second": None,
+            "scrub_window": None,
+        }
         assert ask(node, "heal", "resume")["paused"] is False
+
+
+def test_the_scrub_window_is_exported_applied_and_reported_if_it_is_too_short(
+    tmp_path, monkeypatch
+):
+    def is_too_short():
+        return any("scrub window" in one for one in ask(node, "cluster", "status")["warnings"])
+
+    monkeypatch.setenv("STORECTL_HEALING_SCRUB_DAYS", "2")
+    with running_node(tmp_path, drives=1) as node:
+        assert "22:00-06:00" in node.storectl("scrub", "window", "nights").stderr
+        assert ask(node, "scrub", "window", "sat-sun 1:00-5:00") == {
+            "window": "Sat,Sun 01:00-05:00"
+        }
+        assert "Widen" in node.storectl("scrub", "start", "--wait").stdout
+        block_until(is_too_short)
+        (file := tmp_path / "store.yaml").write_text(node.storectl("export").stdout)
+        assert ask(node, "scrub", "window", "always") == {"window": None}
+        block_until(lambda: not is_too_short())
+        assert "+ scrub_window" in node.storectl("apply", str(file)).stdout
+        assert "nothing to change" in node.storectl("apply", str(file)).stdout
+        assert ask(node, "scrub", "window") == {"window": "Sat,Sun 01:00-05:00"}

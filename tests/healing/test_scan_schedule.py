@@ -73,3 +73,31 @@ async def test_the_walk_goes_on_after_a_restart(autojump_clock, level, next_key)
             w.copier, w.drives[0], w.layout, 10**6, {0}
         )
         assert (await w.copier.missing_rows(w.drives[3], 9)).rows[0].row == w.ref(next_key).row
+
+
+@pytest.mark.parametrize("reason", ["window", "write", "outage"])
+async def test_outside_the_scrub_window_an_idle_drive_is_scanned_only_for_a_reason(
+    autojump_clock, reason
+):
+    async def scans_within_an_hour(*, may_sleep=True):
+        cursors = set()
+        for _ in range(60):
+            await rows.step(w.copier, w.drives[0], w.layout, 900_000, {0}, may_sleep=may_sleep)
+            cursors.add(await w.drives[0].scan_cursors.load("0/chosen"))
+            await trio.sleep(60)
+        return len(cursors) > 1
+
+    async with world(rows=2) as w:
+        await w.adopt(replace(w.layout, epoch=2, feature_level=SECOND_LEVEL))
+        for number in range(9):
+            await w.put(b"%d" % number)
+        outages = []
+        rows = AntiEntropyScan(bytes(16), 60.0, lambda: len(outages))
+        await scans_within_an_hour()
+        assert not await scans_within_an_hour()
+        if reason == "write":
+            await w.put(b"new")
+        elif reason == "outage":
+            outages.append("a peer")
+        assert await scans_within_an_hour(may_sleep=reason != "window")
+        assert not await scans_within_an_hour()

@@ -78,6 +78,7 @@ def make_sample_store(root: Path) -> list[Path]:
             _add_versions(s3)
             _change_store(node)
             _add_services(node, s3)
+        assert node.storectl("scrub", "window", "Sat,Sun 22:00-06:00").returncode == 0
         (root / CONTENTS).write_text(json.dumps(describe_store(node), indent=1))
     finally:
         node.stop()

@@ -16,7 +16,9 @@ class ScrubProgress(AdminResponse, frozen=True, kw_only=True):
     begun_ms: int | None = None  # the start of the current or last pass; null before the first
     progress: float | None = None  # of that pass, from 0 to 1
     end_ms: int | None = None  # its expected end
-    corruptions: int | None = None  # corrupt or missing shards and rows that it has found
+    corruptions: int | None = None  # corrupt or missing shards, rows, pages and files
+    needed_seconds: int | None = None  # the estimated working time of a whole pass
+    is_window_too_short: bool | None = None  # for a pass within `healing.scrub_days`
 
 
 class DiskErrorCounts(AdminResponse, frozen=True, kw_only=True):

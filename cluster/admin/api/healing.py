@@ -12,11 +12,12 @@ from cluster.admin.api.tiers import LostCopyInfo, TierScrub
 HeldUpWork: TypeAlias = Literal["move", "code change"]
 
 
-class BackgroundState(AdminResponse, frozen=True):
+class BackgroundState(AdminResponse, frozen=True, kw_only=True):
     """The settings of background work in the whole cluster."""
 
     paused: bool | None  # null if the node has not read the settings yet
     mib_per_second: float | None  # the limit for each drive; null if there is none
+    scrub_window: str | None = None  # see SetScrubWindow
 
 
 class UnreadableObject(AdminResponse, frozen=True):
@@ -133,6 +134,7 @@ class ScrubReport(ScrubSummary, frozen=True):
     mib_per_second: float | None
     drives: list[DriveScrub]
     tiers: Sequence[TierScrub] | None = ()  # null if they cannot be read now
+    scrub_window: str | None = None
 
 
 class GetScrubStatus(AdminRequest[ScrubReport], frozen=True):
@@ -148,3 +150,25 @@ class StartScrub(AdminRequest[BackgroundState], frozen=True):
     route = "POST /scrub/start"
     is_forwardable = True
     drive: str = ""
+
+
+class ScrubHours(AdminResponse, frozen=True):
+    """The scrub window. It is null if drives are scrubbed at all times."""
+
+    window: str | None
+
+
+class GetScrubWindow(AdminRequest[ScrubHours], frozen=True):
+    """Returns the hours in which drives are scrubbed."""
+
+    route = "GET /scrub/window"
+
+
+class SetScrubWindow(AdminRequest[ScrubHours], frozen=True):
+    """Confines the scrub of all drives to hours in UTC, such as "22:00-06:00" or "Sat,Sun 00:00-24:00".
+
+    Null removes the window. StartScrub does not wait for it. It needs feature level 3.
+    """
+
+    route = "POST /scrub/window"
+    window: Annotated[str, msgspec.Meta(max_length=100)] | None

@@ -14,10 +14,12 @@ from cluster.admin.unreadable import find_unreadable
 from cluster.base.errors import ConfigError
 from cluster.base.ids import UploadId
 from cluster.drives.drive import ANSWERING
+from cluster.drives.scrub_window import parse_scrub_window
 from cluster.drives.throttle import BackgroundSettings
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.healing.repair.damaged_body import find_written_off
 from cluster.healing.repair.giving_up import GivingUp
+from cluster.layout.levels import THIRD_LEVEL, require_level
 from cluster.node.running import Node
 
 _SEARCH_SECONDS = 10.0
@@ -71,7 +73,11 @@ def describe_background(settings: BackgroundSettings | None) -> api.BackgroundSt
     """Describes the settings of background work, which are None until the node has read them."""
     if settings is None:
         return api.BackgroundState(paused=None, mib_per_second=None)
-    return api.BackgroundState(settings.is_paused, settings.mib_per_second or None)
+    return api.BackgroundState(
+        paused=settings.is_paused,
+        mib_per_second=settings.mib_per_second or None,
+        scrub_window=None if settings.scrub_window is None else str(settings.scrub_window),
+    )
 
 
 async def _pause_or_resume(
@@ -105,6 +111,20 @@ async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.Ba
         )
     drive.start_scrub()
     return describe_background(control.switch.settings)
+
+
+async def _get_scrub_window(context: AdminContext, _: api.GetScrubWindow) -> api.ScrubHours:
+    settings = await context.node.core.background.read()
+    return api.ScrubHours(describe_background(settings).scrub_window)
+
+
+async def _set_scrub_window(context: AdminContext, request: api.SetScrubWindow) -> api.ScrubHours:
+    core, window = context.node.core, None
+    if request.window is not None:
+        window = parse_scrub_window(request.window)
+        require_level(core.layout.feature_level, THIRD_LEVEL, "a scrub window")
+    settings = await core.background.change(partial(replace, scrub_window=window))
+    return api.ScrubHours(describe_background(settings).scrub_window)
 
 
 async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api.ScrubReport:
@@ -141,4 +161,6 @@ HEALING_OPERATIONS = (
     AdminOperation(api.ThrottleBackgroundWork, _throttle),
     AdminOperation(api.GetScrubStatus, _get_scrub_status),
     AdminOperation(api.StartScrub, _start_scrub),
+    AdminOperation(api.GetScrubWindow, _get_scrub_window),
+    AdminOperation(api.SetScrubWindow, _set_scrub_window),
 )

@@ -26,6 +26,12 @@ class ScanCursors:
         self._stored: dict[str, RowKey] | None = None
         self._cursors: dict[str, RowKey] = {}
         self._saved_at = -math.inf
+        self._saves = 0
+
+    @property
+    def other_commits(self) -> int:
+        """A number that grows when the drive commits anything but these cursors."""
+        return self._commits.newest - self._saves
 
     async def load(self, scan: str) -> RowKey | None:
         """Returns the row at which a scan goes on, or None if it begins a new pass. Raises DriveError."""
@@ -45,5 +51,7 @@ class ScanCursors:
         is_due = trio.current_time() >= self._saved_at + _SAVE_SECONDS
         if is_due and self._cursors != self._stored and self._acceptor.holdings.record is not None:
             self._stored, self._saved_at = dict(self._cursors), trio.current_time()
+            before = self._commits.newest
             self._commits.batch.ctl[_NAME] = msgspec.msgpack.encode(self._stored)
             self._commits.schedule()
+            self._saves += self._commits.newest - before

@@ -8,9 +8,10 @@ One pass serves all partitions of a set. It handles three kinds of rows:
 
 The scan speeds up when it finds work (see schedule.py). A row can be missed without a hint only if a process died or
 was unreachable, so the scan also speeds up after each outage and while a drive of the set is out of service. It
-goes on where it was after a restart.
+goes on where it was after a restart. Outside the scrub window, an idle drive is scanned only for those reasons.
 """
 
+import math
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
@@ -44,6 +45,8 @@ class AntiEntropyScan:
             kind: ScanSchedule(n * pause, pause, now, phase) for kind, n in _PERIODS.items()
         }
         self._count_outages, self._outages = count_outages, 0
+        self._commits: int | None = None
+        self._written_at = -math.inf
 
     async def step(
         self,
@@ -52,11 +55,14 @@ class AntiEntropyScan:
         layout: Layout,
         purge_after_ms: int,
         leads: Collection[PartitionId],
+        *,
+        may_sleep: bool = False,
     ) -> float:
         """Scans one page of each kind of row that is due. Returns the seconds until the next page is due.
 
         The drive purges the tombstones of the partitions in `leads`. In the others it waits twice as long, and so only
-        finishes purges that did not reach every drive. Raises DriveError.
+        finishes purges that did not reach every drive. `may_sleep` says that the scrub window is closed.
+        Raises DriveError.
         """
 
         async def work(kind: RowKind, start: RowKey | None) -> ScannedPage:
@@ -78,6 +84,10 @@ class AntiEntropyScan:
         if self._outages != before or any(one.state not in VOTING for one in members):
             for schedule in self._schedules.values():
                 schedule.hurry()
+        # The tombstones of the last writes must become old enough for every drive to purge them.
+        self._rest_if_idle(
+            cursors.other_commits, 3 * purge_after_ms / 1000 if may_sleep else math.inf
+        )
         for kind, schedule in self._schedules.items():
             begun, name = trio.current_time(), f"{copier.set_id}/{kind.name.lower()}"
             if begun < schedule.due:
@@ -98,6 +108,15 @@ class AntiEntropyScan:
         return max(
             0.0, min(schedule.due for schedule in self._schedules.values()) - trio.current_time()
         )
+
+    def _rest_if_idle(self, commits: int, seconds: float) -> None:
+        """Postpones routine work if the number of the drive's commits has not changed for more than `seconds`."""
+        if self._commits not in {None, commits}:
+            self._written_at = trio.current_time()
+        self._commits = commits
+        if trio.current_time() - self._written_at > seconds:
+            for schedule in self._schedules.values():
+                schedule.skip_routine(trio.current_time())
 
 
 async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) -> ScannedPage:

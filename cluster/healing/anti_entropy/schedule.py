@@ -22,6 +22,11 @@ class ScanSchedule:
             self.due = 0.0
         self._hurried = 2
 
+    def skip_routine(self, now: float) -> None:
+        """Postpones the next page, unless differences are likely."""
+        if not self._hurried:
+            self.due = max(self.due, now + self._interval)
+
     def note_failure(self, now: float) -> None:
         """Schedules another attempt at a page that has failed."""
         self.due = now + self._interval

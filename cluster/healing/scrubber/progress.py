@@ -12,12 +12,14 @@ import msgspec
 
 from cluster.base.ids import NO_DATA_ID, DataId
 from cluster.drives.drive import ScrubStatus
+from cluster.drives.scrub_window import ScrubWindow
 
 ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the phases of a scan, in order
 ScrubCursor: TypeAlias = tuple[int, bytes]  # the phase, and the position within it
 _START: ScrubCursor = (ROWS, b"")
 RESTART = -1  # differs from every request of the cluster, so that a new scan is due
 _MARKS = 16  # timestamps that are recorded during one scan
+_SAMPLE_SECONDS = 30.0  # of work on shards, after which their rate is extrapolated
 _SHARE = 0.9  # of the period is planned for a scan; the rest absorbs delays
 _LEAST_SHARE = 1 / 16  # of the period is the minimum time between the starts of two scans
 
@@ -44,18 +46,26 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
     # The shards after the cursor are read in batches, each in the order of the disk. This is the last data id of the
     # current batch, and the address below which its files are verified.
     batch: tuple[DataId, int] | None = None
+    worked_seconds: float = 0.0  # in this scan, including the delays of the throttle
+    before_shards: tuple[float, int] = (0.0, 0)  # `worked_seconds` and `done` after the last row
+    needed_seconds: float = 0.0  # the estimate of `worked_seconds` for a whole scan
+
+    @property
+    def is_serving_request(self) -> bool:
+        """Whether an urgent scan is in progress."""
+        return self.is_urgent and self.cursor[0] != OVER
 
     def begin(
         self, now_ms: int, request: int, ends: tuple[DataId, DataId] | None, rng: Random
     ) -> None:
         """Begins a new scan. `ends` holds the oldest and the newest shard, or None if the drive has no shards."""
         # A repair may restart the scan for whose findings an operator is waiting.
-        if not (self.request == RESTART and self.is_urgent and self.cursor[0] != OVER):
+        if not (self.request == RESTART and self.is_serving_request):
             self.corruptions = 0
         self.is_urgent, self.request = request != self.request, request
         self.begun_ms = now_ms
         self.cursor, self.batch = _START, None
-        self.done = 0
+        self.done, self.worked_seconds = 0, 0.0
         self.total = 0
         self.marks, self.newest = [(_START, now_ms)], NO_DATA_ID if ends is None else ends[1]
         if ends is None:
@@ -73,9 +83,20 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
             self.marks.append((cursor, now_ms))
         return is_next_phase or is_marked or self.done >= self.total
 
+    def note_work(self, seconds: float) -> None:
+        """Records working time. Only the rate of shards is extrapolated, because rows are much slower for their size."""
+        self.worked_seconds += seconds
+        if self.cursor[0] == ROWS:
+            self.before_shards = self.worked_seconds, self.done
+        took, size = self.worked_seconds - self.before_shards[0], self.done - self.before_shards[1]
+        if took >= _SAMPLE_SECONDS and size > 0:
+            self.needed_seconds = self.worked_seconds + (self.total - self.done) * took / size
+        self.needed_seconds = max(self.needed_seconds, self.worked_seconds)
+
     def finish(self) -> None:
         """Records the end of the scan."""
         self.cursor, self.before, self.marks = (OVER, b""), self.marks, []
+        self.needed_seconds = self.worked_seconds
 
     def limit_to(self, now_ms: int) -> None:
         """Clamps future timestamps, left by a wrong clock, to the present. Otherwise the scan would wait for them."""
@@ -85,9 +106,13 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
             self.marks = [(cursor, min(at_ms, now_ms)) for cursor, at_ms in self.marks]
             self.before = [(cursor, min(at_ms, now_ms)) for cursor, at_ms in self.before]
 
-    def next_ms(self, period_ms: int) -> int:
+    def next_ms(self, period_ms: int, window: ScrubWindow | None = None) -> int:
         """Returns the earliest start of the next scan, unless an operator requests one."""
-        return self.begun_ms + int(_LEAST_SHARE * period_ms)
+        earliest, due = self.begun_ms + int(_LEAST_SHARE * period_ms), self.begun_ms + period_ms
+        if window is None:
+            return earliest
+        opening = window.last_opening_ms(due)
+        return opening if opening >= earliest else due
 
     def spacing_seconds(self, moved: int, now_ms: int, period_ms: int) -> float:
         """Returns the time to allot to `moved` bytes, so that the scan ends on schedule and not much earlier."""
@@ -101,7 +126,7 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         """Returns by how many seconds the scan is overdue."""
         return max(0.0, (now_ms - self.begun_ms - period_ms) / 1000)
 
-    def status(self, now_ms: int, period_ms: int) -> ScrubStatus:
+    def status(self, now_ms: int, period_ms: int, window: ScrubWindow | None = None) -> ScrubStatus:
         """Returns the status of the scan that is shown to operators."""
         if not self.begun_ms:
             return ScrubStatus(checked_ms=None, begun_ms=0, share=0.0, end_ms=None, corruptions=0)
@@ -110,6 +135,9 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         end_ms = None
         if not is_over and self.is_urgent:
             end_ms = now_ms + int((now_ms - self.begun_ms) * (1 / share - 1)) if share else None
+        elif not is_over and window is not None:
+            left_ms = int(1000 * (self.needed_seconds - self.worked_seconds))
+            end_ms = window.end_ms(now_ms, left_ms) if left_ms else None
         elif not is_over:
             end_ms = max(now_ms, self.begun_ms + int(_SHARE * period_ms))
         return ScrubStatus(
@@ -118,6 +146,9 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
             share=share,
             end_ms=end_ms,
             corruptions=self.corruptions,
+            needed_seconds=round(self.needed_seconds),
+            is_window_too_short=window is not None
+            and window.is_too_short(int(1000 * self.needed_seconds), period_ms),
         )
 
     def _checked_ms(self) -> int | None:

@@ -1,4 +1,4 @@
-"""Verifies all data on a drive once per scrub period, at an even rate.
+"""Verifies all data on a drive once per scrub period, at an even rate, or at full speed within a window.
 
 Corrupt shards, shards whose file is missing, and referenced shards that the drive lacks are added to the repair queue.
 Corrupt rows become missing rows. Old shards to which no local record refers get a reference check. The index and the
@@ -69,7 +69,7 @@ class Scrubber:
 
     def status(self) -> ScrubStatus:
         """See DriveScrubber."""
-        return self._checkpoint.status(self._now_ms(), self._period_ms)
+        return self._checkpoint.status(self._now_ms(), self._period_ms, self._switch.scrub_window)
 
     def start_now(self) -> None:
         """See DriveScrubber."""
@@ -100,7 +100,11 @@ class Scrubber:
                 await self._begin()
 
     async def _wait_for_next(self) -> None:
-        while (now_ms := self._now_ms()) < (next_ms := self._checkpoint.next_ms(self._period_ms)):
+        while True:
+            now_ms = self._now_ms()
+            next_ms = self._checkpoint.next_ms(self._period_ms, self._switch.scrub_window)
+            if now_ms >= next_ms:
+                return
             await self._wait((next_ms - now_ms) / 1000)
 
     async def _begin(self) -> None:
@@ -301,22 +305,31 @@ class Scrubber:
         """Counts verified bytes, and returns the Trio time at which the next piece is due."""
         self._checkpoint.done += moved
         _VERIFIED.add(moved)
+        if self._switch.scrub_window is not None:
+            return begun
         return begun + self._checkpoint.spacing_seconds(moved, self._now_ms(), self._period_ms)
 
     async def _yield(self, moved: int, begun: float) -> None:
         """Waits as long as the throttle requires."""
         late = self._checkpoint.late_seconds(self._now_ms(), self._period_ms)
+        settings, was_paused = self._switch.settings, self._switch.is_paused
         await self._throttle.pause(Priority.SCRUB, begun, moved=moved, late_seconds=late)
+        if self._switch.settings is settings and not was_paused:  # a pause is no working time
+            self._checkpoint.note_work(trio.current_time() - begun)
 
     async def _wait(self, seconds: float) -> None:
-        """Sleeps for `seconds` or until the settings change, then waits while background work is paused.
+        """Sleeps for `seconds` or until the settings change, then waits while work is paused or the window is closed.
 
         Raises _RequestedError if a new scan has been requested.
         """
         self._check_request()  # the settings may have changed since the last wait
-        await self._switch.sleep(seconds)
-        await self._switch.wait_running()
-        self._check_request()
+        while True:
+            await self._switch.sleep(seconds)
+            await self._switch.wait_running()
+            self._check_request()
+            seconds = self._switch.closed_seconds(self._now_ms())
+            if not seconds or self._checkpoint.is_serving_request:
+                return
 
     def _check_request(self) -> None:
         is_known = self._switch.settings is not None

@@ -10,7 +10,7 @@ from cluster.engine.local.file_ops import FileOps
 
 _FS_IOC_FIEMAP = 0xC020660B
 _FIRST_BYTE = struct.pack("=QQIII60x", 0, 1, 0, 0, 1)  # a struct fiemap with space for one extent
-_ANSWER = struct.Struct("=20xI16xQ")  # fm_mapped_extents, and fe_physical
+_ANSWER = "=20xI16xQ"  # fm_mapped_extents, and fe_physical
 _NOWHERE = 2**64 - 1
 
 
@@ -22,7 +22,9 @@ def locate_file(path: Path, files: FileOps) -> int:
         return _NOWHERE
     try:
         with suppress(OSError):
-            count, address = _ANSWER.unpack_from(fcntl.ioctl(fd, _FS_IOC_FIEMAP, _FIRST_BYTE))
+            count, address = struct.unpack_from(
+                _ANSWER, fcntl.ioctl(fd, _FS_IOC_FIEMAP, _FIRST_BYTE)
+            )
             if count:
                 return int(address)
         return os.fstat(

@@ -25,7 +25,7 @@ def find_bad_pages(
         with frozen:
             for offset in suspects:
                 again = file.read(offset, PAGE_BYTES)
-                found |= again.unreadable | _find_wrong_pages(file, again)
+                found |= {**again.unreadable, **_find_wrong_pages(file, again)}
     return {offset // PAGE_BYTES + 1: found[offset] for offset in sorted(found)}
 
 

@@ -81,7 +81,7 @@ function moveProgress(label, progress) {
 }
 
 /** Returns the card with the progress of verifying all data. */
-export function scrubCard({ status: { scrub, background, tiers } }) {
+export function scrubCard({ status: { scrub, background, tiers }, drives }) {
   const start = () => change("/scrub/start", {}, "The scrub of all drives has been started.");
   return card(
     {
@@ -89,10 +89,14 @@ export function scrubCard({ status: { scrub, background, tiers } }) {
       description: "Reads all data, and verifies its checksums",
       actions: [
         background.paused && badge("warning", "Paused"),
+        may("admin:SetScrubWindow") &&
+          button("Window…", { kind: "small", onclick: () => setWindow(background.scrub_window) }),
         may("admin:StartScrub") &&
           button("Scrub now", { icon: "refresh", kind: "small", onclick: start }),
       ],
     },
+    drives.some((drive) => drive.scrub?.is_window_too_short) &&
+      banner("warning", h("p", "The window is too short to verify all data in the scrub period.")),
     facts([
       [
         "Progress",
@@ -108,6 +112,7 @@ export function scrubCard({ status: { scrub, background, tiers } }) {
         "All data verified",
         scrub.checked_ms === null ? "Not known" : timeAgo(scrub.checked_ms, scrub.now_ms),
       ],
+      ["Window", background.scrub_window ? `${background.scrub_window} UTC` : "Any time"],
       ["Corruptions found", formatCount(scrub.corruptions)],
       ...(tiers ?? []).map(({ tier, checked_ms: checked }) => [
         `Tier ${tier} checked`,
@@ -164,6 +169,20 @@ function throttle(limit) {
         { mib_per_second: rate ? Number(rate) : null },
         "The limit has been changed.",
       ),
+  });
+}
+
+function setWindow(current) {
+  return formDialog({
+    title: "Set the scrub window",
+    body: field("Hours in UTC", {
+      name: "hours",
+      value: current,
+      hint: "For example 22:00-06:00, or Sat,Sun 00:00-24:00. Leave it empty to scrub at any time.",
+    }),
+    submit: "Set the window",
+    action: ({ hours }) =>
+      change("/scrub/window", { window: hours.trim() || null }, "The window has been changed."),
   });
 }
 
