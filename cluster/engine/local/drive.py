@@ -33,9 +33,9 @@ from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.periodic import Job
 from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.medium import is_bad_sector
+from cluster.engine.local.medium_scrub import LocalMedium
 from cluster.engine.local.reconciler import Reconciler
 from cluster.engine.local.scrub.index_trees import IndexTrees
-from cluster.engine.local.scrub.local_medium import LocalMedium
 from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import set_aside, shard_path
