@@ -2,13 +2,14 @@
 
 Each drive has one Throttle. Work runs at full speed while nothing competes with it. Otherwise each piece is followed by
 a delay, a multiple of the time that the piece took, which depends on the priority. No priority waits for another one,
-so each keeps a share of the time, and none can starve.
+so each keeps a share of the time, and none can starve. Repairs run concurrently, and yield mainly by keeping fewer
+pieces in flight (ADR 90).
 """
 
 import enum
 import math
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 
 import attrs
 import msgspec
@@ -16,22 +17,25 @@ import trio
 
 from cluster.base.ids import DriveId
 from cluster.drives.scrub_window import ScrubWindow
+from cluster.drives.window import Window
 
-ACTIVE_SECONDS = 1.0  # clients count as active for this long after a request
+# The average numbers of waiting requests at which background work begins to yield, and yields fully.
+LIGHT_WAITING, BUSY_WAITING = 0.1, 0.33
 TARGET_QUEUE_SECONDS = 0.010  # target queueing delay of a commit
 LATE_SECONDS = 10.0  # work that is overdue for longer, and is not catching up, speeds up
 _CLOCK_SECONDS = 60.0  # a wait for the wall clock notices within this time that it was set
 LEAST_SHARE = 1 / 64  # smallest fraction of the time for work on a congested drive
 _BASE_SECONDS = 60.0  # the quickest commit is remembered for one to two such periods
-_SMALL_BYTES = 256 * 1024  # repairs up to this size share commits, and mostly wait for them
-_SMALL_AT_ONCE = 4
+# The window of repairs is counted in requests. A piece counts as one, and as one more for each _REQUEST_BYTES.
+_REQUEST_BYTES = 2 << 20
+_LEAST_WINDOW, _FULL_WINDOW = 4, 64
+_WINDOW_PER_WAITING = 0.75
 
 
 class Priority(enum.Enum):
     """The kinds of background work. The values are the least and the greatest delay for each second of work."""
 
-    # These two involve other drives, and yield to the clients of this node. With three busy clients on two cores, a
-    # repair runs at half of its full speed, and the p99 of their requests is the same as without a repair.
+    # These two involve other drives, and yield as far as the clients of any node wait for the store.
     REPAIR = (0.5, 0.5)
     REBALANCE = (2.0, 2.0)  # also anti-entropy and reference checks
     # The others yield to every other use of the drive, including the work above, and more so while it is congested.
@@ -90,22 +94,26 @@ class CongestionControl:
         return 1 / self._share - 1
 
 
-class BackgroundSwitch:
-    """What the throttles of a node share: the operators' settings, and whether clients are active.
+def weigh_piece(size: int) -> int:
+    """Returns the weight, in the windows of a BackgroundSwitch, of work on `size` bytes of an object."""
+    return _REQUEST_BYTES + size
 
-    Background work is paused until the settings are known. The node sets `count_requests` to a function that returns
-    how many requests of clients it has begun.
+
+class BackgroundSwitch:
+    """What the throttles of a node share: the operators' settings, and the contention with clients.
+
+    Background work is paused until the settings are known. The node sets `count_waiting` to a function that returns
+    the average number of waiting requests that its work competes with (see cluster.drives.contention).
     """
 
     def __init__(self, settings: BackgroundSettings | None = None) -> None:
         self.settings = settings
-        self.count_requests: Callable[[], int] = lambda: 0
+        self.count_waiting: Callable[[], float] = lambda: 0.0
         self._changed = trio.Event()
-        self._requests, self._active_until = 0, -math.inf
         self._throttles: dict[DriveId | None, Throttle] = {}
         # All drives of a node share one interpreter, so the work of many must not add up while clients are active.
-        self.large_repairs = trio.CapacityLimiter(1)
-        self.small_repairs = trio.CapacityLimiter(_SMALL_AT_ONCE)
+        self.repairs = Window(self._size_window)
+        self.recodings = Window(self._size_window)  # separate, so that no repair waits for them
         self.scrub_delays = trio.Lock()
 
     def throttle(self, drive: DriveId | None = None) -> "Throttle":
@@ -114,12 +122,25 @@ class BackgroundSwitch:
             self._throttles[drive] = Throttle(self)
         return self._throttles[drive]
 
-    def are_clients_active(self) -> bool:
-        """Returns whether a client has sent a request to this node within the last second."""
-        now, before, self._requests = trio.current_time(), self._requests, self.count_requests()
-        if self._requests != before:
-            self._active_until = now + ACTIVE_SECONDS
-        return now < self._active_until
+    @property
+    def contention(self) -> float:
+        """How far background work yields, from 0 while clients hardly wait to 1."""
+        excess = max(self.count_waiting() - LIGHT_WAITING, 0.0)
+        return min(excess / (BUSY_WAITING - LIGHT_WAITING), 1.0)
+
+    @property
+    def fair_window(self) -> float:
+        """The window, in requests, that gives repairs their share of every queue in which clients wait."""
+        return min(self.count_waiting() * _WINDOW_PER_WAITING, _FULL_WINDOW)
+
+    def _size_window(self) -> float:
+        unused = _FULL_WINDOW * (1 - self.contention)
+        return _REQUEST_BYTES * max(unused, self.fair_window, _LEAST_WINDOW)
+
+    @property
+    def is_repairing(self) -> bool:
+        """Whether data is being repaired, moved or recoded."""
+        return self.repairs.is_in_use or self.recodings.is_in_use
 
     @property
     def is_paused(self) -> bool:
@@ -189,8 +210,10 @@ class Throttle:
         `late_seconds` is how long the work has been overdue. Overdue work is only delayed by congestion.
         """
         least, most = priority.value
+        if priority is Priority.REPAIR and self.switch.fair_window >= _LEAST_WINDOW:
+            return 0.0  # the window alone limits it to its share
         if priority not in self._congestion:
-            return worked * least if self.switch.are_clients_active() else 0.0
+            return worked * least * self.switch.contention
         before, load = self._last_load[priority], self.load()
         self._last_load[priority], factor = load, 0.0
         if load.commits != before.commits:  # otherwise the time of commits is out of date
@@ -223,21 +246,21 @@ class Throttle:
     async def repair_slot(self, size: int, moved: float = 0.0) -> AsyncIterator[None]:
         """Throttles the repair of `size` bytes of an object, for which each drive reads or writes `moved` bytes.
 
-        On an idle node any number of repairs run at once. While clients are active, one large and four small ones may.
+        The block runs within the node's window of repairs.
         """
-        switch = self.switch
-        await switch.wait_running()
-        if wait := self._charge(moved, trio.current_time()):
-            await switch.sleep(wait)
-            await switch.wait_running()
-        async with AsyncExitStack() as stack:
-            if switch.are_clients_active():
-                slots = switch.small_repairs if size <= _SMALL_BYTES else switch.large_repairs
-                await stack.enter_async_context(slots)
+        await self.wait_for_budget(moved)
+        async with self.switch.repairs.hold(weigh_piece(size)):
             begun = trio.current_time()
             yield
             if delay := self.delay(Priority.REPAIR, trio.current_time() - begun):
                 await trio.sleep(delay)
+
+    async def wait_for_budget(self, moved: float = 0.0) -> None:
+        """Charges bytes to the speed limit, and waits until that has covered earlier work, and no pause is in effect."""
+        await self.switch.wait_running()
+        if wait := self._charge(moved, trio.current_time()):
+            await self.switch.sleep(wait)
+            await self.switch.wait_running()
 
     def _charge(self, moved: float, begun: float) -> float:
         """Charges bytes to the speed limit. Returns for how many seconds after `begun` earlier work has used it up."""

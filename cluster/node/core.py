@@ -14,6 +14,7 @@ import trio
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running, run_together
+from cluster.drives.contention import NodeLoad, count_competitors
 from cluster.drives.drive import Drive, DriveStatus
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.hosted_drive import HostedDrive
@@ -91,7 +92,9 @@ class Core(Coordinator):
             me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
         )
         switch = background or BackgroundSwitch()
-        switch.count_requests = lambda: self.store.requests + self.gateways.count_requests()
+        switch.count_waiting = lambda: count_competitors(
+            self._count_waiting(), [peer.load for peer in self.peers.known() if peer.is_up]
+        )
         self.reference_checks = ReferenceCheckWorker(
             table=self.table,
             drives_of=self.layout_drives.drives_of,
@@ -149,6 +152,7 @@ class Core(Coordinator):
             on_stop=self.stop_gate.answer,
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,
             may_be_copy=lambda: bool(self.outbound.sign_of_copy),
+            load=lambda: NodeLoad(self._count_waiting(), switch.is_repairing),
             rumors_for=self.gossip.rumors_for,
             invalidate=self._invalidate,
             settings=settings.server,
@@ -183,6 +187,9 @@ class Core(Coordinator):
     def clock_doubt(self) -> str:
         """See Coordinator."""
         return self.clock_watch.doubt()
+
+    def _count_waiting(self) -> float:
+        return self.store.context.waits.average() + self.gateways.count_waiting()
 
     def _count_outages(self) -> int:
         """Counts the events that may have lost hints. A new gateway may replace one that has died."""

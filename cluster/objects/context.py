@@ -8,6 +8,7 @@ from cluster.base.clock import HybridClock
 from cluster.base.ids import DataId, NodeId, PartitionId, RowKey, new_data_id
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background
+from cluster.drives.contention import ClientWaits
 from cluster.drives.drive import Drive
 from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
@@ -47,6 +48,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     records: RecordCache
     quotas: Quotas
     stop_notices: StopNotices
+    waits: ClientWaits = msgspec.field(default_factory=ClientWaits)
     tiers: Tiers = msgspec.field(default_factory=Tiers)
     # By the name of a bucket, a function that gets each change that this process commits to it. It must not raise.
     observers: dict[str, Callable[[ObjectChange], None]] = {}

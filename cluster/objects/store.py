@@ -80,7 +80,6 @@ class ObjectStore:
 
         records = RecordCache(table.read, settings.record_cache_bytes, counters_of)
         self._buckets = Buckets(table, runtime, layout, records)
-        self.requests = 0  # client requests so far, counted by their bucket lookups
         self.context = StoreContext(
             table=table, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
             node_id=node_id, nursery=nursery, settings=settings, buckets=self._buckets,
@@ -115,8 +114,11 @@ class ObjectStore:
         **kwargs: P.kwargs,
     ) -> _T:
         """Runs an operation on a bucket, and retries it if a fence refuses it."""
-        return await self._buckets.retry_after_fence(
-            bucket, lambda current: operation(self.context, current, *args, **kwargs)
+        await self.context.waits.note_request()
+        return await self.context.waits.measure(
+            self._buckets.retry_after_fence(
+                bucket, lambda current: operation(self.context, current, *args, **kwargs)
+            )
         )
 
     # -- buckets
@@ -143,7 +145,6 @@ class ObjectStore:
 
     async def get_bucket(self, name: str) -> Bucket:
         """See Objects."""
-        self.requests += 1
         return await self._buckets.get(name)
 
     def known_bucket(self, name: str) -> Bucket | None:
@@ -152,9 +153,7 @@ class ObjectStore:
 
     def cached_bucket(self, name: str) -> Bucket | None:
         """See Objects."""
-        bucket = self._buckets.find_cached(name)
-        self.requests += bucket is not None
-        return bucket
+        return self._buckets.find_cached(name)
 
     async def list_buckets(
         self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize

@@ -422,6 +422,8 @@ class Pong(Wire, frozen=True, tag=7):
     jumped_ms: int  # see ClockReading
     rumors: Rumors
     may_be_copy: bool = False  # see cluster.node.copy_suspicion
+    waiting_thousandths: Uint63 = 0  # this and the next field are a NodeLoad
+    is_repairing: bool = False
 
 
 class FailureKind(enum.Enum):

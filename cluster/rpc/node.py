@@ -15,6 +15,7 @@ from cluster.base.clock_trust import ClockReading
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.wire import CallRefused, Header, WireError, make_header, merge_clock
+from cluster.drives.contention import NodeLoad
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import DriveState
 from cluster.layout.document import EXCLUDED
@@ -107,6 +108,7 @@ class RemoteNode:
         self.wait_up, self.while_up = self.monitor.wait_up, self.monitor.while_up
         self.wall_clock: ClockReading | None = None  # None if the last ping failed
         self.may_be_copy = True  # as of the last ping
+        self.load = NodeLoad()  # likewise
         self._clock_read_at = -math.inf
         self._latency = SmoothedLatency()
         self._refusal = ""
@@ -333,6 +335,7 @@ class RemoteNode:
         self._states = {DriveId(drive): state for drive, state in pong.states.items()}
         self._merge_watermarks(pong)
         self.may_be_copy = pong.may_be_copy
+        self.load = NodeLoad(pong.waiting_thousandths / 1000, pong.is_repairing)
         self._me.on_rumors(self.peer, pong.rumors)
         self.monitor.detector.suspects = pong.rumors.suspects
         self.monitor.mark_up()

@@ -24,6 +24,7 @@ from cluster.base.wire import (
     merge_clock,
     refuse_header,
 )
+from cluster.drives.contention import NodeLoad
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER
 from cluster.membership.gossip import Rumors
@@ -96,6 +97,7 @@ class DriveServer:
         on_ping: Callable[[NodeId], None] = lambda _: None,
         jumped_ms: Callable[[], int] = lambda: 0,
         may_be_copy: Callable[[], bool] = lambda: False,
+        load: Callable[[], NodeLoad] = NodeLoad,
         rumors_for: Callable[[int], Rumors] = lambda _: Rumors(),
         on_stop: OnStop | None = None,
         settings: ServingSettings | None = None,
@@ -109,7 +111,7 @@ class DriveServer:
         """
         self._is_member, self._on_newer, self._rumors_for = is_member, on_newer, rumors_for
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
-        self._jumped_ms, self._may_be_copy = jumped_ms, may_be_copy
+        self._jumped_ms, self._may_be_copy, self._load = jumped_ms, may_be_copy, load
         self.invalidate = invalidate
         self.gateway_starts = 0  # of all nodes; the first RPC of a gateway is a ping
         self.on_forward: OnForward = _refuse_forward  # until the node serves admin operations
@@ -270,6 +272,7 @@ class DriveServer:
             for i, drive in drives.items()
             if drive.incarnations is not None
         }
+        load = self._load()
         return rpc.Pong(
             states,
             watermarks,
@@ -277,4 +280,6 @@ class DriveServer:
             self._jumped_ms(),
             self._rumors_for(epoch),
             self._may_be_copy(),
+            round(1000 * load.waiting),
+            load.is_repairing,
         )

@@ -9,7 +9,6 @@ import pytest
 import trio
 
 from cluster.drives.throttle import (
-    ACTIVE_SECONDS,
     LATE_SECONDS,
     LEAST_SHARE,
     TARGET_QUEUE_SECONDS,
@@ -110,7 +109,7 @@ class BusyNode:
     def __init__(self, **settings):
         self.switch = BackgroundSwitch(BackgroundSettings(**settings))
         self.throttle, counter = self.switch.throttle(b"drive"), itertools.count(1)
-        self.switch.count_requests = lambda: next(counter)
+        self.switch.count_waiting = lambda: 1.0
         self.throttle.load = lambda: DriveLoad(
             next(counter), 0, BUSY if trio.current_time() > 0.05 else IDLE
         )
@@ -165,7 +164,7 @@ async def test_the_scrubbers_of_a_busy_node_serve_their_delays_in_turn(autojump_
 
 
 async def most_at_once(throttle, size):
-    """Returns how many of ten repairs ran at the same time."""
+    """Returns how many of a hundred repairs ran at the same time."""
     running, most = 0, 0
 
     async def work():
@@ -177,20 +176,28 @@ async def most_at_once(throttle, size):
             running -= 1
 
     async with trio.open_nursery() as nursery:
-        for _ in range(10):
+        for _ in range(100):
             nursery.start_soon(work)
     return most
 
 
-async def test_repairs_are_only_limited_while_clients_are_active(autojump_clock):
+@pytest.mark.parametrize(
+    ("waiting", "chunks", "lookups"),
+    [(0, 21, 64), (0.05, 21, 64), (1, 1, 4), (16, 4, 12), (1000, 21, 64)],
+)
+async def test_repairs_take_what_clients_leave_or_else_their_share(autojump_clock, waiting, chunks, lookups):
     switch = BackgroundSwitch(BackgroundSettings())
-    throttle = switch.throttle(b"drive")
-    assert await most_at_once(throttle, MIB) == 10
-    switch.count_requests = lambda: 1
-    assert await most_at_once(throttle, MIB) == 1
-    assert await most_at_once(throttle, 1000) == 4
-    await trio.sleep(ACTIVE_SECONDS)
-    assert await most_at_once(throttle, MIB) == 10
+    switch.count_waiting = lambda: waiting
+    assert await most_at_once(switch.throttle(), 4 * MIB) == chunks
+    assert await most_at_once(switch.throttle(), 0) == lookups
+
+
+async def test_a_cancelled_repair_leaves_the_window_to_the_others(autojump_clock):
+    node = BusyNode()
+    with trio.move_on_after(0.02):
+        await most_at_once(node.throttle, MIB)
+    assert not node.switch.is_repairing
+    assert await most_at_once(node.throttle, 0) == 4
 
 
 async def test_lifting_the_speed_limit_ends_the_wait_for_it(autojump_clock):

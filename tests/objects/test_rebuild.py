@@ -1,4 +1,4 @@
-"""Rebuilt shard files are the lost ones, byte for byte, whether one thread reads the others or the drives do."""
+"""Rebuilt shard files are the lost ones, byte for byte, whether the others are read directly or by their drives."""
 
 import threading
 
@@ -69,6 +69,25 @@ async def test_bytes_that_the_record_does_not_name_are_not_written(tmp_path):
         with pytest.raises(CorruptError):
             await lose_and_rebuild(cached, ref, replace(part, digest_root=bytes(16)), files, [0])
         assert not files[0].exists()
+
+
+async def test_consecutive_chunks_are_read_from_all_sources_at_once(tmp_path, monkeypatch):
+    together, open_file = threading.Barrier(3 * 4), FileOps.open_direct
+
+    def meet(self, path):
+        together.wait(60)
+        return open_file(self, path)
+
+    async with open_cached(tmp_path, stall_seconds=120.0) as cached:
+        stored = await put(cached, 9 * MI)
+        monkeypatch.setattr(FileOps, "open_direct", meet)
+        await lose_and_rebuild(cached, *stored, [0])
+
+
+async def test_a_body_larger_than_the_memory_is_rebuilt(tmp_path):
+    async with open_cached(tmp_path, buffer_budget=16 * MI) as cached:
+        await lose_and_rebuild(cached, *await put(cached, 25 * MI), [1, 4])
+        assert cached.local.store.context.buffers.used == 0
 
 
 async def test_a_read_that_hangs_does_not_hold_up_the_repair(tmp_path, monkeypatch):

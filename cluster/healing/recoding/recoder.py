@@ -21,8 +21,10 @@ import xxhash
 
 from cluster.base.errors import StorageFullError
 from cluster.base.ids import DriveId, RowKey
+from cluster.drives.contention import ClientWaits
 from cluster.drives.drive import DriveError
-from cluster.drives.throttle import BackgroundSwitch, Priority
+from cluster.drives.throttle import BackgroundSwitch, Priority, weigh_piece
+from cluster.drives.window import Window
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.rows.outdated_rows import OutdatedRow, OutdatedRows
 from cluster.healing.anti_entropy.closed_parts import drop_closed_parts
@@ -32,7 +34,6 @@ from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Layout
 from cluster.objects.context import StoreContext
-from cluster.objects.settings import SMALL_WORK
 from cluster.register.holdings import DriveRole
 from cluster.register.keys import AFTER_SYSTEM, is_part, owner_row, part_upload
 from cluster.register.mutations import find_upload
@@ -40,7 +41,7 @@ from cluster.register.records import Part
 
 _DRIVE_SECONDS = 30.0  # a drive that takes longer for a page is tried again in the next round
 _SAMPLE_ROWS = 64
-_SMALL_BESIDE_CLIENTS = 4
+_SORTED_ROWS = 4096  # so many rows are collected, and then recoded in the order of their writes
 _REPORTED_KEPT = 1000
 
 
@@ -88,7 +89,9 @@ class Recoder:
         settings: HealingSettings,
         switch: BackgroundSwitch,
     ) -> None:
-        self._context, self._own, self._settings, self._switch = context, own, settings, switch
+        # The recoder reads and writes as clients do, and must not yield to its own waits.
+        self._context = msgspec.structs.replace(context, waits=ClientWaits())
+        self._own, self._settings, self._switch = own, settings, switch
         self._reported: set[RowKey] = set()
         self._awaited: list[
             tuple[OutdatedRows, RowKey]
@@ -148,6 +151,7 @@ class Recoder:
             self._switch.throttle(scan.drive.drive_id),
         )
         start: RowKey | None = AFTER_SYSTEM
+        collected: list[OutdatedRow] = []
         while start is not None:
             await self._switch.wait_running()
             if not self._may_work() or context.layout().code_since != code_since:
@@ -159,7 +163,10 @@ class Recoder:
             share = self._take_share(scan, page)
             scan.last_share = share or scan.last_share
             if not is_counting:
-                await self._recode_rows(scan, share)
+                collected += share
+            if start is None or len(collected) >= _SORTED_ROWS:
+                await self._recode_rows(scan, collected)
+                collected = []
         rows.end_census(census, own_bytes=max(0, scan.own_bytes), has_found=scan.found > 0)
         if not is_counting:
             rows.stuck = len(scan.stuck)
@@ -186,24 +193,17 @@ class Recoder:
         return share
 
     async def _recode_rows(self, scan: _Scan, share: Sequence[OutdatedRow]) -> None:
-        """Recodes rows concurrently. While clients are active, one large and a few small ones run at a time."""
-        settings = self._settings
-        small = [one for one in share if one.size <= SMALL_WORK]
-        large = [one for one in share if one.size > SMALL_WORK]
-        await self._recode_some(scan, small, settings.at_once, _SMALL_BESIDE_CLIENTS)
-        await self._recode_some(scan, large, settings.repairs_at_once, 1)
-
-    async def _recode_some(
-        self, scan: _Scan, some: Sequence[OutdatedRow], at_once: int, beside_clients: int
-    ) -> None:
-        slots = trio.CapacityLimiter(at_once)
+        """Recodes rows concurrently, in the order in which they were written, and so lie on the disks."""
+        settings, layout = self._settings, self._context.layout()
+        memory = Window(lambda: settings.repairs_at_once * layout.chunk)
 
         async def recode(one: OutdatedRow) -> None:
-            slots.total_tokens = beside_clients if self._switch.are_clients_active() else at_once
-            async with slots:
-                await self._recode_row(scan, one)
+            size = min(one.size, layout.chunk)
+            async with memory.hold(size), self._switch.recodings.hold(weigh_piece(size)):
+                if self._context.layout().code_since == layout.code_since:
+                    await self._recode_row(scan, one)
 
-        await for_each(some, at_once, recode)
+        await for_each(sorted(share, key=lambda one: one.ballot), settings.at_once, recode)
 
     async def _recode_row(self, scan: _Scan, outdated: OutdatedRow) -> None:
         """Recodes the bodies of a row's chosen state. Raises ClusterError."""

@@ -1,13 +1,15 @@
 """Reconstructs lost shards of a body from any k others, and writes them to the drives that should hold them (I16).
 
-If this node has k shard files, one thread reads and verifies them and computes the lost blocks. It uses direct I/O, so
-that it does not evict clients' data from the page cache. Shards that are remote, stored in an index, missing, corrupt
-or slow are read by ChunkRead instead, at twice the cost. A shard that the previous drive of its position still has is
-simply copied from there.
+If this node has k shard files, it reads them all at once. It uses direct I/O, so that it does not evict clients' data
+from the page cache. Shards that are remote, stored in an index, missing, corrupt or slow are read by ChunkRead instead,
+at twice the cost. A shard that the previous drive of its position still has is simply copied from there.
+
+Consecutive chunks of a body are read together, so that a disk need not seek between them (ADR 90).
 """
 
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
+from collections import defaultdict
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import TypeAlias
 
@@ -15,12 +17,13 @@ import attrs
 import trio
 
 from cluster.base.errors import CorruptError, UnavailableError
-from cluster.base.ids import PartitionId, RowKey
-from cluster.base.supervision import run_together
+from cluster.base.ids import DriveId, PartitionId, RowKey
+from cluster.base.supervision import run_for_each, run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch, Throttle
-from cluster.engine.local.file_threads import THREADS, FileThreads
+from cluster.drives.window import Window
+from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.shards.files import direct_io_buffer_size
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
@@ -32,6 +35,8 @@ from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 
+_CHUNKS_AT_ONCE = 4  # of one body
+_CODERS = 2  # more threads would only compete with clients for the interpreter
 _READ_BACK = 64  # blocks at a time
 _KEPT_BYTES = 256 * 1024  # a last chunk up to this size is sent with `close`, saving a call
 # The blocks of each lost shard, and the digests of the part.
@@ -50,12 +55,32 @@ class _LostShard:
     error: DriveError | None = None
 
 
+@attrs.define
+class _Body:
+    """A body whose chunks are computed concurrently, and written in order."""
+
+    owner: RowKey
+    lost: Sequence[_LostShard]
+    throttle: Throttle
+    digests: bytes | None = None  # of all stripes, once they are known
+    written: trio.Event | None = None  # is set when all chunks that have begun are written
+
+    @property
+    def positions(self) -> list[int]:
+        """The positions of the lost shards."""
+        return [shard.header.position for shard in self.lost]
+
+
 class Rebuilder:
     """Rebuilds shards for one node."""
 
     def __init__(self, context: StoreContext, switch: BackgroundSwitch) -> None:
         self._context, self._switch = context, switch
-        self._threads = FileThreads()  # separate from clients' threads: a hung disk can block them
+        # These are separate from the threads of the drives, so that clients do not queue behind repairs.
+        self._readers = defaultdict[DriveId, FileThreads](FileThreads)
+        self._coders, self._coding = FileThreads(), Window(lambda: _CODERS)
+        self._admissions = defaultdict[Throttle, trio.StrictFIFOLock](trio.StrictFIFOLock)
+        self._memory = Window(lambda: context.settings.buffer_budget // 2)
 
     async def rebuild(
         self, owner: RowKey, home: int, part: Part, positions: Collection[int]
@@ -68,19 +93,17 @@ class Rebuilder:
         context = self._context
         lost = _open_stages(context, owner, home, part, positions)
         shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
-        throttle = self._find_throttle(context.partition_for(part.set_id, owner))
-        digests: bytes | None = None
+        body = _Body(owner, lost, self._find_throttle(context.partition_for(part.set_id, owner)))
+        runs = shape.chunks_for(0, part.size) if lost and part.size else ()
+        pieces = [Piece(part, shape, run, 0, part.size) for run in runs]
         try:
-            for run in shape.chunks_for(0, part.size) if lost and part.size else ():
-                piece = Piece(part, shape, run, 0, part.size)
-                async with throttle.repair_slot(piece.held_bytes, piece.held_bytes / part.k):
-                    await context.buffers.reserve(piece.held_bytes)
-                    try:
-                        digests = await self._rebuild_chunk(owner, piece, lost, digests)
-                    finally:
-                        context.buffers.unreserve(piece.held_bytes)
-            async with throttle.repair_slot(0, 0):  # it mostly waits for the disk
-                await run_together(*(partial(_close, shard, digests or b"") for shard in lost))
+            await self._switch.wait_running()
+            if len(pieces) > 1:
+                body.digests = await _read_digests(context, body, pieces[0])
+            await run_for_each(pieces, partial(self._rebuild_chunk, body), _CHUNKS_AT_ONCE)
+            await body.throttle.wait_for_budget()
+            # This is outside the window, so that the sources are read while the shards wait for a common sync.
+            await run_together(*(partial(_close, shard, body.digests or b"") for shard in lost))
         finally:
             for shard in lost:
                 shard.stage.abort()
@@ -92,42 +115,79 @@ class Rebuilder:
         own = (position.drive for position in positions if position.node == self._context.node_id)
         return self._switch.throttle(next(own, None))
 
-    async def _rebuild_chunk(
-        self, owner: RowKey, piece: Piece, lost: Sequence[_LostShard], digests: bytes | None
-    ) -> bytes:
-        """Writes the blocks of one chunk. Returns the digests of all stripes of the part."""
-        context, positions = self._context, [shard.header.position for shard in lost]
-        rebuilt = await _copy_from_former(context, piece, lost, digests)
-        rebuilt = rebuilt or await self._compute_locally(owner, piece, positions, digests)
-        blocks, digests = rebuilt or await _compute(context, owner, piece, positions, digests)
-        write = partial(_write, is_last=piece.run.stop == piece.shape.stripes)
-        await run_together(*(partial(write, *item) for item in zip(lost, blocks, strict=True)))
-        return digests
+    @asynccontextmanager
+    async def _admit(self, throttle: Throttle, piece: Piece) -> AsyncIterator[None]:
+        """Waits for the throttle and for memory.
 
-    async def _compute_locally(
-        self, owner: RowKey, piece: Piece, lost: Sequence[int], digests: bytes | None
-    ) -> _Rebuilt | None:
+        Chunks must not overtake each other here, because a chunk keeps both until its predecessor is written.
+        """
+        buffers, size = self._context.buffers, piece.held_bytes
+        async with AsyncExitStack() as held:
+            async with self._admissions[throttle]:
+                await held.enter_async_context(throttle.repair_slot(size, size / piece.part.k))
+                await held.enter_async_context(self._memory.hold(size))
+                await buffers.reserve(size)
+                held.callback(buffers.unreserve, size)
+            yield
+
+    async def _rebuild_chunk(self, body: _Body, piece: Piece) -> None:
+        """Computes and writes the blocks of one chunk. The calls for a body must begin in the order of its chunks."""
+        context, earlier = self._context, body.written
+        written = body.written = trio.Event()
+        async with self._admit(body.throttle, piece):
+            blocks, body.digests = (
+                await _copy_from_former(context, piece, body.lost, body.digests)
+                or await self._compute_locally(body, piece)
+                or await _compute(context, body.owner, piece, body.positions, body.digests)
+            )
+            if earlier is not None:
+                await earlier.wait()
+            write = partial(_write, is_last=piece.run.stop == piece.shape.stripes)
+            await run_together(
+                *(partial(write, *one) for one in zip(body.lost, blocks, strict=True))
+            )
+            written.set()
+
+    async def _compute_locally(self, body: _Body, piece: Piece) -> _Rebuilt | None:
         """Computes the lost blocks from this node's shard files, or returns None if ChunkRead must be used."""
         context, part = self._context, piece.part
-        if piece.held_bytes <= SMALL_WORK or self._threads.running.count >= THREADS:
+        if piece.held_bytes <= SMALL_WORK or (body.digests is None and not piece.is_whole):
             return None
-        shards = _find_local_shards(context, owner, piece, lost)
-        if len(shards) < part.k:
+        shards = _find_local_shards(context, body.owner, piece, body.positions)
+        if not shards:
             return None
-        if digests is None and not piece.is_whole:
-            try:
-                digests = await ChunkRead(context, owner, piece, lost).read_digests()
-            except UnavailableError:
-                return None
-        buffer = context.buffers.take_buffer(
-            part.k * direct_io_buffer_size([part.block] * len(piece.run))
-        )
-        work = partial(_read_and_code, piece, shards, buffer, lost, digests)
-        with suppress(DriveError), trio.move_on_after(context.settings.stall_seconds):
-            rebuilt = await self._threads.run(work)
-            context.buffers.recycle(buffer)  # not on timeout: the thread may still write
-            return rebuilt
+        drives = context.drives_for(part.set_id, body.owner)
+        lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
+        size = direct_io_buffer_size([part.block] * len(piece.run))
+        buffer, got = context.buffers.take_buffer(part.k * size), dict[int, Sequence[memoryview]]()
+
+        async def read(index: int, position: int) -> None:
+            into = buffer[index * size :][: direct_io_buffer_size(lengths)]
+            work = partial(shards[position].read_uncached, piece.run.start, lengths, into)
+            if (blocks := await self._readers[drives[position].drive_id].run(work)) is not None:
+                got[position] = blocks
+
+        with suppress(DriveError):
+            with trio.move_on_after(context.settings.stall_seconds):
+                await run_together(*(partial(read, *one) for one in enumerate(shards)))
+            if len(got) == part.k:
+                async with self._coding.hold(1):
+                    rebuilt = await self._coders.run(
+                        partial(_verify_and_code, piece, got, body.positions, body.digests)
+                    )
+                context.buffers.recycle(buffer)  # not after a timeout: a thread may still write
+                return rebuilt
         return None
+
+
+async def _read_digests(context: StoreContext, body: _Body, piece: Piece) -> bytes | None:
+    """Returns the digests of a part if they are readable, preferably from a disk that is not busy with its blocks."""
+    with suppress(UnavailableError):
+        sources = _find_local_shards(context, body.owner, piece, body.positions)
+        return await ChunkRead(
+            context, body.owner, piece, [*body.positions, *sources]
+        ).read_digests()
+    return None
 
 
 async def _copy_from_former(
@@ -151,7 +211,7 @@ async def _copy_from_former(
 def _find_local_shards(
     context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int]
 ) -> dict[int, LocalShard]:
-    """Finds up to k shards on this node, by position."""
+    """Returns k shards on this node by position, or none if it has fewer."""
     shards, now, part = dict[int, LocalShard](), trio.current_time(), piece.part
     for position, drive in enumerate(context.drives_for(part.set_id, owner)[: part.k + part.m]):
         is_wanted = len(shards) < part.k and position not in lost
@@ -159,28 +219,20 @@ def _find_local_shards(
             shard = drive.find_local(piece.shard(owner, position))
             if shard is not None:
                 shards[position] = shard
-    return shards
+    return shards if len(shards) == part.k else {}
 
 
-def _read_and_code(
+def _verify_and_code(
     piece: Piece,
-    shards: Mapping[int, LocalShard],
-    buffer: memoryview,
+    shards: Mapping[int, Sequence[memoryview]],
     lost: Sequence[int],
     digests: bytes | None,
 ) -> _Rebuilt | None:
-    """Reads k shards and computes the lost blocks, in a worker thread. Returns None if a read or a check fails.
+    """Computes the lost blocks from those of k shards, in a worker thread. Returns None if they fail the digests.
 
-    The result does not refer to `buffer`, which the caller can therefore reuse at once.
+    The result does not refer to the memory of `shards`, which the caller can therefore reuse at once.
     """
-    lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
-    size, got = direct_io_buffer_size(lengths), dict[int, Sequence[memoryview]]()
-    for position, shard in shards.items():
-        blocks = shard.read_uncached(piece.run.start, lengths, buffer[:size])
-        if blocks is None:
-            return None
-        got[position], buffer = blocks, buffer[size:]
-    plain, found = assemble(piece, got)
+    plain, found = assemble(piece, dict(sorted(shards.items())))
     if not piece.is_right(found, digests):
         return None
     return _code(piece.part, plain, lost), digests or found

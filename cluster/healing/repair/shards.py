@@ -21,6 +21,7 @@ from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.drives.window import Window
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
 from cluster.healing.repair.kept_files import confirm_lacking
 from cluster.healing.repair.reconstruction import Rebuilder
@@ -44,6 +45,7 @@ from cluster.register.remote_bodies import BodyVerdict, first_check
 _LOST_KEPT = 1000  # how many unrepairable bodies are remembered
 _UNNAMED_KEPT = 1000
 _LEFT_KEPT = 256
+_LARGE_BYTES = 8 << 20  # a smaller body counts as a fraction of one in `repairs_at_once`
 # The fraction of bodies that a node repairs although another node is responsible, in case that node cannot.
 _TAKEOVER_FRACTION = 0.05
 
@@ -240,6 +242,7 @@ class ShardRepair:
         # The unrepairable bodies that this round has not found queued.
         self._unseen: set[DataId] = set()
         self._rebuilder = Rebuilder(context, switch)
+        self._bodies = Window(lambda: settings.repairs_at_once * _LARGE_BYTES)
         self.count = RepairCount()
 
     async def run(
@@ -335,23 +338,21 @@ class ShardRepair:
             by_owner.setdefault((body.repair.owner, home), []).append(body.repair)
 
         async def find(owner: tuple[RowKey, int]) -> None:
-            await self._find_parts(*owner, by_owner[owner], parts, gone)
+            async with self._switch.throttle().repair_slot(0):
+                await self._find_parts(*owner, by_owner[owner], parts, gone)
 
         async def repair(body: LackingBody) -> None:
-            await self._repair(body, parts[body.repair.data_id], copier.set_id)
+            part = parts[body.repair.data_id]
+            async with self._bodies.hold(min(part.size, _LARGE_BYTES)):
+                await self._repair(body, part, copier.set_id)
 
-        await for_each(list(by_owner), self._settings.at_once, find)
+        def rank(body: LackingBody) -> tuple[int, bool, DataId]:
+            # Small shards lie in the index. Both they and the files lie in about the order of their ids.
+            return body.good, parts[body.repair.data_id].size > SMALL_WORK, body.repair.data_id
+
+        await for_each(sorted(by_owner), self._settings.at_once, find)
         known = [body for body in mine if body.repair.data_id in parts]
-        small = [body for body in known if parts[body.repair.data_id].size <= SMALL_WORK]
-        large = [body for body in known if parts[body.repair.data_id].size > SMALL_WORK]
-        # Largest first, so that no large repair starts last and runs alone long after the others.
-        large.sort(key=lambda body: (body.good, -parts[body.repair.data_id].size))
-        # Concurrent small repairs share index reads and commits, so more of them run at a time.
-        for some, at_once in (
-            (small, self._settings.at_once),
-            (large, self._settings.repairs_at_once),
-        ):
-            await for_each(some, at_once, repair)
+        await for_each(sorted(known, key=rank), self._settings.at_once, repair)
         if gone:
             request = DropMissingShards(data=gone, epoch=copier.epoch)
             partitions = {body.partition for body in mine if body.repair.data_id in gone}

@@ -101,7 +101,7 @@ class GatewayCore(Coordinator):
         return GatewayReport(
             epoch=self.layout.epoch,
             is_ready=not self.describe_lost_quorum(),
-            requests=self.store.requests,
+            waiting=self.store.context.waits.average(),
             down=tuple(self.layout_drives.find_down()),
             uploads={sender: notices.count_earlier_uploads(sender) for sender in senders},
             settle_seconds={sender: notices.seconds_to_settle(sender, now) for sender in senders},

@@ -68,9 +68,9 @@ class GatewayGroup:
         woken, self._woken = self._woken, trio.Event()
         woken.set()
 
-    def count_requests(self) -> int:
-        """Returns the total number of client requests in the latest reports of the running gateways."""
-        return sum(one.report.requests for one in self._gateways if one.report is not None)
+    def count_waiting(self) -> float:
+        """Returns the average number of waiting requests in the latest reports of the running gateways."""
+        return sum(one.report.waiting for one in self._gateways if one.report is not None)
 
     @property
     def are_ready(self) -> bool:

@@ -66,7 +66,7 @@ class GatewayReport(msgspec.Struct, frozen=True, kw_only=True):
 
     epoch: int  # of its layout
     is_ready: bool  # it serves clients, and every set has its write quorum
-    requests: int  # client requests since it started
+    waiting: float  # see ClientWaits.average
     down: tuple[DriveId, ...]  # the drives of the layout that it cannot use
     uploads: Mapping[NodeId, int]  # by sender of a stop notice: in-flight uploads that predate it
     settle_seconds: Mapping[NodeId, float]  # by sender; see StopNotices.seconds_to_settle

@@ -225,7 +225,7 @@ async def open_pieces(
 ) -> "PartsReader":
     """Returns a PartsReader that has verified its first bytes. Raises UnavailableError or CorruptError."""
     reader = PartsReader(context, ref, pieces, shared, shards)
-    await reader.load_first()
+    await context.waits.measure(reader.load_first())
     return reader
 
 
@@ -309,7 +309,7 @@ class PartsReader:
                 if not self._pieces:
                     return None
                 self._context.nursery.start_soon((await self._begin()).load)
-            await self._finish()
+            await self._context.waits.measure(self._finish())
         self._given, self._unsent = self._unsent, []
         self._read_ahead()
         return self._given

@@ -104,7 +104,7 @@ async def put_body(
         return committed_version(done, mutation)
 
     try:
-        return await context.buckets.retry_after_fence(bucket, commit)
+        return await context.waits.measure(context.buckets.retry_after_fence(bucket, commit))
     finally:
         if not watch.may_have_written:
             for part in version.parts:

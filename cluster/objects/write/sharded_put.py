@@ -187,7 +187,7 @@ class _Body:
         self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
         self._digests: list[bytes] = []
         self._size = 0
-        self._ref, self._target = ref, target
+        self._ref, self._target, self._measure = ref, target, context.waits.measure
         self._staging = Staging(context, layout, target, self._header)
 
     @property
@@ -199,7 +199,7 @@ class _Body:
         """Stores a body that is entirely in one buffer."""
         try:
             self._staging.open(filled // self._header.k + 1)
-            await self._add(lease, filled)
+            await self._measure(self._add(lease, filled))
             return await self._finish(number, is_last_attempt=False)
         except BaseException:
             self._staging.abort()
@@ -211,8 +211,8 @@ class _Body:
         whole = filled // self._stripe * self._stripe
         try:
             self._staging.open(hint // self._header.k + 1)
-            await self._add(lease, whole)
-            await self._staging.wait_written()
+            await self._measure(self._add(lease, whole))
+            await self._measure(self._staging.wait_written())
         except BaseException:
             self._staging.abort()
             raise
@@ -245,7 +245,7 @@ class _Body:
             block=header.block, staged=0, digest_root=digest_root(digests),
         )  # fmt: skip
         try:
-            part = replace(part, staged=await self._staging.close(digests, timeout))
+            part = replace(part, staged=await self._measure(self._staging.close(digests, timeout)))
         except (QuorumError, StorageFullError):
             # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
             give_up_body(self._context, self._ref, part)
@@ -279,7 +279,7 @@ class _Body:
         async with receive:
             async for chunk in receive:
                 try:
-                    await self._add(chunk.lease, chunk.filled)
+                    await self._measure(self._add(chunk.lease, chunk.filled))
                 finally:
                     chunk.lease.release()
 

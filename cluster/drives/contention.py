@@ -1,0 +1,74 @@
+"""Measures how much clients wait for the store, which is the contention that background work yields to (ADR 90).
+
+The measure is the average number of waiting requests, like a load average. It includes the waits for disks, for other
+nodes and for the CPU, but not the time in which a request waits for its own client.
+"""
+
+import math
+from collections.abc import Awaitable, Sequence
+from typing import TypeVar
+
+import msgspec
+import trio
+
+_T = TypeVar("_T")
+AVERAGE_SECONDS = 1.0  # the time constant of the moving average
+_SAMPLE_SECONDS = 0.05  # the least interval between two measurements of the run queue
+
+
+class NodeLoad(msgspec.Struct, frozen=True):
+    """The average number of waiting requests on a node, and whether the node is repairing, moving or recoding data."""
+
+    waiting: float = 0.0
+    is_repairing: bool = False
+
+
+def count_competitors(own_waiting: float, peers: Sequence[NodeLoad]) -> float:
+    """Returns the number of waiting requests that the background work of one node competes with.
+
+    The clients of all nodes use the same drives, so they are divided among the nodes that repair.
+    """
+    waiting = own_waiting + sum(peer.waiting for peer in peers)
+    return max(own_waiting, waiting / (1 + sum(peer.is_repairing for peer in peers)))
+
+
+class ClientWaits:
+    """The waits of the requests in one process."""
+
+    def __init__(self) -> None:
+        self._waiting = 0
+        self._average, self._updated_at = 0.0, -math.inf
+        self._run_queue_seconds, self._sampled_at = 0.0, -math.inf
+
+    def average(self) -> float:
+        """Returns the exponential moving average of the number of waiting requests."""
+        self._update()
+        return self._average
+
+    async def measure(self, step: Awaitable[_T]) -> _T:
+        """Awaits a step of a request that does not depend on the speed of its client."""
+        self._update()
+        self._waiting += 1
+        try:
+            return await step
+        finally:
+            self._update()
+            self._waiting -= 1
+
+    async def note_request(self) -> None:
+        """Adds the time that a request has waited for the CPU before it began, which is one pass of the event loop.
+
+        That is the only wait of a request that is answered from the caches.
+        """
+        now = trio.current_time()
+        if now - self._sampled_at >= _SAMPLE_SECONDS:
+            self._sampled_at = now
+            await trio.lowlevel.cancel_shielded_checkpoint()
+            self._run_queue_seconds = min(trio.current_time() - now, _SAMPLE_SECONDS)
+        self._update()
+        self._average += self._run_queue_seconds / AVERAGE_SECONDS
+
+    def _update(self) -> None:
+        now = trio.current_time()
+        kept = math.exp((self._updated_at - now) / AVERAGE_SECONDS)
+        self._average, self._updated_at = kept * self._average + (1 - kept) * self._waiting, now
