@@ -180,6 +180,7 @@ disks: $(STAMP) disk-packages
 	@$(BIN)/pytest --quiet --numprocesses $(JOBS) --dist worksteal -k "$(CASES)" -o faulthandler_timeout=1200 tests/disks
 
 # BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.
+# PEER=minio BENCH=--disks=xfs compares on models of hard disks, and needs root.
 bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)
 	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(PEER:%=--peer=%) $(BENCH)
 

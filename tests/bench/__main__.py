@@ -27,6 +27,7 @@ from tests.bench import (
     feed,
     footprint,
     gateways,
+    hard_disks,
     heavy,
     minio,
     paired,
@@ -43,6 +44,7 @@ from tests.bench.chart import draw_chart
 from tests.bench.core import Bench
 from tests.bench.measure import OtherWork
 from tests.bench.report import Row, table
+from tests.disks.store import Shape
 
 SCRATCH = Path(".cache") / "bench"
 CASES = {
@@ -99,10 +101,17 @@ def main(arguments):
     parser.add_argument("--minutes", type=float, default=10, help="of a comparison (default: 10)")
     parser.add_argument("--pairs", type=int, help="run so many pairs, however long that takes")
     parser.add_argument("--chart", type=Path, default=Path(".cache/minio.svg"), help="for --peer")
+    parser.add_argument(
+        "--disks", choices=["xfs", "ext4", "btrfs"], help="for --peer: on model disks; needs root"
+    )
+    parser.add_argument("--nodes", type=int, choices=[1, 3], default=1, help="for --disks")
     names = f"{' '.join(CASES)}; with --peer: {' '.join(versus.SETUPS)}"
+    names += f"; with --disks: {' '.join(hard_disks.CASES)}"
     parser.add_argument("cases", nargs="*", metavar="case", help=names)
     options = parser.parse_args(arguments)
-    known = versus.SETUPS if options.peer else CASES
+    if options.disks and not options.peer:
+        parser.error("--disks needs --peer")
+    known = hard_disks.CASES if options.disks else versus.SETUPS if options.peer else CASES
     unknown = [name for name in options.cases if name not in known]
     if unknown:
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(known)}")
@@ -114,6 +123,11 @@ def main(arguments):
     scratch = Path(tempfile.mkdtemp(dir=SCRATCH)).absolute()
     try:
         pairs = _count_pairs(options.pairs, options.minutes)
+        if options.disks:
+            shape = Shape(options.disks, options.nodes)
+            return _compare_on_disks(
+                options.cases or list(known), shape, pairs, quick=options.quick
+            )
         if options.peer:
             bench = Bench(scratch, {}, options.quick, seconds=0.3 if options.quick else 3.0)
             return _compare_with_minio(options.cases or list(known), bench, pairs, options.chart)
@@ -175,6 +189,14 @@ def _compare_with_minio(chosen, bench, pairs, chart):
     chart.write_text(draw_chart(cells, caption))
     print(f"\n{caption} Other programs had {others.share():.0%} of the processors' time.\n")
     print(f"{versus.cells_table(cells)}\n\nThe chart is in {chart}")
+    return 1 if has_failed else 0
+
+
+def _compare_on_disks(chosen, shape, pairs, *, quick):
+    figures, has_failed = hard_disks.compare(chosen, shape, pairs, is_quick=quick)
+    print(
+        f"\nModels of hard disks, {shape}, 4+2. MinIO {minio.release()}. MB/s are those of one drive.\n\n{figures}"
+    )
     return 1 if has_failed else 0
 
 

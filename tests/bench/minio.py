@@ -57,8 +57,8 @@ class MinioProcess:
     secret_key: str
     log: Path
 
-    def wait_ready(self, root):
-        """Creates the bucket, and waits until a PUT through this node reaches all drives below `root`.
+    def wait_ready(self, root, drives=DRIVES):
+        """Creates the bucket, and waits until a PUT through this node reaches so many drives below `root`.
 
         MinIO reports itself as healthy with a quorum of drives, when writes may still fail or skip the others.
         """
@@ -72,7 +72,7 @@ class MinioProcess:
             ):
                 client.ask("PUT", "/bench")
                 client.ask("PUT", path, b"probe")
-            if len(list(root.glob(f"drive*{path}"))) == DRIVES:
+            if len(list(root.glob(f"drive*{path}"))) >= drives:
                 return
             time.sleep(0.2)
         raise AssertionError(f"MinIO did not start:\n{self.log.read_text()}")
@@ -84,18 +84,35 @@ def fresh_minio(bench, *, nodes, tls, room):
     with contextlib.ExitStack() as stack:
         root = bench.make_scratch(room)
         stack.callback(shutil.rmtree, root)
+        servers = stack.enter_context(
+            running_minio(root, choose_addresses(nodes), bench.keys, tls=tls)
+        )
+        for server in servers:
+            server.wait_ready(root)
+        yield LoadedNode(servers[0], root, bench.seconds, servers[1:])
+
+
+def choose_addresses(nodes):
+    """Returns a free address for each node."""
+    return [f"{ADDRESS}:{free_port()}" for _ in range(nodes)]
+
+
+@contextlib.contextmanager
+def running_minio(root, addresses, key_pair, *, tls=False):
+    """Yields a MinioProcess for each address. The drives are below `root`."""
+    nodes = len(addresses)
+    with contextlib.ExitStack() as stack:
         certificates = root / "certificates"
-        certificates.mkdir()
+        certificates.mkdir(exist_ok=True)
         if tls:
             make_files(certificates, address=ADDRESS)
             (certificates / "cert.pem").rename(certificates / "public.crt")
             (certificates / "key.pem").rename(certificates / "private.key")
-        addresses = [f"{ADDRESS}:{free_port()}" for _ in range(nodes)]
         endpoints = [f"{'https' if tls else 'http'}://{address}" for address in addresses]
         drives = [f"{root}/drive{number}" for number in range(DRIVES)]
         if nodes > 1:
             drives = [endpoints[number % nodes] + path for number, path in enumerate(drives)]
-        keys = dict(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), bench.keys, strict=True))
+        keys = dict(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), key_pair, strict=True))
         servers = []
         for address, endpoint in zip(addresses, endpoints, strict=True):
             log = root / f"log-{len(servers)}.txt"
@@ -106,7 +123,5 @@ def fresh_minio(bench, *, nodes, tls, room):
                 )  # fmt: skip
             stack.enter_context(process)
             stack.callback(process.kill)
-            servers.append(MinioProcess(process, endpoint, *bench.keys, log))
-        for server in servers:
-            server.wait_ready(root)
-        yield LoadedNode(servers[0], root, bench.seconds, servers[1:])
+            servers.append(MinioProcess(process, endpoint, *key_pair, log))
+        yield servers
