@@ -142,7 +142,7 @@ class Healing:
     async def _every(self, seconds: float, work: Callable[[], Awaitable[float | None]]) -> None:
         """Calls `work` every `seconds`, or sooner if it returns a shorter delay.
 
-        While clients are active, the throttle lengthens such a delay in proportion to the duration of the round.
+        While clients wait, the throttle lengthens such a delay in proportion to the duration of the round.
         """
         pause = seconds
         while True:

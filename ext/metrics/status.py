@@ -265,6 +265,10 @@ _OF_NODE: Measures[Node] = {
         "When the certificate for connections between nodes expires. The node renews it by itself.",
     ): _peer_certificate_expiry,
     GaugeMeter("background_work_paused", "Whether `storectl heal pause` is in effect."): _is_paused,
+    GaugeMeter(
+        "background_waiting_requests",
+        "The average number of waiting requests that this node's repairs compete with. They yield above 0.1.",
+    ): lambda node: round(node.core.background.switch.count_waiting(), 3),
     CounterMeter("repair_shards_total", "Shards that this node has rebuilt."): lambda node: (
         node.core.repair.count.shards
     ),

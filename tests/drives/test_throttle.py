@@ -185,7 +185,9 @@ async def most_at_once(throttle, size):
     ("waiting", "chunks", "lookups"),
     [(0, 21, 64), (0.05, 21, 64), (1, 1, 4), (16, 4, 12), (1000, 21, 64)],
 )
-async def test_repairs_take_what_clients_leave_or_else_their_share(autojump_clock, waiting, chunks, lookups):
+async def test_repairs_take_what_clients_leave_or_else_their_share(
+    autojump_clock, waiting, chunks, lookups
+):
     switch = BackgroundSwitch(BackgroundSettings())
     switch.count_waiting = lambda: waiting
     assert await most_at_once(switch.throttle(), 4 * MIB) == chunks
