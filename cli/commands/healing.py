@@ -68,6 +68,28 @@ def heal_give_up(*, yes: bool, state: Path | None, as_json: bool, **item: Any) -
     show(request, lambda _: paragraph("the damaged data has been given up"), as_json=as_json)
 
 
+@heal.command("give-up-keys")
+@click.argument("drive")
+@YES
+@STATE
+@JSON
+def heal_give_up_keys(*, drive: str, yes: bool, state: Path | None, as_json: bool) -> None:
+    """Accept the loss of the keys whose metadata a drive cannot get back.
+
+    `storectl heal status` lists them. Afterwards they can be listed and written again. The command is refused while a
+    drive that may have their metadata does not answer.
+    """
+    if not yes:
+        print_warning(
+            "This permanently deletes the objects whose metadata no other drive has, regardless of object lock. Others "
+            "may return to an earlier state."
+        )
+    confirm(yes=yes)
+    request = api.GiveUpKeys(absolute_drive(drive))
+    call_node(state, request)
+    show(request, lambda _: paragraph("the lost keys have been given up"), as_json=as_json)
+
+
 @heal.command("pause")
 @STATE
 @JSON
@@ -187,7 +209,8 @@ def _poll_repairs(state: Path | None) -> WorkLeft | None:
     """Ends the command if the repair cannot finish without the operator."""
     status = call_node(state, GetClusterStatus())
     drives = [drive for drive in status.drives if drive.set is not None]
-    if status.unreadable.objects:
+    has_lost_keys = not status.has_parity and any(one.lost_ranges for one in drives)
+    if status.unreadable.objects or has_lost_keys:
         fail("some objects cannot be repaired now: `storectl heal status` lists them", exits.FAILED)
     left = describe_repairs_left(status.missing_shards, drives)
     if left is not None:

@@ -5,7 +5,13 @@ from collections.abc import Iterable, Sequence
 from cli.output.console import WorkLeft, paragraph, print_warning, short_id, table
 from cli.output.text import format_count, format_duration, format_size
 from cluster.admin.api.drives import DriveInfo, ScrubProgress
-from cluster.admin.api.healing import BackgroundState, RepairReport, ScrubReport, ScrubSummary
+from cluster.admin.api.healing import (
+    BackgroundState,
+    LostKeys,
+    RepairReport,
+    ScrubReport,
+    ScrubSummary,
+)
 from cluster.admin.api.tiers import TierScrub
 
 
@@ -28,6 +34,7 @@ def print_repairs(report: RepairReport) -> None:
     print_background_state(report)
     _print_missing_shards(report)
     _print_unreadable(report)
+    _print_lost_keys(report)
     _print_lost_copies(report)
 
 
@@ -62,6 +69,31 @@ def _print_unreadable(report: RepairReport) -> None:
         paragraph("There may be more unreadable objects, because the search was cut short.")
 
 
+def _print_lost_keys(report: RepairReport) -> None:
+    if report.lost_keys:
+        print()
+        print_warning(
+            "Drives have lost the metadata of the following keys to damaged sectors. If enough other drives have it, "
+            "clients notice nothing, and it is restored within seconds. Otherwise requests for these keys fail, until "
+            "you accept the loss with `storectl heal give-up-keys DRIVE`."
+        )
+        rows = [
+            (short_id(one.drive), one.bucket or "-", _name_keys(one)) for one in report.lost_keys
+        ]
+        table(("drive", "bucket", "keys"), rows)
+
+
+def _name_keys(lost: LostKeys) -> str:
+    if lost.kind == "system":
+        return "records of buckets, users or access keys"
+    if lost.kind == "other":
+        return "parts of uploads, old versions or internal data"
+    # A key followed by a zero byte is the smallest key after it.
+    start = f"after {lost.start[:-1]!r}" if lost.start.endswith("\0") else f"from {lost.start!r}"
+    stop = f"up to {lost.stop[:-1]!r}" if lost.stop.endswith("\0") else f"before {lost.stop!r}"
+    return ", ".join(filter(None, [lost.start and start, lost.stop and stop])) or "all"
+
+
 def _print_lost_copies(report: RepairReport) -> None:
     if report.lost_copy_count is None:
         paragraph("whether tiers have lost copies is unknown until the cluster has a quorum")
@@ -83,6 +115,8 @@ def describe_repairs_left(
     missing_shards: int | None, drives: Sequence[DriveInfo]
 ) -> WorkLeft | None:
     """Describes what the drives of the erasure sets still have to repair, or returns None if that is nothing."""
+    if losers := [drive for drive in drives if drive.lost_ranges]:
+        return WorkLeft(f"restoring the lost metadata of drive {losers[0].drive[:8]}")
     if missing_shards == 0 and all(drive.is_complete for drive in drives):
         return None
     if out := [drive for drive in drives if drive.missing_shards is None]:

@@ -8,6 +8,7 @@ import trio
 from cluster.admin.api.status import QueueReport, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
+from cluster.admin.lost_ranges import warn_of_lost_ranges
 from cluster.admin.moves import list_move_warnings
 from cluster.admin.redundancy import has_parity, warn_of_placement, warn_of_redundancy
 from cluster.admin.revocation import list_revocation_warnings
@@ -45,7 +46,7 @@ def list_warnings(
     warnings = [*filter(None, [node.describe_outdated_secrets()])]
     warnings += [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
-    warnings += _warn_of_failing_disks(core, drives)
+    warnings += [*_warn_of_failing_disks(core, drives), *warn_of_lost_ranges(layout, drives)]
     warnings += [
         f"{describe_partition(layout, PartitionId(one.set))} is out of space, so a PUT gets 507: {one.refusal}"
         for one in sets

@@ -133,6 +133,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         and warn_of_removal(status.state_directory, drive.node_name, status.path),
         device=status.errors.device if status.errors else "",
         disk_errors=_describe_errors(status.errors) if status.errors else None,
+        lost_ranges=len(status.lost_ranges),
         missing_shards=status.missing_shards,
         scrub=ScrubProgress()
         if scrub is None

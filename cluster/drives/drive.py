@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol, TypeAlias
 
 import msgspec
 
-from cluster.base.ids import DataId, DriveId
+from cluster.base.ids import DataId, DriveId, RowKey
 from cluster.base.wire import Uint63
 from cluster.drives.disk_errors import DiskErrors
 from cluster.erasure.shard_format import ShardHeader
@@ -125,6 +125,8 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_quarantined: bool = False  # rolled back; a forced recovery can readmit it
     state_directory: str = ""  # the path of its node's state directory, if that is on the same disk
     errors: DiskErrors | None = None  # None if unknown
+    # The first few ranges [start, stop) of rows that its index has lost (ADR 84).
+    lost_ranges: tuple[tuple[RowKey, RowKey], ...] = ()
 
     @classmethod
     def missing(cls, drive: DriveId, reason: str) -> "DriveStatus":

@@ -14,9 +14,11 @@ from pathlib import Path
 from typing import Any
 
 import apsw
+import msgspec
 
 from cluster.base.clock import BALLOT_BYTES, Ballot
 from cluster.base.ids import DataId, RowKey
+from cluster.engine.index.losses import LOSSES, decode_losses
 from cluster.engine.index.rows import HeadRow, body_crc
 from cluster.engine.index.schema import SCHEMA_VERSION
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, load_checksums
@@ -61,6 +63,9 @@ class ReadOnlyIndex:
             raise UnreadableIndexError(
                 f"it has the unknown version {version[0]}" if version else "its header is damaged"
             )
+        with suppress(msgspec.DecodeError):  # the checksum of its page has failed
+            if decode_losses(self.value(LOSSES)).ranges:
+                self.is_damaged = True
 
     def close(self) -> None:
         """Closes the files."""

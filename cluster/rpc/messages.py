@@ -358,6 +358,7 @@ class Status(Wire, frozen=True, tag=6):
     disk: Uint63 = 0  # of DriveUsage
     state_directory: Text = ""
     errors: DiskErrors | None = None
+    lost_ranges: tuple[tuple[RowKey, RowKey], ...] = ()
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
@@ -388,6 +389,7 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
         backlog=status.backlog,
         state_directory=status.state_directory,
         errors=status.errors,
+        lost_ranges=status.lost_ranges,
     )
 
 
@@ -410,6 +412,7 @@ def pack_status(status: DriveStatus) -> Status:
         0 if usage is None else usage.disk,
         status.state_directory[:1024],
         status.errors,
+        status.lost_ranges,
     )
 
 

@@ -96,9 +96,9 @@ def count_missing_shards(layout: Layout, drives: Sequence[DriveStatus]) -> list[
 def _find_lacking(
     layout: Layout, drives: Sequence[DriveStatus], down: AbstractSet[DriveId]
 ) -> set[DriveId]:
-    """Returns the drives that are not known to have all their shards."""
+    """Returns the drives that are not known to have all their shards and rows."""
     counts = zip(drives, count_missing_shards(layout, drives), strict=True)
-    lacking = {drive.drive for drive, missing in counts if missing != 0}
+    lacking = {drive.drive for drive, missing in counts if missing != 0 or drive.lost_ranges}
     # A hint means that some drive missed rows, and may lack shards without knowing it. A status names the drives of
     # only a sample of the hints. The others may be for any peer, unless a peer that is down explains them.
     with_hints = {drive.drive for drive in drives if drive.holds_hints}

@@ -90,6 +90,18 @@ groups:
             Check the disk and its cable. `storectl drive retire {{ $labels.drive }}` moves its data to the others.
           runbook_url: docs/how-to/alerts.md#storectldriveunstable
 
+      - alert: StorectlMetadataLost
+        expr: storectl_drive_lost_ranges > 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} cannot get lost metadata back.
+          description: >-
+            Requests for some keys may fail. `storectl heal status` lists them.
+          runbook_url: docs/how-to/alerts.md#storectlmetadatalost
+
       - alert: StorectlDiskFailing
         expr: storectl_drive_errors_growing == 1
         labels:

@@ -203,6 +203,11 @@ _OF_DRIVE: Measures[DriveInfo] = {
         *_DRIVE,
     ): lambda drive: drive.reclaimable_bytes,
     GaugeMeter(
+        "drive_lost_ranges",
+        "The ranges of keys whose metadata a drive has lost and not yet got back, up to 16.",
+        *_DRIVE,
+    ): lambda drive: drive.lost_ranges,
+    GaugeMeter(
         "drive_errors_growing",
         "Whether a drive has had so many errors lately that its disk should be replaced.",
         *_DRIVE,

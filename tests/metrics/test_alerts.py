@@ -24,6 +24,7 @@ CASES = {
     "ObjectsUnreadable": {"cluster_unreadable_objects{}": ("0x420", "2x420")},
     "NoRedundancy": {'set_tolerated_drive_failures{set="0"}': ("2x410 0x9", "0x420")},
     "DriveUnstable": {f"drive_faults_total{{{DRIVE}}}": ("0x400 1x19", "0x400 1x9 2x9")},
+    "MetadataLost": {f"drive_lost_ranges{{{DRIVE}}}": ("0x415 1x4", "1x420")},
     "DiskFailing": {f"drive_errors_growing{{{DRIVE}}}": ("0x420", "1x420")},
     "StateDirectoryFailing": {"state_directory_failing{}": ("0x418 1x1", "1x420")},
     "DriveCorruption": {f"drive_scrub_corruptions{{{DRIVE}}}": ("0x420", "3x420")},

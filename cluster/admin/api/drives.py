@@ -61,6 +61,8 @@ class DriveInfo(AdminResponse, frozen=True):
     removal_warning: str = ""
     device: str = ""  # the block device of its file system; empty if it is unknown
     disk_errors: DiskErrorCounts | None = None  # null if its node does not report them
+    # The ranges of keys whose metadata it has lost and not yet got back, up to 16. GetRepairStatus lists them.
+    lost_ranges: int = 0
 
 
 class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):

@@ -55,6 +55,20 @@ class DriveRepairs(AdminResponse, frozen=True):
     missing_shards: int | None
 
 
+class LostKeys(AdminResponse, frozen=True):
+    """Keys whose metadata a drive may have lost with a page of its index.
+
+    For `objects`, they are those of a bucket from `start` up to `stop`, which is excluded. An empty bound is open.
+    `system` stands for the records of buckets, users and keys, and `other` for uploads, old versions and internal data.
+    """
+
+    drive: str
+    kind: Literal["objects", "system", "other"]
+    bucket: str = ""
+    start: str = ""
+    stop: str = ""
+
+
 class RepairReport(BackgroundState, frozen=True):
     """What has to be repaired, and what cannot be repaired now."""
 
@@ -64,6 +78,7 @@ class RepairReport(BackgroundState, frozen=True):
     are_all_lost_shown: bool
     lost_copies: Sequence[LostCopyInfo] = ()  # at most 100 for each tier
     lost_copy_count: int | None = 0  # with those that are not listed; null if it is unknown
+    lost_keys: Sequence[LostKeys] = ()
 
 
 class GetRepairStatus(AdminRequest[RepairReport], frozen=True):
@@ -87,6 +102,18 @@ class GiveUpObject(AdminRequest[None], frozen=True):
     upload_id: Annotated[str, msgspec.Meta(pattern=r"^(|[0-9a-f]{32})$")] = ""
     part: Annotated[int, msgspec.Meta(ge=0, le=10_000)] = 0
     metadata: bool = False
+
+
+class GiveUpKeys(AdminRequest[None], frozen=True):
+    """Makes a drive forget the keys whose metadata it has lost, if too few other drives can supply that.
+
+    Their objects are permanently deleted, even under object lock, unless another drive has their metadata. The request
+    gets 503 while such a drive does not answer, and 400 for rows that protect other data.
+    """
+
+    route = "POST /heal/give-up-keys"
+    is_forwardable = True
+    drive: Name
 
 
 class PauseBackgroundWork(AdminRequest[BackgroundState], frozen=True):

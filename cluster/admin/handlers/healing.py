@@ -8,12 +8,13 @@ from msgspec.structs import asdict, replace
 from cluster.admin.api import healing as api
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.known_drives import describe_drives, find_known_drive, known_drives
+from cluster.admin.lost_ranges import give_up_ranges, list_lost_keys
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, list_lost_copies, read_tier_health
 from cluster.admin.unreadable import find_unreadable
-from cluster.base.errors import ConfigError
+from cluster.base.errors import ConfigError, QuorumError, UnavailableError
 from cluster.base.ids import UploadId
-from cluster.drives.drive import ANSWERING
+from cluster.drives.drive import ANSWERING, DriveError
 from cluster.drives.scrub_window import parse_scrub_window
 from cluster.drives.throttle import BackgroundSettings
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
@@ -38,6 +39,7 @@ async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> a
             for one in drives
         ],
         lost=lost,
+        lost_keys=await list_lost_keys(core) if any(one.lost_ranges for one in drives) else (),
         are_all_lost_shown=is_complete,
         lost_copies=await list_lost_copies(core, tiers or {}),
         lost_copy_count=None if tiers is None else sum(one.lost_count for one in tiers.values()),
@@ -67,6 +69,25 @@ async def _give_up(context: AdminContext, request: api.GiveUpObject) -> None:
         await key.delete_part(ref)
     else:
         await key.delete_version(None if version == "null" else bytes.fromhex(version))
+
+
+async def _give_up_keys(context: AdminContext, request: api.GiveUpKeys) -> None:
+    node = context.node
+    found = find_known_drive(await known_drives(node), request.drive, node.core.me)
+    if found.ref.node != node.core.me:
+        await context.forward(found.ref.node, api.GiveUpKeys(found.ref.drive.hex()))
+        return
+    drive = node.slots.by_id.get(found.ref.drive)
+    if drive is None or drive.lost_rows is None:
+        raise ConfigError(f"{found.name} is out of service: {found.status.reason}")
+    try:
+        await give_up_ranges(node.core, drive.lost_rows)
+    except QuorumError as error:
+        raise UnavailableError(
+            "a drive that may have the metadata does not answer: bring it back, or replace it"
+        ) from error
+    except DriveError as error:
+        raise UnavailableError(f"{found.name} has failed: {error}") from error
 
 
 def describe_background(settings: BackgroundSettings | None) -> api.BackgroundState:
@@ -156,6 +177,7 @@ def summarize_scrubs(drives: Sequence[DriveInfo], now_ms: int) -> api.ScrubSumma
 HEALING_OPERATIONS = (
     AdminOperation(api.GetRepairStatus, _get_repair_status),
     AdminOperation(api.GiveUpObject, _give_up),
+    AdminOperation(api.GiveUpKeys, _give_up_keys),
     AdminOperation(api.PauseBackgroundWork, _pause_or_resume),
     AdminOperation(api.ResumeBackgroundWork, _pause_or_resume),
     AdminOperation(api.ThrottleBackgroundWork, _throttle),

@@ -65,6 +65,8 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
     )
     (lost, is_complete), queues, tiers, moves = await _read_registers(node, statuses, remaining)
+    if remaining.read_drives is None and any(one.lost_ranges for one in statuses):
+        is_complete = False
     status = api.ClusterStatus(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,

@@ -65,3 +65,9 @@ class Losses(msgspec.Struct, frozen=True, array_like=True):
 
 
 NO_LOSSES = Losses()
+_decoder = msgspec.msgpack.Decoder(Losses)
+
+
+def decode_losses(stored: bytes | None) -> Losses:
+    """Decodes the control value, which most indexes lack. Raises msgspec.DecodeError."""
+    return _decoder.decode(stored) if stored else NO_LOSSES

@@ -8,7 +8,6 @@ import msgspec
 import trio
 
 from cluster.base.ids import RowKey
-from cluster.base.meters import CounterMeter
 from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import UNLIMITED
@@ -21,9 +20,6 @@ from cluster.engine.local.health import DriveHealth
 from cluster.engine.rows.shards import ShardRows
 
 _ROWS_AT_A_TIME = 256
-_CUT = CounterMeter(
-    "index_pages_lost_total", "Damaged pages that were cut out of the drives' indexes."
-)
 
 
 class IndexPageLost(msgspec.Struct, frozen=True):
@@ -57,7 +53,6 @@ class IndexRecovery:
             )
             self._health.report_error(DiskErrorKind.of_read(error), place, error)
             self._emit(IndexPageLost(str(self._directory.root), table, str(damage)))
-            _CUT.add()
             self._on_loss(table)
             self._has_cuts.set()
 

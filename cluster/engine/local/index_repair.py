@@ -21,7 +21,7 @@ from cluster.engine.index.damage import btree, recount, tables
 from cluster.engine.index.damage.cuts import BadPageError, Cut, Step, find_damage, plan_cut
 from cluster.engine.index.damage.page_access import PageAccess, open_page_access
 from cluster.engine.index.free_list import without_free_list
-from cluster.engine.index.losses import LOSSES, NO_LOSSES, Losses
+from cluster.engine.index.losses import LOSSES, NO_LOSSES, decode_losses
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import PAGE_BYTES, Index
 from cluster.engine.index.writes import transaction
@@ -39,7 +39,6 @@ _MAX_PAGES = _MAX_RANGES = 256
 _TRIES = 8  # of work that fails although no damage is found
 _ZEROS = bytes(PAGE_BYTES)
 FREE_LIST = "free list"
-_decoder = msgspec.msgpack.Decoder(Losses)
 
 
 class CutPage(NamedTuple):
@@ -73,8 +72,7 @@ class IndexRepair:
         self.cut_pages: deque[CutPage] = deque()
         self.on_cut: Callable[[], None] = lambda: None
         self.cuts, self.losses = 0, NO_LOSSES
-        if stored := self.read(writer, lambda index: index.value(LOSSES)):
-            self.losses = _decoder.decode(stored)
+        self.losses = decode_losses(self.read(writer, lambda index: index.value(LOSSES)))
 
     # -- work on the index
 

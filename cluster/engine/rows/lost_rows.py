@@ -16,6 +16,8 @@ from cluster.register.acceptor import Acceptor
 from cluster.register.holdings import Holdings
 from cluster.register.keys import bucket_of
 
+_SHOWN_RANGES = 16
+
 
 @attrs.frozen
 class LostRows:
@@ -32,23 +34,35 @@ class LostRows:
         """The partitions whose rows the drive may have lost."""
         return self._acceptor.holdings
 
+    @property
+    def first_ranges(self) -> tuple[tuple[RowKey, RowKey], ...]:
+        """See DriveStatus.lost_ranges."""
+        return tuple((one.start, one.stop) for one in self.losses().ranges[:_SHOWN_RANGES])
+
     async def name(
-        self, lost: LostRange, until: RowKey, sets: Mapping[RowKey, int], floor: Ballot
+        self,
+        lost: LostRange,
+        until: RowKey,
+        sets: Mapping[RowKey, int],
+        floor: Ballot,
+        *,
+        gives_up: bool,
     ) -> None:
         """Durably ends the part of a range below `until`. Raises DriveError.
 
         `sets` has the set of every row in that part that the drive must not report as absent. Those that it lacks are
-        stored as corrupt rows, which are then repaired like any others. `floor` is the highest floor of the sources.
+        stored as corrupt rows, which are then repaired like any others, or with `gives_up` become absent after all.
+        `floor` is the highest floor of the sources.
         """
 
         def restore(key: RowKey, row: Row) -> None:
             is_held = self.holdings.find(sets[key], key) is not None
             if not is_held or bucket_of(key) in self._acceptor.control.dead:
                 return
-            if row.register is None:
-                self._rows.write_corrupt(key, row, sets[key])
-            else:  # it may exist only in the cache
+            if row.register is not None:  # it may exist only in the cache
                 self._rows.write_again(key, row)
+            elif not gives_up:
+                self._rows.write_corrupt(key, row, sets[key])
 
         await self._rows.visit(list(sets), restore)
         self._comparison.note_forgotten(floor)

@@ -16,16 +16,16 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, floor_at
 from cluster.base.errors import QuorumError, UnavailableError
-from cluster.base.ids import DriveId, PartitionId, RowKey
+from cluster.base.ids import DriveId, PartitionId
 from cluster.drives.drive import Drive
 from cluster.engine.index.losses import LostRange
 from cluster.engine.rows.lost_rows import LostRows
-from cluster.healing.row_repair import Copier
+from cluster.healing.row_repair import Copier, make_install
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM
 from cluster.metadata.members import Members
 from cluster.metadata.table import Table
-from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage
+from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import Done
 
@@ -41,7 +41,7 @@ async def refill_page(
     """Ends a lost range, or as much of it as one page of each source covers.
 
     With `gives_up`, the other voters need not be a quorum, and their own lost ranges count as empty, but all of them
-    must answer. The rows that none of them has are then gone for good.
+    must answer. The drive takes the newest chosen states that they have, and forgets all others for good.
 
     Raises:
         UnavailableError: Too few drives can supply the start of the range.
@@ -54,7 +54,7 @@ async def refill_page(
     for partition, place in holdings.held.items():
         if (partition == SYSTEM) is (lost.start < AFTER_SYSTEM):
             by_set.setdefault(place.set_id, {})[partition] = table.members_of(partition)
-    until, sets, floor = lost.stop, dict[RowKey, int](), BALLOT_ZERO
+    until, found, floor = lost.stop, list[tuple[int, SyncRow]](), BALLOT_ZERO
     for set_id, partitions in by_set.items():
         request = Sync(
             start=lost.start, stop=until, limit=settings.rows, max_bytes=settings.page_bytes,
@@ -68,9 +68,27 @@ async def refill_page(
             if len(ends) < needed:
                 raise QuorumError(needed, len(ends))
             until = min([until, *sorted(ends, reverse=True)[:needed]])
-        sets |= {one.row: set_id for page in pages.values() for one in page.rows}
+        found += [(set_id, one) for page in pages.values() for one in page.rows]
         floor = max([floor, *(page.gc_floor for page in pages.values())])
-    await drive.name(lost, until, {row: sets[row] for row in sets if row < until}, floor)
+    found = [(set_id, one) for set_id, one in found if one.row < until]
+    await drive.name(
+        lost, until, {one.row: set_id for set_id, one in found}, floor, gives_up=gives_up
+    )
+    for set_id, one in found if gives_up else ():
+        await _take_copy(Copier(table, set_id, settings), holdings.drive, one)
+
+
+async def _take_copy(copier: Copier, target: DriveId, row: SyncRow) -> None:
+    """Installs another drive's state, unless the target has a newer one. Anti-entropy makes up for a failure."""
+    drives = copier.table.members_of(copier.locate(row.row)).drives
+    drive = next((one for one in drives if one.drive_id == target), None)
+    listed = drive and await copier.missing_rows(drive, 0)
+    if (
+        drive
+        and listed
+        and (message := make_install(row, copier.set_id, listed.version, copier.epoch))
+    ):
+        await copier.install(drive, message)
 
 
 def _other_voters(members: Members, drive: DriveId) -> dict[DriveId, Drive]:

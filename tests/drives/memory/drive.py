@@ -498,6 +498,7 @@ class MemoryDrive:
             reason=self.reason, usage=DriveUsage(total=self.capacity, free=free, available=free),
             missing_shards=self.disk.index.count_missing_shards(self._forgiven),
             holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
+            lost_ranges=self.lost_rows.first_ranges,
             backlog=measure_backlog(self.disk.index, self._acceptor.holdings, self._forgiven),
         )  # fmt: skip
 

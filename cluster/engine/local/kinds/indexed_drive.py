@@ -431,6 +431,7 @@ class IndexedDrive(ABC):
             missing_shards=repair,
             holds_hints=backlog.hints > 0,
             backlog=backlog,
+            lost_ranges=self.lost_rows.first_ranges,
             scrub=self._scrubber.status() if self._scrubber else None,
             state_directory=self.state_directory,
             errors=self.health.errors.summarize(),

@@ -31,6 +31,7 @@ export function driveState(drive, nodes) {
     return { tone: "danger", label };
   }
   if (drive.is_retiring) return { tone: "info", label: "Retiring" };
+  if (drive.lost_ranges) return { tone: "warning", label: "Damaged" };
   if (drive.disk_errors?.is_growing) return { tone: "warning", label: "Failing" };
   if (drive.state === "active" && isRebuilding(drive)) return OTHER_STATES.rebuilding;
   if (drive.state === "active" && drive.missing_shards) return { tone: "info", label: "Repairing" };
@@ -149,6 +150,10 @@ function serviceVerdict(status, faults) {
       "Rebuilding",
       `${plural(rebuilding, "drive is", "drives are")} being rebuilt, and ${works}`,
     );
+  }
+  if (status.drives.some((drive) => drive.lost_ranges)) {
+    const tone = status.has_parity ? "warning" : "danger";
+    return judge(tone, "Damaged", "a drive has lost the metadata of some keys to a bad sector");
   }
   if (resting)
     return judge(

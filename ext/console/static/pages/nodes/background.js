@@ -19,6 +19,7 @@ import { emptyState } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { timeAgo } from "../../ui/text.js";
 import { keyText } from "../objects/names.js";
+import { lostKeysBanner } from "./lost-keys.js";
 import { change } from "./plan-dialog.js";
 import { fullName, isUnderRepair } from "./snapshot.js";
 
@@ -56,6 +57,7 @@ export function repairCard({ status, drives }) {
       ],
     },
     unreadableBanner(status),
+    lostKeysBanner(drives),
     lostCopiesBanner(lostCopies(status)),
     status.moves && moveProgress("Moving data", status.moves),
     recoding && moveProgress(`Changing the code to ${recoding.code}`, recoding.progress),

@@ -1,0 +1,99 @@
+"""Tells the operator which ranges of keys the drives have lost with pages of their indexes, and gives them up."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+
+import trio
+
+from cluster.admin.api.healing import LostKeys
+from cluster.base.errors import ClusterError, ConfigError, QuorumError
+from cluster.base.ids import RowKey
+from cluster.drives.drive import DriveStatus
+from cluster.engine.index.losses import LostRange
+from cluster.engine.rows.lost_rows import LostRows
+from cluster.healing.anti_entropy.lost_ranges import refill_page
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import Layout
+from cluster.node.core import Core
+from cluster.register.keys import AFTER_SYSTEM, end_of, object_key, object_row
+from cluster.register.shared import SpacePart
+
+_NAMING_SECONDS = 3.0
+_SALVAGE = "copy the data into a new store, with a client or with `storectl salvage`"
+
+
+def warn_of_lost_ranges(layout: Layout, drives: Sequence[DriveStatus]) -> Iterator[str]:
+    """Yields a warning for each drive that has lost ranges. Pure."""
+    for drive in (one for one in drives if one.lost_ranges):
+        effect = (
+            "It gets that back as soon as enough other drives can supply it"
+            if layout.n > 1
+            else "No other drive has it, so requests for these keys fail"
+        )
+        yield (
+            f"drive {drive.drive.hex()[:8]} ({drive.path}) has lost the metadata of some keys to a damaged sector. "
+            f"{effect}: see `storectl heal status`"
+        )
+
+
+async def list_lost_keys(core: Core) -> list[LostKeys]:
+    """Returns the lost ranges of all drives, bucket by bucket."""
+    drives = await core.drive_statuses()
+    ranges = [(one.drive.hex(), *span) for one in drives for span in one.lost_ranges]
+    firsts: dict[str, RowKey] = {}
+    with trio.move_on_after(_NAMING_SECONDS), suppress(ClusterError):
+        buckets = await core.store.list_buckets()
+        firsts = {one.name: object_row(one.bucket_id, b"") for one in buckets}
+    return [keys for one in ranges for keys in _describe_range(firsts, *one)]
+
+
+def _describe_range(
+    firsts: Mapping[str, RowKey], drive: str, start: RowKey, stop: RowKey
+) -> list[LostKeys]:
+    """`firsts` has the smallest row of an object in each bucket."""
+
+    def name_key(first: RowKey, row: RowKey) -> str:
+        return object_key(row).decode(errors="replace") if row.startswith(first) else ""
+
+    found = [
+        LostKeys(drive, "objects", name, name_key(first, start), name_key(first, stop))
+        for name, first in firsts.items()
+        if start < end_of(first) and first < stop
+    ]
+    return found or [LostKeys(drive, "system" if start < AFTER_SYSTEM else "other")]
+
+
+async def give_up_ranges(core: Core, drive: LostRows) -> None:
+    """Ends the lost ranges of a drive, with whatever the other drives have left of them.
+
+    Raises:
+        ConfigError: The drive has no lost range, or one remains whose rows protect other data.
+        UnavailableError: A drive that may have the rows does not answer.
+        DriveError: The drive has failed.
+    """
+    if not drive.losses().ranges:
+        raise ConfigError("the drive has no lost keys")
+    if any(one.start < AFTER_SYSTEM for one in drive.losses().ranges):
+        # A policy that denies something, or the record of a bucket with all its objects, would silently vanish.
+        raise ConfigError(f"lost records of buckets, users or keys cannot be given up: {_SALVAGE}")
+    spaces = {one.sharing.space for one in await core.store.list_buckets() if one.sharing}
+    referrers = [SpacePart.REFERRERS.bucket(one) for one in spaces]
+    numbers = {
+        lost.number
+        for lost in drive.losses().ranges
+        if lost.start >= AFTER_SYSTEM
+        and not any(lost.start < end_of(one) and one < lost.stop for one in referrers)
+    }
+    while lost := next((one for one in drive.losses().ranges if one.number in numbers), None):
+        await _end_page(core, drive, lost)
+    if drive.losses().ranges:
+        raise ConfigError(
+            f"a range remains, without which deduplicated data that is in use could be deleted: {_SALVAGE}"
+        )
+
+
+async def _end_page(core: Core, drive: LostRows, lost: LostRange) -> None:
+    try:
+        await refill_page(core.table, HealingSettings(), drive, lost)
+    except QuorumError:
+        await refill_page(core.table, HealingSettings(), drive, lost, gives_up=True)
