@@ -8,6 +8,7 @@ from playwright.sync_api import expect
 
 from tests.console.driver import ADMIN_LISTENER
 from tests.e2e.node import running_node
+from tests.e2e.test_lost_pages import damage_leaf, fill_and_stop
 from tests.metrics.scraping import MOVE_FAMILIES, Scraper
 from tests.metrics.test_cluster import create_token
 from tests.metrics.test_node import ask
@@ -113,3 +114,23 @@ def test_an_object_that_holds_up_a_change_is_named_and_given_up(console, tmp_pat
         expect(page.get_by_role("dialog")).to_have_count(0)
         metrics.has("cluster_blocking_objects", 0)
         page.goto("about:blank")  # it would poll the stopped node
+
+
+@pytest.mark.long
+def test_lost_keys_are_named_and_given_up(console, tmp_path):
+    with running_node(tmp_path, drives=1, arguments=ADMIN_LISTENER) as node:
+        fill_and_stop(node)
+        damage_leaf(node.drive(1))
+        node.start()
+        run(node, "scrub", "start")
+        page, metrics = console.page, Scraper(node, create_token(node, "admin:GetMetrics"))
+        metrics.has("drive_lost_ranges", 1)
+        console.sign_in(node)
+        console.visit("/nodes")
+        console.press("List the keys")
+        expect(page.get_by_role("dialog")).to_contain_text("After data/0")
+        console.check("lost-keys")
+        console.press("Give up…")
+        page.get_by_role("button", name="Give up", exact=True).click()
+        metrics.has("drive_lost_ranges", 0)
+        page.goto("about:blank")

@@ -3,6 +3,7 @@
 import errno
 import os
 import random
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -73,6 +74,11 @@ def fill(drive, count=600):
     drive.directory.checkpoint(0, 1 << 30)
 
 
+def read_bodies(drive):
+    with closing(drive.directory.open_reader()) as index:
+        return index.small_bodies(range(1, 600))
+
+
 def empty(drive, count=600):
     drive.directory.apply(Batch(drop_bodies=list(range(1, count))))
     while drive.directory.reclaim(0):
@@ -85,10 +91,12 @@ async def test_exactly_the_bad_pages_of_the_index_are_counted_and_repaired(bench
         fill(drive)
         last = (bench.root / INDEX_FILE).stat().st_size // PAGE_BYTES
         pages, repaired = [1, *range(100, 120), 256, 257, last], []
-        drive.directory.repair_pages = repaired.extend
+        rewrite, before = drive.directory.repair.rewrite, read_bodies(drive)
+        drive.directory.repair.rewrite = lambda some: repaired.extend(some) or rewrite(some)
         bench.tools.bad = {(INDEX_FILE, page): fault for page in pages}
         assert await scrub(bench, drive) == len(pages)
         assert repaired == pages
+        assert read_bodies(drive) == before
         assert drive.health.errors.summarize().recent == len(pages)
 
 
@@ -182,7 +190,8 @@ async def test_findings_are_still_reported_if_their_repair_restarts_the_scrub(be
         def repair(_):
             bench.tools.bad.clear()
             trio.from_thread.run_sync(drive.start_scrub)
+            return []
 
-        drive.directory.repair_pages = repair
+        drive.directory.repair.rewrite = repair
         bench.tools.bad[INDEX_FILE, 1] = "unreadable"
         assert [await scrub(bench, drive), await scrub(bench, drive)] == [1, 0]
