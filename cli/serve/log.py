@@ -43,7 +43,7 @@ _WARNINGS = frozenset({
     "CallMalformed", "CertificateExpires", "ClockInDoubt", "ConnectionsRefused", "DirectoryLeftOut", "ExpiryFailed",
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",
-    "ShardDamaged", "TwoNodeCluster", "AdminListenerUnencrypted", "NodeAdmitted",
+    "ShardDamaged", "IndexPageLost", "TwoNodeCluster", "AdminListenerUnencrypted", "NodeAdmitted",
     "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored", "StateVariableTaken",
     "MinioSettingUnused", "MinioRootMissing", "MinioFilesNotServed", "RootKeyPairReplaced", "RootSecretWellKnown",
     "NodeStaysRoot", "LdapGroupMissing", "LdapSignInFailed", "LdapSyncFailed", "LowRedundancy",

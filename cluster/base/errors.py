@@ -3,7 +3,7 @@
 ClusterError
   UnavailableError        a retry may succeed; the request is never partially visible
     QuorumError           too few drives responded
-      CorruptRowError     a scan has met a row of which too many copies are corrupt
+      CorruptRowError     too many copies of a row are corrupt or lost
     OutcomeUnknownError   the write may or may not have taken effect
     MovedError            the version is in, or is moving to, another register
     SupersededError       the version was replaced or deleted while it was being read
@@ -44,7 +44,7 @@ class QuorumError(UnavailableError):
 
 
 class CorruptRowError(QuorumError):
-    """A scan has met a row that has no quorum because copies of it are corrupt."""
+    """A row has no quorum because copies of it are corrupt or lost."""
 
     def __init__(self) -> None:
         UnavailableError.__init__(self, "some metadata is corrupt: see `storectl heal status`")

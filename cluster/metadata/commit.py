@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from cluster.base.clock import Ballot, HybridClock
 from cluster.base.errors import (
     ClusterError,
+    CorruptRowError,
     MovedError,
     NotFoundError,
     OutcomeUnknownError,
@@ -170,6 +171,8 @@ def _out_of_tries(proposer: Proposer, members: Members) -> UnavailableError:
         return OutcomeUnknownError("no quorum accepted the write in time")
     if members.electorate.cannot_accept(members.unable()):
         return _no_quorum(members)
+    if proposer.has_met_corruption:
+        return CorruptRowError()
     needed = members.electorate.read.needed
     return QuorumError(needed, proposer.promised.bit_count(), "responded in the last attempt")
 

@@ -7,7 +7,6 @@ import attrs
 import trio
 from msgspec.structs import replace
 
-from cluster.base.errors import QuorumError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.distance import order_by_distance
 from cluster.drives.drive import Drive
@@ -147,7 +146,7 @@ class CoverQuery:
         """Raises QuorumError unless a read quorum of every partition has replied."""
         for partition, lacking in self._unanswered.items():
             needed = self.cover.reads[partition].needed
-            raise QuorumError(needed, needed - lacking)
+            raise self.refusals.explain(needed, needed - lacking)
 
     def _is_enough(self) -> bool:
         return self.refusals.is_final or self.has_quorum or not self._pending

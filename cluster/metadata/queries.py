@@ -5,11 +5,13 @@ from collections.abc import Callable, Sequence
 import attrs
 import trio
 
+from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import DriveId
 from cluster.drives.distance import order_by_distance, order_by_node
 from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
+from cluster.register.acceptor import ROW_CORRUPT
 from cluster.register.messages import (
     Body,
     ReadBody,
@@ -32,15 +34,21 @@ class Refusals:
     is_fenced: bool = False  # the bucket is fenced at a higher epoch
     newer_epoch: int = 0  # a drive's layout epoch, if it is newer
     is_early: bool = False  # a drive has not adopted the layout yet
+    is_corrupt: bool = False  # a drive has lost the row, or has a corrupt copy
 
     def add(self, reply: Reply) -> None:
         """Takes note of a reply that is no answer."""
         self.is_fenced |= isinstance(reply, StaleBucket)
+        self.is_corrupt |= reply == ROW_CORRUPT
         if isinstance(reply, StaleEpoch):
             if reply.epoch > self.epoch:
                 self.newer_epoch = max(self.newer_epoch, reply.epoch)
             else:
                 self.is_early = True
+
+    def explain(self, needed: int, answered: int) -> QuorumError:
+        """Returns the error for a query that has too few answers."""
+        return CorruptRowError() if self.is_corrupt else QuorumError(needed, answered)
 
     @property
     def is_final(self) -> bool:

@@ -156,6 +156,17 @@ class Scanner:
         self._query_seconds = trio.current_time() - begun
         return query
 
+    async def _query_unless_lost(
+        self, set_id: int, ask: AskCover, owner: RowKey | None, found: Sequence[ScannedRow]
+    ) -> CoverQuery | None:
+        """Returns None if a page that may be short has reached a lost range, so that only the next page fails."""
+        try:
+            return await self._query(set_id, ask, owner)
+        except CorruptRowError:
+            if found and self._deadline < math.inf:
+                return None
+            raise
+
     async def _scan_set(
         self, set_id: int, span: Span, limit: int, *, only_live: bool
     ) -> tuple[list[ScannedRow], RowKey | None]:
@@ -167,15 +178,15 @@ class Scanner:
             if span.stop is not None and cursor >= span.stop:
                 return found, None
             ask = partial(_scan, set_id, span, cursor, min(_PAGE_ROWS, rows), skip)
-            query = await self._query(set_id, ask, span.owner)
+            query = await self._query_unless_lost(set_id, ask, span.owner, found)
+            if query is None:
+                break
             # If one page is not enough, many more may be needed. But what a drive reads beyond the slowest is wasted.
             rows = min(4 * rows, max(4 * _count_complete(query), _SLICE_ROWS))
             if skip is dead and (plain := _plain_page(query)) is not None:
                 remaining = limit - len(found)
                 found += [ScannedRow(row.row, row.encoded) for row in plain.rows[:remaining]]
-                if len(plain.rows) > remaining:
-                    return found, plain.rows[remaining].row
-                cursor = plain.next
+                cursor = plain.rows[remaining].row if len(plain.rows) > remaining else plain.next
                 continue
             cursor, merged_rows = _complete_rows(query)
             if skip is Skip.NOTHING and all(merged.is_on_all for merged in merged_rows):

@@ -22,7 +22,6 @@ from cluster.base.errors import (
     CorruptError,
     OutcomeUnknownError,
     PreconditionError,
-    QuorumError,
     StaleBucketError,
     UnavailableError,
 )
@@ -214,7 +213,7 @@ class Table:
             if is_answered or not await self._prepare_retry(query, tried):
                 break
         if not query.has_quorum:
-            raise QuorumError(query.needed, len(query.values))
+            raise query.refusals.explain(query.needed, len(query.values))
         registers = {index: value.register for index, value in query.values.items()}
         return _Newest(query, *newest_register(registers, members.electorate))
 

@@ -5,6 +5,7 @@ import msgspec
 from cluster.base.errors import (
     ClusterError,
     CorruptError,
+    CorruptRowError,
     DeleteMarkerError,
     ExistsError,
     NotEmptyError,
@@ -23,6 +24,7 @@ from s3.protocol.messages import Headers, http_date
 from s3.protocol.router import Route
 from s3.protocol.version_ids import DELETE_MARKER, VERSION_ID, version_text
 
+_DAMAGED = "Metadata that the request needs is damaged. `storectl heal status` names it."
 _CONDITIONS = (
     "If-Match", "If-None-Match", "x-amz-if-match-size", "x-amz-if-match-last-modified-time",
 )  # fmt: skip
@@ -81,7 +83,8 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
         case OverloadedError():
             return S3Error("SlowDown", headers=RETRY_AFTER)
         case UnavailableError():
-            return S3Error("ServiceUnavailable", headers=RETRY_AFTER)
+            message = _DAMAGED if isinstance(error, CorruptRowError) else None
+            return S3Error("ServiceUnavailable", message, headers=RETRY_AFTER)
         case CorruptError():
             return S3Error("InternalError", "The object's data is damaged beyond repair.")
         case _:

@@ -77,7 +77,7 @@ def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_
         lost, first = list(failed), KEYS.index(min(failed))
         assert 0 < len(lost) < 15
         assert all(status == 503 and b"heal status" in body for status, body in failed.values())
-        assert ask(node, "PUT", lost[0])[0] == 503
+        assert b"heal status" in ask(node, "PUT", lost[0])[2]
         before, behind = KEYS[:first], KEYS[first + len(lost) :]
         assert list_keys(node) == before
         assert list_keys(node, before[-1]) == 503

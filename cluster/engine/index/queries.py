@@ -43,6 +43,8 @@ _OUTBOX = "head INDEXED BY outbox WHERE flags & 8 = 8"
 class SqlIndex(ABC, Generic[_Db]):
     """The implementation of IndexReads on a connection to any database that has the tables of the index."""
 
+    _slices = 1  # that one scan gets
+
     def __init__(self, db: _Db) -> None:
         self._db = db
         self._slice_ends = math.inf
@@ -70,7 +72,7 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def begin_slice(self) -> None:
         """See IndexReads."""
-        self._slice_ends = time.monotonic() + SLICE_SECONDS  # noqa: TID251 - threads have no Trio clock
+        self._slice_ends = time.monotonic() + SLICE_SECONDS * self._slices  # noqa: TID251 - threads have no Trio clock
 
     def has_time(self) -> bool:
         """See IndexReads."""

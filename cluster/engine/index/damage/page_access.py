@@ -56,6 +56,8 @@ class _OverlaidFile(apsw.VFSFile):
 class PageAccess(IndexCheck):
     """The connection. Use `open_page_access`. Its writes do not maintain the totals."""
 
+    _slices = 30  # a scan that is repeated here must get as far as it did before
+
     def __init__(self, root: Path, overlay: _Overlay) -> None:
         super().__init__(root, vfs=overlay.name)
         self._overlay = overlay
