@@ -8,6 +8,7 @@ from urllib.parse import quote
 import msgspec
 import trio
 
+from cluster.base.errors import CorruptRowError
 from cluster.objects.model import (
     NULL_VERSION,
     Bucket,
@@ -117,14 +118,19 @@ async def _page(context: Context, bucket: Bucket, params: ListParams, start: byt
     resume: bytes | None = max(start, params.prefix)
     deadline = page_deadline()
     while resume is not None:
-        page = await context.objects.list(
-            bucket,
-            prefix=params.prefix,
-            delimiter=params.delimiter,
-            start=resume,
-            limit=params.max_keys + 1 - len(entries),
-            deadline=deadline,
-        )
+        try:
+            page = await context.objects.list(
+                bucket,
+                prefix=params.prefix,
+                delimiter=params.delimiter,
+                start=resume,
+                limit=params.max_keys + 1 - len(entries),
+                deadline=deadline,
+            )
+        except CorruptRowError:
+            if not entries:
+                raise
+            return Listing(entries=tuple(entries), resume=resume)  # only the next page fails
         entries += await _with_client_etags(context, bucket, page.entries)
         is_cut = page.resume is not None and is_page_due(len(entries), deadline)
         if is_cut or len(entries) > params.max_keys:

@@ -13,7 +13,8 @@ import apsw
 
 from cluster.engine.index.sqlite import PAGE_BYTES
 
-_FREE_LIST, _FREE_LIST_AT = struct.Struct(">II"), 32  # in page 1
+_FIRST_TRUNK = struct.Struct(">32xI")  # in page 1
+_FREE_PAGES = slice(36, 40)  # there, too
 _TRUNK_HEADER = struct.Struct(">II")  # the next trunk, and the number of leaves
 _WORDS = struct.Struct("<II")  # the checksum, and each step of computing it
 _MAX_LEAVES = (PAGE_BYTES - _TRUNK_HEADER.size - _WORDS.size) // 4
@@ -47,15 +48,12 @@ def find_first_trunk(first_page: bytes) -> int:
 
 def count_free_pages(first_page: bytes) -> tuple[int, int]:
     """Returns the first trunk and the number of pages on the list, from a page 1 that is known to be intact."""
-    trunk, count = _FREE_LIST.unpack_from(first_page, _FREE_LIST_AT)
-    return trunk, count
+    return _FIRST_TRUNK.unpack_from(first_page)[0], int.from_bytes(first_page[_FREE_PAGES])
 
 
 def without_free_list(first_page: bytes) -> bytes:
     """Returns page 1 with an empty free list, but without a new checksum."""
-    page = bytearray(first_page)
-    _FREE_LIST.pack_into(page, _FREE_LIST_AT, 0, 0)
-    return bytes(page)
+    return first_page[:32] + bytes(8) + first_page[_FREE_PAGES.stop :]
 
 
 def parse_trunk(page: bytes) -> Trunk:

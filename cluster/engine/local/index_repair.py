@@ -5,8 +5,8 @@ and these lead from a root to the damage. The cost does not depend on the size o
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Container, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable, Collection, Container, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -153,21 +153,18 @@ class IndexRepair:
     # -- cutting
 
     def _repair(self, probe: Callable[[PageAccess], object]) -> None:
-        with self._open() as access, _ignoring_damage():
+        with self._open() as access:
             access.losses = self.losses
-            probe(access)
-            access.pages_read.clear()  # another thread has repaired the page
+            if not _meets_damage(partial(probe, access)):
+                return  # another thread has repaired the page
         among, plan = access.pages_read, _Plan([], [])
-        if not among:
-            return
         with self._without_writes():
             # Bad sectors come in groups, so a cut may fail on a neighbour, which is then cut out along with it.
             while len(plan.cuts) < _MAX_PAGES:
                 with self._open() as access:
                     if not self._extend_plan(access, among, plan) or not plan.cuts:
                         return
-                    with _ignoring_damage():
-                        self._carry_out(access, plan)
+                    if not _meets_damage(partial(self._carry_out, access, plan)):
                         return
                 among = access.pages_read
 
@@ -274,10 +271,11 @@ def _has_peers(control: Control) -> bool:
     return layout is not None and layout.n > 1
 
 
-@contextmanager
-def _ignoring_damage() -> Iterator[None]:
+def _meets_damage(work: Callable[[], object]) -> bool:
     try:
-        yield
+        work()
     except apsw.Error as error:
         if not is_damaged_page(error):
             raise
+        return True
+    return False
