@@ -109,7 +109,10 @@ class Disk:
         subprocess.run(["sync", "--file-system", self.path], check=True)
 
     def snapshot(self) -> Snapshot:
-        """Returns the content of the disk, for `restore`."""
+        """Returns the content of the disk, for `restore`.
+
+        It affects only requests whose data contains `pattern`. That selects a file which has no address yet.
+        """
         parts, end = {}, 0
         with self.unmounted(), _until_error(errno.ENXIO):
             while True:
@@ -158,10 +161,14 @@ class Disk:
         os.pwrite(self._image, content, address)
         return self.add_defect(DefectKind.CORRUPT, address)
 
-    def add_defect(self, kind: DefectKind, address: int, length: int = SECTOR_BYTES) -> Defect:
+    def add_defect(
+        self, kind: DefectKind, address: int, length: int = SECTOR_BYTES, pattern: bytes = b""
+    ) -> Defect:
         """Returns a new defect, whose fields the model keeps up to date until `format` or `restore`."""
         number = self.control.defect_count
-        self.control.defects[number] = Defect(address, address + length, kind)
+        self.control.defects[number] = Defect(
+            address, address + length, kind, 0, len(pattern), tuple(pattern)
+        )
         self.control.defect_count += 1
         return self.control.defects[number]
 

@@ -33,6 +33,7 @@
 #define STROKE_SECONDS 0.007
 #define STARVED_SECONDS 0.5
 #define POLL_SECONDS 0.5
+#define SECTOR_BYTES 4096
 #define CACHE_BYTES (32 << 20)
 #define CACHE_WRITES 256
 #define READ_AHEAD_BYTES (2 << 20)
@@ -42,10 +43,11 @@
 #define MAX_DEFECTS 1024
 
 /* The memory that is shared with the test. model.py has the same types, and explains the fields. */
-enum defect_kind { GONE, UNREADABLE, UNWRITABLE, CORRUPT };
+enum defect_kind { GONE, UNREADABLE, UNWRITABLE, CORRUPT, UNPROVISIONED };
 
 struct defect {
-    int64_t start, end, kind, hits;
+    int64_t start, end, kind, hits, pattern_bytes;
+    char pattern[32];
 };
 
 struct control {
@@ -123,12 +125,17 @@ static bool touches(const struct job *job, volatile struct defect *defect) {
     return defect->start < job->offset + job->length && job->offset < defect->end;
 }
 
-/* Counts a hit for each defect of a kind that the job touches, and returns whether there is one. */
-static bool hit_defects(const struct job *job, enum defect_kind kind) {
+static bool has_pattern(const struct job *job, const char *data, volatile struct defect *defect) {
+    return memmem(data, job->length, (const char *)defect->pattern, defect->pattern_bytes);
+}
+
+/* Counts a hit for each defect of a kind that affects the job, and returns whether there is one. */
+static bool hit_defects(const struct job *job, const char *data, enum defect_kind kind) {
     bool is_hit = false;
     for (int i = 0; i < control->defect_count; i++) {
-        if (control->defects[i].kind == kind && touches(job, &control->defects[i])) {
-            control->defects[i].hits++;
+        volatile struct defect *defect = &control->defects[i];
+        if (defect->kind == kind && touches(job, defect) && has_pattern(job, data, defect)) {
+            defect->hits++;
             is_hit = true;
         }
     }
@@ -148,7 +155,9 @@ static void store(const struct job *job, const char *data) {
     cache.is_dirty = true;
     for (int i = 0; i < control->defect_count; i++) {
         volatile struct defect *defect = &control->defects[i];
-        if (defect->kind != UNWRITABLE && touches(job, defect)) defect->kind = GONE;
+        bool is_bad_sector = (defect->kind == UNREADABLE || defect->kind == CORRUPT) &&
+                             defect->end - defect->start == SECTOR_BYTES;
+        if (is_bad_sector && touches(job, defect)) defect->kind = GONE;
     }
 }
 
@@ -167,15 +176,16 @@ static void settle_writes(void) {
 
 static void answer(struct job *job) {
     static char data[MAX_REQUEST_BYTES];
-    if (control->is_off || (!job->is_write && hit_defects(job, UNREADABLE))) {
+    if (control->is_off) {
         reply(job->request, EIO, NULL, 0);
     } else if (job->is_write) {
         struct fuse_write_out written = {.size = job->length};
         reply(job->request, 0, &written, sizeof written);
     } else {
-        hit_defects(job, CORRUPT);
         read_image(data, job->offset, job->length);
-        reply(job->request, 0, data, job->length);
+        hit_defects(job, data, CORRUPT);
+        if (hit_defects(job, data, UNREADABLE)) reply(job->request, EIO, NULL, 0);
+        else reply(job->request, 0, data, job->length);
     }
     job->request = 0;
 }
@@ -334,10 +344,13 @@ static void receive(const struct fuse_in_header *header) {
     case FUSE_WRITE: {
         const struct fuse_write_in *in = (const void *)(header + 1);
         struct job job = {request, in->offset, in->size, true, now()};
-        if (control->is_off || hit_defects(&job, UNWRITABLE)) {
+        const char *data = (const char *)(in + 1);
+        if (control->is_off || hit_defects(&job, data, UNWRITABLE)) {
             reply(request, EIO, NULL, 0);
+        } else if (hit_defects(&job, data, UNPROVISIONED)) {
+            reply(request, ENOSPC, NULL, 0);
         } else {
-            store(&job, (const char *)(in + 1));
+            store(&job, data);
             jobs[job_count++] = job;
         }
         break;

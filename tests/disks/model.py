@@ -29,15 +29,19 @@ class DefectKind(enum.IntEnum):
     """What is wrong with a range of sectors."""
 
     GONE = 0
-    UNREADABLE = 1  # reads fail until it is written
+    UNREADABLE = 1  # reads fail; a single sector recovers when it is written
     UNWRITABLE = 2  # writes fail
     CORRUPT = 3  # reads succeed, and are counted until it is written
+    UNPROVISIONED = 4  # writes fail with ENOSPC, as on a thin volume whose pool is full
 
 
 class Defect(ctypes.Structure):
     """A range of bytes on a disk. `hits` counts the requests that it has affected, including the kernel's read-ahead."""
 
-    _fields_ = tuple((name, ctypes.c_int64) for name in ("start", "end", "kind", "hits"))
+    _fields_ = (
+        *((name, ctypes.c_int64) for name in ("start", "end", "kind", "hits", "pattern_bytes")),
+        ("pattern", ctypes.c_ubyte * 32),
+    )
 
 
 class Control(ctypes.Structure):

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.disks.disk import GIB, MIB, SECTOR_BYTES, mounted_disk
+from tests.disks.model import DefectKind
 from tests.waiting import block_until
 
 CONTENT = random.Random(0).randbytes(MIB)
@@ -47,6 +48,15 @@ def test_an_unwritable_sector_fails_the_sync(disk):
     with pytest.raises(OSError, match="Input/output error"):
         rewrite_sector(disk)
     assert defect.hits
+
+
+def test_a_pattern_selects_the_writes_that_find_no_space(disk):
+    disk.sync()
+    disk.add_defect(DefectKind.UNPROVISIONED, 0, GIB, CONTENT[:16])
+    rewrite_sector(disk)
+    disk.add_defect(DefectKind.UNPROVISIONED, 0, GIB, CONTENT[OFFSET : OFFSET + 16])
+    with pytest.raises(OSError, match="No space left"):
+        rewrite_sector(disk)
 
 
 def test_corruption_is_silent_and_a_snapshot_undoes_it(disk):
