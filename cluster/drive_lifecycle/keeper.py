@@ -141,6 +141,7 @@ class SlotKeeper:
         self._requested, self._attempted = trio.Event(), trio.Event()
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
         self._is_serving = False
+        self._has_served = False  # then `acknowledged` is exact
         self._index_failures = 0
         self._file_threads = FileThreads(self.injector)
         # Where the last search has found the drive, unless this process must not use it.
@@ -302,6 +303,7 @@ class SlotKeeper:
             files=owner.files,
             injector=self.injector,
             acknowledged=acknowledged,
+            knows_last_commit=self._has_served and not quarantine,
             check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
             quarantine=quarantine,
             errors=self.errors,
@@ -309,7 +311,7 @@ class SlotKeeper:
 
     async def _enter_service(self, drive: IndexedDrive) -> None:
         self._is_serving, self._hold_seconds, self.mark = True, 0.0, None
-        self._index_failures = 0
+        self._has_served, self._index_failures = True, 0
         self._owner.publish(drive)
         if self.known.is_set():
             self._emit(DriveReturned(drive.drive_id, str(drive.root)))

@@ -1,23 +1,39 @@
 """Verifies the checksums of many database pages at once. Pure. The source is `cksmCompute` in SQLite's cksumvfs.c."""
 
+import struct
+from collections.abc import Iterable, Sequence
+
 from cluster.engine.index.sqlite import PAGE_BYTES
 
 _PAIRS = PAGE_BYTES // 8  # pairs of 32-bit words in a page; the last one is the checksum
 
 
 def find_mismatches(data: bytes) -> list[int]:
-    """Returns the offsets of the whole pages in `data` that fail their checksums. A page of zeros passes.
+    """Returns the offsets of the whole pages in `data` that fail their checksums. A page of zeros passes."""
+    computed = compute_checksums(
+        data, PAGE_BYTES, range(_PAIRS - 1), [0] * (len(data) // PAGE_BYTES)
+    )
+    return [
+        page * PAGE_BYTES
+        for page, checksum in enumerate(computed)
+        if not data.startswith(checksum.to_bytes(8, "little"), (page + 1) * PAGE_BYTES - 8)
+    ]
 
-    Each page has a lane of 64 bits in one large integer, so that the loop runs once for all pages.
+
+def compute_checksums(
+    data: bytes, size: int, summed: Iterable[int], seeds: Sequence[int]
+) -> Sequence[int]:
+    """Continues each seed over the pairs of words `summed` of one piece of `size` bytes. The log has the same checksum.
+
+    Each piece has a lane of 64 bits in one large integer, so that the loop runs once for all pieces.
     """
-    count = len(data) // PAGE_BYTES
-    pairs = memoryview(data)[: count * PAGE_BYTES].cast("Q")
+    count, step = len(seeds), size // 8
+    lanes, pairs = struct.Struct(f"<{count}Q"), memoryview(data)[: count * size].cast("Q")
     low = int.from_bytes(b"\xff\xff\xff\xff\0\0\0\0" * count, "little")
-    one = two = 0
-    for at in range(_PAIRS - 1):
-        words = int.from_bytes(pairs[at::_PAIRS], "little")
+    words = int.from_bytes(lanes.pack(*seeds), "little")
+    one, two = words & low, words >> 32 & low
+    for at in summed:
+        words = int.from_bytes(pairs[at::step], "little")
         one = (one + (words & low) + two) & low
         two = (two + (words >> 32 & low) + one) & low
-    computed = memoryview((two << 32 | one).to_bytes(8 * count, "little")).cast("Q")
-    stored = pairs[_PAIRS - 1 :: _PAIRS]
-    return [page * PAGE_BYTES for page in range(count) if computed[page] != stored[page]]
+    return lanes.unpack((two << 32 | one).to_bytes(8 * count, "little"))

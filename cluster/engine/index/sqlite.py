@@ -121,6 +121,11 @@ class Index(SqlIndex[apsw.Connection]):
         except FileNotFoundError:  # the directory is gone; the directory guard reports that
             return 0
 
+    def list_frames(self) -> range:
+        """Returns the indexes of the frames in the log that have not been checkpointed."""
+        frames, copied = self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
+        return range(copied, frames)
+
     def _create(self) -> None:
         version = self._one("PRAGMA user_version")[0]
         if version == 0:

@@ -154,6 +154,8 @@ class DriveTasks:
             limit = 0  # reclaim every page of the log
         if is_idle:
             file_limit = min(file_limit, _IDLE_LOG_BYTES)
+        if is_idle and not self._writing:
+            limit = 0  # reads verify the pages of the database, but not those of the log
         durable = self._commits.durable
         if durable == self._checkpointed:
             limit = UNLIMITED

@@ -3,7 +3,9 @@
 Everything in this module blocks and must run in a thread.
 """
 
+import math
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -23,17 +25,20 @@ from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
 from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
+from cluster.engine.local.log_check import are_frames_intact, recover_index
 from cluster.engine.local.opened_mark import was_opened
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.local.scrub.small_files import SmallFiles
 from cluster.engine.local.shards.files import make_directories, skip_empty_directories
-from cluster.engine.os_errors import ErrorClass, classify_error
+from cluster.engine.os_errors import DamagedIndexError, ErrorClass, classify_error
 
 RECONCILED = "reconciled"  # control value: the next shard directory to reconcile
 _READ_BYTES = 1 << 20
 # The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
 # of the log, so the reserve of a full drive is enough for both.
 _MAX_LOG_SHARE = 1 / 64
+# A log that grows faster is checkpointed within seconds, and so from the page cache. Verifying it would slow writes.
+_VERIFIED_FRAMES_PER_SECOND = 256
 
 
 class DriveDirectory:
@@ -45,6 +50,7 @@ class DriveDirectory:
     Args:
         acknowledged: The last commit that the drive is known to have reported as durable. An index with a lower commit
             number was rolled back.
+        knows_last_commit: Whether the drive has certainly acknowledged no later commit.
         check_index: Whether to also read the whole index from the disk and verify it.
 
     Raises:
@@ -63,11 +69,13 @@ class DriveDirectory:
         *,
         ballast_bytes: int,
         acknowledged: int = 0,
+        knows_last_commit: bool = False,
         check_index: bool = False,
     ) -> None:
         self.root, self._vfs, self._files = root, vfs, files
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
         self.may_retry = False  # the last batch failed for a reason outside the drive
+        self._log_checked_at = -math.inf
         self._lock = DriveLock(root)
         with ExitStack() as on_error:
             on_error.callback(self._lock.release)
@@ -75,7 +83,7 @@ class DriveDirectory:
                 if path.name not in SYSTEM_ENTRIES:
                     make_private(path)  # a restore or Kubernetes may have widened the mode
             _evict_index(root, files, whole=check_index)
-            self.writer = Index(root, vfs=vfs, writable=True)
+            self.writer = recover_index(root, vfs, files, knows_last_commit=knows_last_commit)
             on_error.callback(self.writer.close, checkpoint=False)
             self.writer.limit_log(int(files.free_bytes(root)[0] * _MAX_LOG_SHARE))
             self.checkpointer, self._checkpointing = Index(root, vfs=vfs), threading.Lock()
@@ -85,6 +93,8 @@ class DriveDirectory:
             on_error.callback(self.free_pages.close)
             self.index_file = DirectFile(root / INDEX_FILE, files)  # must stay open (ADR 87)
             on_error.callback(self.index_file.close)
+            self._log = files.open_read(root / f"{INDEX_FILE}-wal")
+            on_error.callback(files.close, self._log)
             self._ballast = Ballast(root, files, ballast_bytes)
             if check_index:
                 self._check_pages()
@@ -105,6 +115,8 @@ class DriveDirectory:
             # After a crash, any shard directory may contain files that have no row.
             reconciled = self.writer.value(RECONCILED) if self.was_clean else None
             self.reconciled = skip_empty_directories(root, int(reconciled or 0))
+            if check_index:  # a place that cannot be written must fail now, and not in service
+                self.checkpoint(0, 0)
             self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
             self.small_files = SmallFiles(root, drive, files)
             self.small_files.repair_at_opening()
@@ -147,6 +159,7 @@ class DriveDirectory:
         except apsw.FullError:
             with self._checkpointing, suppress(apsw.FullError, apsw.BusyError):
                 self._ballast.release()
+                self._check_log()
                 self.checkpointer.checkpoint(truncate=True)
             try:
                 self._commit(batch)  # the failed transaction was rolled back as a whole
@@ -182,8 +195,10 @@ class DriveDirectory:
     @contextmanager
     def frozen_index(self) -> Iterator[int]:
         """Checkpoints the log, and keeps all others from changing the database file. See Index.frozen_file."""
-        with self._checkpointing, self.checkpointer.frozen_file(self._committing) as free_list:
-            yield free_list
+        with self._checkpointing:
+            self._check_log()
+            with self.checkpointer.frozen_file(self._committing) as free_list:
+                yield free_list
 
     @contextmanager
     def frozen_log(self) -> Iterator[None]:
@@ -203,6 +218,7 @@ class DriveDirectory:
     def replace_log(self) -> None:
         """Checkpoints the log from the page cache, and durably frees its blocks. Raises apsw.Error or OSError."""
         with self.frozen_log():
+            self._verify_log()
             self.checkpointer.checkpoint(truncate=True)
             self._files.evict(self.root / f"{INDEX_FILE}-wal")
 
@@ -221,6 +237,7 @@ class DriveDirectory:
             is_too_large = self.checkpointer.log_file_bytes > file_limit
             if self.checkpointer.log_bytes <= limit and not is_too_large:
                 return False
+            self._check_log()
             try:
                 self.checkpointer.checkpoint(truncate=is_too_large)
             except apsw.FullError:
@@ -232,10 +249,32 @@ class DriveDirectory:
                 self._ballast.restore()
             return True
 
+    def _check_log(self) -> None:
+        """Calls `_verify_log` while commits go on, unless the log is too busy. The caller holds `_checkpointing`."""
+        now = time.monotonic()  # noqa: TID251 - threads have no Trio clock
+        allowed = max(now - self._log_checked_at, 1) * _VERIFIED_FRAMES_PER_SECOND
+        if len(self.checkpointer.list_frames()) <= allowed:
+            try:
+                self._verify_log()
+            except DamagedIndexError:
+                with self._committing:  # a commit may have restarted the log; see Index.limit_log
+                    self._verify_log()
+        self._log_checked_at = now
+
+    def _verify_log(self) -> None:
+        """Raises DamagedIndexError or OSError unless the frames that a checkpoint would copy are intact."""
+        frames = self.checkpointer.list_frames()
+        if frames and not are_frames_intact(self._log, frames, self._files):
+            raise DamagedIndexError("a commit in its log fails its checksum")
+
     def close(self, *, checkpoint: bool = True) -> None:
         """Closes the index, which no thread may be using. After an I/O error, `checkpoint` must be false."""
-        self.checkpointer.close(checkpoint=checkpoint)
-        self.writer.close(checkpoint=checkpoint)
+        if checkpoint:
+            with suppress(apsw.Error, OSError):  # the next opening judges a log that is left
+                self.replace_log()
+        self.checkpointer.close(checkpoint=False)
+        self.writer.close(checkpoint=False)
+        self._files.close(self._log)
         self.free_pages.close()
         self.index_file.close()
 

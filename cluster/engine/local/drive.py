@@ -321,13 +321,14 @@ async def open_local_drive(
     vfs: str = CHECKSUM_VFS,
     injector: DiskFaultInjector | None = None,
     acknowledged: int = 0,
+    knows_last_commit: bool = False,
     check_index: bool = False,
     quarantine: bool = False,
     errors: ErrorCounter | None = None,
 ) -> AsyncIterator[LocalDrive]:
     """Opens a drive and runs its threads and background tasks for the duration of the block.
 
-    See DriveDirectory for `acknowledged`, `check_index` and the errors raised. A drive that was rolled back starts as
+    See DriveDirectory for the checks of the index and the errors raised. A drive that was rolled back starts as
     FAULTY. With `quarantine`, it answers requests instead, but does no background work.
     """
     opening = DriveOpening(
@@ -350,6 +351,7 @@ async def open_local_drive(
         vfs,
         ballast_bytes=opening.settings.ballast_bytes,
         acknowledged=acknowledged,
+        knows_last_commit=knows_last_commit,
         check_index=check_index,
     )
 

@@ -70,11 +70,6 @@ class PageAccess(IndexCheck):
             self._db.execute("SELECT name, rootpage FROM sqlite_schema WHERE name <> 'carrier'")
         )
 
-    def list_frames(self) -> range:
-        """Returns the indexes of the frames in the log that have not been checkpointed."""
-        frames, copied = self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
-        return range(copied, frames)
-
     def rehearse(self, batch: Batch) -> None:
         """Reads the pages that the commit of a batch would read."""
         create_triggers(self._db)
