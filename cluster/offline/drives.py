@@ -14,7 +14,7 @@ from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.local.directory_lock import LOCK_FILE
 from cluster.engine.local.format import DirectoryContent
 from cluster.layout.document import Layout
-from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError, open_index
 from cluster.topology.agreement import read_copy
 
 
@@ -76,7 +76,7 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
             _lock(path, stack)
             index = None
             try:
-                index = ReadOnlyIndex(path)
+                index = open_index(path)
                 stack.callback(index.close)
             except UnreadableIndexError as error:
                 problems.append(f"the index of {found.path} cannot be read: {error}")

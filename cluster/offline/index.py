@@ -6,10 +6,16 @@ both files are opened read-only, and exclusive locking mode keeps the WAL index 
 
 Page checksums are used only to detect that the index is corrupt. After the first failure they are ignored, because the
 other rows of a corrupt page may be intact, and every row has its own checksum.
+
+A destroyed page 1 is replaced with that of a new index. Below a destroyed root, each subtree is read as if it were the
+whole table.
 """
 
-from collections.abc import Iterator, Sequence
+import heapq
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
@@ -18,11 +24,14 @@ import msgspec
 
 from cluster.base.clock import BALLOT_BYTES, Ballot
 from cluster.base.ids import DataId, RowKey
+from cluster.engine.index.damage import btree
 from cluster.engine.index.losses import LOSSES, decode_losses
 from cluster.engine.index.rows import HeadRow, body_crc
 from cluster.engine.index.schema import SCHEMA_VERSION
-from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, load_checksums
+from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES, load_checksums
 from cluster.engine.index.wal_link import find_log
+from cluster.engine.local.file_ops import FileOps
+from cluster.offline.lost_roots import RawPages, make_first_page, read_from_disk
 
 _BISECTED_BYTES = 128  # key bytes to bisect, beyond the length of the last key that was read
 _LONGEST_ROW = 1200  # upper bound on the bytes of a row key
@@ -30,6 +39,8 @@ _CACHE_KIB = 512  # for each drive
 _WRITING = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
 # Corruption can also turn a value into text that is not valid UTF-8.
 _DAMAGE = (apsw.Error, OSError, UnicodeDecodeError)
+_KEYED, _NUMBERED = (btree.INDEX_INNER, btree.INDEX_LEAF), (btree.TABLE_INNER, btree.TABLE_LEAF)
+_KINDS = {"head": _KEYED, "shard": _KEYED, "body": _NUMBERED}  # of the pages of the large tables
 _Page = tuple[int, int]  # a file, and an offset in it
 
 
@@ -37,13 +48,34 @@ class UnreadableIndexError(Exception):
     """The index cannot be read at all."""
 
 
+class _NoHeaderError(UnreadableIndexError):
+    """Page 1 is destroyed."""
+
+
+def open_index(root: Path) -> "ReadOnlyIndex":
+    """Opens the index in a drive's directory, with all that can be reached in it. Raises UnreadableIndexError."""
+    try:
+        pages = RawPages(root / INDEX_FILE, FileOps())
+        try:
+            index = ReadOnlyIndex(root)
+        except _NoHeaderError:
+            return ReadOnlyIndex(root, {1: make_first_page()})
+    except OSError as error:
+        raise UnreadableIndexError(str(error)) from error
+    index.is_damaged |= pages.has_lost_commits
+    with suppress(*_DAMAGE, UnreadableIndexError):
+        index.add_subtrees(pages)
+    return index
+
+
 class ReadOnlyIndex:
     """The index of a drive that no node has open. Only the constructor raises an error on corruption."""
 
-    def __init__(self, root: Path) -> None:
-        """Opens the index in the drive's directory. Raises UnreadableIndexError."""
-        self.is_damaged = False  # some rows may have been missed
-        self._vfs = _ReadOnlyVfs()
+    def __init__(self, root: Path, substitutes: Mapping[int, bytes] | None = None) -> None:
+        """Opens the index with `substitutes` in place of the pages with their numbers. Raises UnreadableIndexError."""
+        self.is_damaged = bool(substitutes)  # some rows may have been missed
+        self._root, self._vfs = root, _ReadOnlyVfs(substitutes or {})
+        self._subtrees: dict[str, list[ReadOnlyIndex]] = {name: [] for name in _KINDS}
         try:
             # The VFS cannot pass on SQLite's result code for a path with a symbolic link.
             self._db = apsw.Connection(
@@ -58,18 +90,31 @@ class ReadOnlyIndex:
         for setting in ("cell_size_check=ON", "trusted_schema=OFF", f"cache_size=-{_CACHE_KIB}"):
             self._one(f"PRAGMA {setting}")
         version = self._one("PRAGMA user_version")
+        if version is None or self._one("SELECT count(*) FROM sqlite_schema") is None:
+            self.close()
+            raise _NoHeaderError("its header is damaged")
         if version != (SCHEMA_VERSION,):
             self.close()
-            raise UnreadableIndexError(
-                f"it has the unknown version {version[0]}" if version else "its header is damaged"
-            )
+            raise UnreadableIndexError(f"it has the unknown version {version[0]}")
         with suppress(msgspec.DecodeError):  # the checksum of its page has failed
             if decode_losses(self.value(LOSSES)).ranges:
+                self.is_damaged = True
+
+    def add_subtrees(self, pages: RawPages) -> None:
+        """Makes the rows below destroyed roots readable. Those of other tables among them fail their checksums."""
+        roots: dict[str, int] = dict(self._db.execute("SELECT name, rootpage FROM sqlite_schema"))
+        lost = [name for name in _KINDS if name in roots and pages.parse(roots[name]) is None]
+        for page in pages.find_orphans(set(roots.values())) if lost else ():
+            content = pages.read(page)
+            for name in (one for one in lost if content[0] in _KINDS[one]):
+                self._subtrees[name].append(ReadOnlyIndex(self._root, {roots[name]: content}))
                 self.is_damaged = True
 
     def close(self) -> None:
         """Closes the files."""
         self._db.close(force=True)
+        for subtree in chain(*self._subtrees.values()):
+            subtree.close()
 
     def value(self, name: str) -> bytes | None:
         """Returns a control value (docs/formats/drive-index.md), or None if it is absent or unreadable."""
@@ -82,17 +127,30 @@ class ReadOnlyIndex:
 
     def body(self, rowid: int) -> bytes | None:
         """Returns a body row, or None if it is absent or corrupt."""
-        data, crc = self._one("SELECT data, crc FROM body WHERE id=?", (rowid,)) or (None, None)
+        data, crc = self.find("body", "SELECT data, crc FROM body WHERE id=?", (rowid,)) or (
+            None,
+            None,
+        )
         return data if isinstance(data, bytes) and body_crc(rowid, data) == crc else None
 
     def small_shard(self, data_id: DataId, position: int) -> bytes | None:
         """Returns a shard that is stored in the index, or None if it is a file, absent or corrupt."""
         sql = "SELECT body FROM shard WHERE data_id=? AND position=?"
-        (rowid,) = self._one(sql, (data_id, position)) or (None,)
+        (rowid,) = self.find("shard", sql, (data_id, position)) or (None,)
         return self.body(rowid) if isinstance(rowid, int) and rowid >= 0 else None
+
+    def find(self, table: str, sql: str, arguments: Sequence[Any]) -> Any:
+        """Returns the first row of a query from the table or any of its subtrees, or None."""
+        found = (one.find(table, sql, arguments) for one in self._subtrees[table])
+        return next(filter(None, found), None) or self._one(sql, arguments)
 
     def heads(self, start: RowKey, stop: RowKey | None) -> Iterator[HeadRow]:
         """Yields the intact rows in [start, stop), in strictly increasing order."""
+        if subtrees := self._subtrees["head"]:
+            return heapq.merge(*(one.heads(start, stop) for one in subtrees), key=attrgetter("row"))
+        return self._scan(start, stop)
+
+    def _scan(self, start: RowKey, stop: RowKey | None) -> Iterator[HeadRow]:
         sql = "SELECT row, ballot, flags, state, bodies, crc FROM head WHERE row >= ? ORDER BY row"
         cursor: bytes | None = start
         while cursor is not None and (stop is None or cursor < stop):
@@ -176,11 +234,19 @@ class _UnlockedFile(apsw.VFSFile):
         self, vfs: "_ReadOnlyVfs", base: str, name: str | apsw.URIFilename, flags: list[int]
     ) -> None:
         super().__init__(base, name, flags)
-        self._vfs = vfs
+        self._vfs, self._path = vfs, Path(name if isinstance(name, str) else name.filename())
+        self._substitutes = vfs.substitutes if base == CHECKSUM_VFS else {}
 
     def xRead(self, amount: int, offset: int) -> bytes:  # noqa: N802 - SQLite's name
         self._vfs.last_read = id(self), offset
-        return super().xRead(amount, offset)
+        if page := self._substitutes.get(offset // PAGE_BYTES + 1):
+            return page[offset % PAGE_BYTES :][:amount]
+        try:
+            return super().xRead(amount, offset)
+        except apsw.IOError as error:
+            if getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_DATA:
+                raise
+            return read_from_disk(self._path, offset, amount, FileOps())
 
     def xLock(self, level: int) -> None:  # noqa: N802 - SQLite's name
         pass
@@ -192,8 +258,9 @@ class _UnlockedFile(apsw.VFSFile):
 class _ReadOnlyVfs(apsw.VFS):
     """A VFS that opens every file read-only and deletes none. It also finds a log by its backup hard link."""
 
-    def __init__(self) -> None:
+    def __init__(self, substitutes: Mapping[int, bytes]) -> None:
         load_checksums()
+        self.substitutes = substitutes
         self.name = f"read-only-{id(self)}"
         self.last_read: _Page = (0, 0)
         super().__init__(self.name, base=CHECKSUM_VFS)

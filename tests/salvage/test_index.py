@@ -10,7 +10,7 @@ import pytest
 from cluster.base.clock import Ballot
 from cluster.engine.index.rows import Batch, HeadRow
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
-from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError, open_index
 
 ROWS = [b"b" * 16 + b"okey%05d" % number for number in range(2000)]
 
@@ -30,7 +30,7 @@ def make_index(root, *, checkpoint):
 
 def read(root):
     before = {path: path.read_bytes() for path in root.iterdir()}
-    with closing(ReadOnlyIndex(root)) as index:
+    with closing(open_index(root)) as index:
         rows = [head.row for head in index.heads(b"", None)]
     assert {path: path.read_bytes() for path in root.iterdir()} == before
     return rows, index.is_damaged
@@ -92,3 +92,17 @@ def test_an_index_without_a_header_or_of_another_version_is_unreadable(tmp_path)
     overwrite(root, 0, bytes(100))
     with pytest.raises(UnreadableIndexError):
         ReadOnlyIndex(root)
+
+
+@pytest.mark.parametrize("page", [1, 2])
+def test_a_destroyed_root_costs_only_its_own_rows_and_revives_none(tmp_path, page):
+    root = make_index(tmp_path, checkpoint=True)
+    with closing(Index(root, writable=True)) as index:
+        index.apply(Batch(heads=dict.fromkeys(ROWS[1000:])))
+        index.checkpoint(truncate=True)
+    content = (root / INDEX_FILE).read_bytes()[(page - 1) * PAGE_BYTES :][:PAGE_BYTES]
+    overwrite(root, (page - 1) * PAGE_BYTES, bytes(PAGE_BYTES))
+    rows, is_damaged = read(root)
+    assert is_damaged
+    assert rows == sorted(set(rows))
+    assert {row for row in ROWS[:1000] if row not in content} <= set(rows) <= set(ROWS[:1000])
