@@ -122,11 +122,22 @@ async def _verify(
     routes = await _find_routes(replicator, context, request.bucket, request.destination)
     start = VersionPosition(request.after.encode() + b"\0" if request.after else b"")
     page = await context.node.core.store.list_versions(
-        routes[0].bucket, prefix=b"", delimiter=b"", start=start, limit=_VERIFIED_PAGE
+        routes[0].bucket,
+        prefix=b"",
+        delimiter=b"",
+        start=start,
+        limit=_VERIFIED_PAGE,
+        skips_corrupt=True,
     )
     keys = list(dict.fromkeys(entry.key for entry in page.entries))
     waiting = ((route, key) for route in routes for key in keys)
-    compared: list[api.ReplicaDifference] = []
+    compared = [
+        api.ReplicaDifference(
+            route.label, key.decode(), "", "cannot be compared: its metadata is corrupt"
+        )
+        for route in routes
+        for key in page.skipped
+    ]
 
     async def work() -> None:
         for route, key in waiting:

@@ -4,6 +4,8 @@ from contextlib import closing
 
 import pytest
 
+from cli.client import send_request
+from cluster.admin.api.replication import VerifyReplication
 from cluster.engine.index.sqlite import Index
 from tests.e2e.node import running_node
 from tests.migrate.stores import connect
@@ -41,5 +43,7 @@ def test_a_scan_passes_a_corrupt_key_and_retries_it_until_it_is_given_up(tmp_pat
         block_until(lambda: status(node, "original")[0].failing_keys)
         (found,) = status(node, "original")
         assert ([one.key for one in found.failing_keys], found.high_water_ms) == (["corrupt"], None)
+        verified = send_request(node.state, VerifyReplication("original"))
+        assert (verified.versions, [one.key for one in verified.differences]) == (3, ["corrupt"])
         run(node, "heal", "give-up", "original", "corrupt", "--metadata", "--yes")
         catch_up(node, "original")
