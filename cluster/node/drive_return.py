@@ -53,5 +53,7 @@ def _explain_wait(drives: Sequence[AbsentDrive]) -> str:
         return causes
     raise ConfigError(
         f"cannot start, because no drive of this node can be used. {causes}. When the disks work again, start the "
-        "node, which verifies them; `storectl drive readmit --all` does that without starting it"
+        "node, which verifies them; `storectl drive readmit --all` does that without starting it. If the damage "
+        "is lasting, `storectl node retire` rebuilds this node's data from the other nodes. Without other nodes, copy "
+        "the objects out with `storectl salvage`"
     )

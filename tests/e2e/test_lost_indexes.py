@@ -37,7 +37,7 @@ def test_large_objects_stay_readable_and_no_file_is_rewritten(tmp_path, lost):
         files = identify_files(node)
         for number in lost:
             lose_index(node.drive(number))
-        node.start(wait=len(lost) < 3)
+        node.start()
         if len(lost) == 3:
             wait_for(lambda: "3 of 6" in node.storectl("cluster", "status").stdout)
             check(node)

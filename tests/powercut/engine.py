@@ -182,7 +182,7 @@ async def verify(root, form, acks):
                 except DriveError as error:
                     raise AssertionError(f"shard {number}: {error!r}") from error
                 assert b"".join(blocks) == body_of(number, size)
-                if await drive.stat_shard(header_of(number).data_id, 0) is None:
+                if await drive._rows.find(header_of(number).data_id, 0) is None:
                     await reconciled(drive)
                 assert await drive.stat_shard(header_of(number).data_id, 0) == size, (
                     f"shard {number} has lost its row"

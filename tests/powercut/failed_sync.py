@@ -60,7 +60,9 @@ async def fail_and_return(root, form, log, fault):
     if failed.suffix == ".0" and failed.exists():
         found = verify_unknown_shard(root, form.cluster, failed, files)
         assert found is None or found.corruption, "a shard that the disk lacks counts as whole"
-    async with open_drive(acknowledged=drive.watermark.durable, check_index=True) as drive:
+    # The check of the index rewrites the log, but it is left out if the process has died before it stored its mark.
+    is_marked = fault != SyncFault("-wal")
+    async with open_drive(acknowledged=drive.watermark.durable, check_index=is_marked) as drive:
         if drive.state not in ANSWERING:
             return False
         await workload(drive, log, range(40, 43))

@@ -7,12 +7,11 @@ from cluster.engine.index.damage.btree import read_number
 from cluster.engine.index.damage.cuts import BadPageError
 from cluster.engine.index.damage.page_access import FRAME_HEADER_BYTES, PageAccess
 from cluster.engine.index.free_list import count_free_pages, offset_of
+from cluster.engine.index.log_frames import offset_of_frame
 from cluster.engine.index.page_checksums import find_mismatches
 from cluster.engine.index.sqlite import PAGE_BYTES
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.os_errors import DamagedIndexError
-
-_LOG_HEADER_BYTES = 32
 
 
 class IndexPages:
@@ -27,7 +26,7 @@ class IndexPages:
         self._logged: dict[int, int] = {}  # the offset of each page's newest content in the log
         with self._log.open("rb", buffering=0) as log:
             for frame in access.list_frames():
-                offset = _LOG_HEADER_BYTES + frame * (FRAME_HEADER_BYTES + PAGE_BYTES)
+                offset = offset_of_frame(frame)
                 page = read_number(os.pread(log.fileno(), 4, offset))
                 self._logged[page] = offset + FRAME_HEADER_BYTES
 
