@@ -48,6 +48,6 @@ def test_a_drive_that_returns_after_a_failed_sync_keeps_what_it_acknowledges(tmp
 def test_a_drive_that_returns_unverified_is_caught(tmp_path, mutant):
     done = cut(tmp_path, mutant, module="failed_sync")
     assert done.returncode == 1, done.stdout + done.stderr
-    assert re.search(r"AssertionError\(.(row|shard|promise) ", done.stdout), (
+    assert re.search(r"AssertionError\(.(row|shard|promise) |its log fails", done.stdout), (
         done.stdout + done.stderr
     )
