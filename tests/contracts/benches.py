@@ -66,6 +66,8 @@ class Tools(FileOps):
         super().sync_file(fd)
 
     def read(self, fd, buffers, offset):
+        if self.failing == "every read":
+            raise self.error
         if self.failing == "read" and "shards" in Path(f"/proc/self/fd/{fd}").readlink().parts:
             raise self.error
         return super().read(fd, buffers, offset)

@@ -145,7 +145,7 @@ async def test_a_disk_that_reads_nothing_leaves_service_after_a_few_shards(bench
     async with bench.open() as drive:
         for number in (1, 2, 3):
             await stage(drive, header(number), LARGE)
-        bench.tools.failing = "read"
+        bench.tools.failing = "every read"
         for number in (1, 1, 1, 2):
             with pytest.raises(ShardCorruptError):
                 await drive.read_blocks(header(number), 0, [BLOCK])
