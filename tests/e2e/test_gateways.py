@@ -1,6 +1,7 @@
 """A node with gateways looks like any other: one port, one status, one log, one stop, and the same limits."""
 
 import contextlib
+import fcntl
 import json
 import os
 import signal
@@ -120,6 +121,9 @@ def test_no_process_maps_a_file_of_a_drive_or_of_the_state_directory(node):
         mappings = Path(f"/proc/{pid}/maps").read_text()
         assert str(node.drive(1).parent) not in mappings
         assert str(node.state) not in mappings
+    # The index of the log is private, so the node must not have lost its lock by closing a descriptor.
+    with (node.drive(1) / "meta.db").open("rb") as index, pytest.raises(BlockingIOError):
+        fcntl.lockf(index, fcntl.LOCK_SH | fcntl.LOCK_NB)
 
 
 def test_one_store_starts_with_one_eight_and_two_workers(tmp_path):

@@ -27,8 +27,7 @@ def locate_file(path: Path, files: FileOps) -> int:
             )
             if count:
                 return int(address)
-        return os.fstat(
-            fd
-        ).st_ino  # most file systems allocate inodes and blocks in a similar order
+        # Most file systems allocate inodes and blocks in a similar order.
+        return os.fstat(fd).st_ino
     finally:
         files.close(fd)
