@@ -28,6 +28,7 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.format import NodeDrive
 from cluster.engine.local.index_recovery import IndexRecovery
+from cluster.engine.local.index_trees import IndexTrees
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.periodic import Job
@@ -35,7 +36,6 @@ from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.medium import is_bad_sector
 from cluster.engine.local.medium_scrub import LocalMedium
 from cluster.engine.local.reconciler import Reconciler
-from cluster.engine.local.scrub.index_trees import IndexTrees
 from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import set_aside, shard_path

@@ -21,7 +21,7 @@ from cluster.engine.index.rows import Batch, CheckRow, HeadRow, ShardRow
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.scrub.index_trees import IndexTrees
+from cluster.engine.local.index_trees import IndexTrees
 from cluster.erasure.profile import Profile
 from cluster.layout.document import NodeEntry, encode_layout
 from cluster.layout.levels import SECOND_LEVEL, SUPPORTED_LEVEL
