@@ -11,6 +11,7 @@ from cluster.drives.drive import DriveState
 from cluster.layout.document import DriveRef
 from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.drives.memory import drive as memory_drive
+from tests.objects import local_store
 from tests.sim.checkers import ViolationError
 from tests.sim.content import put_request, value_of
 from tests.sim.returning import scenario
@@ -79,3 +80,18 @@ def test_a_drive_that_votes_after_it_lost_a_commit_is_caught(monkeypatch):
     simulate(read_after_a_lost_commit, seed=1)
     monkeypatch.setattr(memory_drive, "describe_rollback", lambda **_: "")
     find_violation(read_after_a_lost_commit, [1], "an old value was read")
+
+
+async def read_without_three_indexes(rng, trace):
+    async with quiet_changes(rng, trace) as (world, bucket):
+        data = rng.randbytes(600_000)
+        await world.processes[FIRST].store.put(bucket, b"key", local_store.put_request(data))
+        await trio.sleep(2)
+        for drive in rng.sample(world.drives, 3):
+            drive.fail("the index is damaged")
+        for node in (FIRST, SECOND, THIRD):
+            assert await local_store.read_all(world.processes[node].store, bucket, b"key") == data
+
+
+def test_every_node_reads_the_shard_files_of_drives_that_are_out_of_service():
+    simulate(read_without_three_indexes, seed=1)

@@ -136,3 +136,32 @@ async def test_an_unreadable_index_is_given_up_only_if_the_rest_of_its_disk_work
         assert await read(slots.drives[0], header(), LARGE) == LARGE
         machine.files.directories.clear()
         await until_true(lambda: slots.find_damaged() == [drive])
+
+
+class LargeFolios(BadSectors):
+    """Like Linux, whose buffered reads stop short of a bad folio, and fail in all of it. It begins in block 0."""
+
+    def open_direct(self, path):
+        self.is_direct = True
+        return super().open_direct(path)
+
+    def open_read(self, path):
+        self.is_direct = False
+        return super().open_read(path)
+
+    def read(self, fd, buffers, offset):
+        if self.is_direct or not self.offsets:
+            return super().read(fd, buffers, offset)
+        self._fail_if(offset >= PAGE_BYTES)
+        return PAGE_BYTES - offset
+
+
+async def test_a_bad_folio_is_an_io_error_and_costs_only_the_block_with_the_sector(bench):
+    bench.tools = LargeFolios()
+    async with bench.open() as drive:
+        await stage(drive, header(), LARGE)
+        bench.tools.offsets[shard_path(bench.root, header().data_id, 0)] = 5000
+        with pytest.raises(ShardCorruptError, match="Input/output error"):
+            await read(drive, header(), LARGE)
+        assert await read(drive, header(), LARGE[:2], 1) == LARGE[1:2]
+        bench.tools.offsets.clear()

@@ -7,6 +7,7 @@ A shard is stored once its file and directory entry are durable. Its index row i
 The subdirectory is chosen by the timestamp bits of the data id, so that concurrent PUTs sync the same directory.
 """
 
+import mmap
 import os
 import time
 from collections.abc import Iterator, Sequence
@@ -18,7 +19,7 @@ from msgspec.structs import replace
 from cluster.base.ids import ClusterId, DataId
 from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.medium import is_bad_sector
+from cluster.engine.local.medium import is_bad_sector, is_medium_error
 from cluster.engine.local.shards.direct_io import DISK_PAGE, WholePages
 from cluster.erasure.shard_format import (
     CRC_BYTES,
@@ -232,7 +233,14 @@ def read_blocks(
     # A single large buffer would be fresh memory, and zeroing its pages takes the kernel longer than the read.
     blocks = into or [memoryview(bytearray(length)) for length in lengths]
     path = shard_path(root, header.data_id, header.position)
-    _check_blocks(path, header, first, blocks, fill_blocks(path, header, first, blocks, files))
+    try:
+        _check_blocks(path, header, first, blocks, fill_blocks(path, header, first, blocks, files))
+    except OSError as error:
+        if len(lengths) > 1 or not is_medium_error(error):
+            raise
+        # The page cache fails a whole folio for one bad sector, which may belong to another block.
+        buffer = memoryview(mmap.mmap(-1, direct_io_buffer_size(lengths)))
+        return read_direct(root, header, first, lengths, buffer, files)
     return blocks
 
 
@@ -249,10 +257,19 @@ def fill_blocks(
         buffers += (block, crcs[CRC_BYTES * at : CRC_BYTES * (at + 1)])
     fd = _open(path, files)
     try:
-        got = files.read(fd, buffers, block_offset(first, header.block))
+        is_whole = _fill(fd, buffers, block_offset(first, header.block), files)
     finally:
         files.close(fd)
-    return bytes(crcs) if got == sum(map(len, buffers)) else None
+    return bytes(crcs) if is_whole else None
+
+
+def _fill(fd: int, buffers: Sequence[memoryview | bytearray], offset: int, files: FileOps) -> bool:
+    """Returns whether the buffers were filled. A read stops short of a bad sector, and only the next one fails."""
+    got = files.read(fd, buffers, offset)
+    if got == sum(map(len, buffers)):
+        return True
+    files.read(fd, [bytearray(1)], offset + got)
+    return False
 
 
 def direct_io_buffer_size(lengths: Sequence[int]) -> int:
@@ -307,7 +324,7 @@ def read_footer(
         files.read(fd, [head], 0)
         size = os.fstat(fd).st_size
         tail = memoryview(bytearray(min(size, TRAILER_BYTES + stripes * DIGEST_BYTES)))
-        files.read(fd, [tail], size - len(tail))
+        _fill(fd, [tail], size - len(tail), files)
         check_header(bytes(head), header, cluster)
         footer = unpack_footer(bytes(tail), header.data_id)
     except ShardFormatError as error:
@@ -392,7 +409,7 @@ def _read_identity(
 
     def read(start: int, stop: int) -> bytes:
         data = bytearray(max(0, stop - start))
-        files.read(fd, [data], start)
+        _fill(fd, [data], start, files)
         return bytes(data)
 
     if size < SHARD_HEADER_BYTES + TRAILER_BYTES:
