@@ -85,7 +85,7 @@ def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_
         (keys,) = send_request(node.state, GetRepairStatus()).lost_keys
         assert (keys.bucket, keys.start, keys.stop) == ("bucket", f"{before[-1]}\0", behind[0])
         assert "requests for these keys fail" in str(node.status()["warnings"])
-        assert "give-up-keys" in node.storectl("heal", "status").stderr
+        assert "give-up-keys" in node.storectl("heal", "status").stdout
         assert node.storectl("heal", "status", "--wait").returncode == 1
 
         run(node, "heal", "give-up-keys", str(drive), "--yes")
