@@ -3,17 +3,19 @@
 from collections.abc import Callable, Sequence
 
 import attrs
+import crc32c
 import trio
 
 from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import DriveId
-from cluster.drives.distance import order_by_distance, order_by_node
+from cluster.drives.distance import SmoothedLatency, order_by_distance, order_by_node
 from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.acceptor import ROW_CORRUPT
 from cluster.register.messages import (
     Body,
+    Query,
     ReadBody,
     Reply,
     Request,
@@ -24,6 +26,8 @@ from cluster.register.messages import (
 
 _SHARD_PATIENCE_SECONDS = 0.5
 _AVOID_SECONDS = 2.0
+_QUEUEING_SECONDS = 0.02  # if even the first reply usually takes so long, the disks limit the reads
+_HEDGE_FACTOR, _MAX_HEDGE_SECONDS = 6, 2.0  # of the usual time to the first reply
 
 
 @attrs.define
@@ -81,9 +85,10 @@ class QuorumQuery:
     def __init__(
         self,
         members: Members,
-        request: Request,
+        request: Query,
         timer: RoundTimer,
         overtaken: OvertakenDrives,
+        first_reply: SmoothedLatency,
         *,
         beside: Request | None = None,
         shards: int = 0,
@@ -92,13 +97,20 @@ class QuorumQuery:
 
         `shards` is the number of drives whose shards a small body needs. That many are asked, but those beyond the
         quorum are awaited only if the replies carry shards.
+
+        While `first_reply` shows that lookups queue at the disks, keys are spread over all drives that are equally near,
+        no drive is asked in case it is needed, and the hedge is later. One slow drive does not affect that time.
         """
         self._request, self._beside = request, beside or request
         self.members = members
         self.needed = members.electorate.read.needed
-        self._wanted = max(self.needed, shards)
-        order = order_by_node if shards else order_by_distance
-        readers = overtaken.put_last(members.drives, order(members.drives, members.readers))
+        self._wanted = self._wanted_with_shards = max(self.needed, shards)
+        self._first_reply, self._begun = first_reply, trio.current_time()
+        order, readers = order_by_node if shards else order_by_distance, members.readers
+        if first_reply.seconds > _QUEUEING_SECONDS:
+            first = crc32c.crc32c(request.row) % len(readers)
+            self._wanted, readers = self.needed, [*readers[first:], *readers[:first]]
+        readers = overtaken.put_last(members.drives, order(members.drives, readers))
         self._readers, self._overtaken = readers, overtaken
         self._asked_before_hedge: Sequence[int] = ()
         self._pending = self._answered = 0
@@ -118,7 +130,10 @@ class QuorumQuery:
             while self._answered + self._pending < self._wanted and self._unasked:
                 self._ask_next(self._beside)
         if not self._round.done and not self._is_enough():
-            self._round.hedge_at = trio.current_time() + hedge_seconds
+            usual = min(
+                _HEDGE_FACTOR * self._first_reply.seconds, _MAX_HEDGE_SECONDS, round_seconds / 2
+            )
+            self._round.hedge_at = self._begun + max(hedge_seconds, usual)
             self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds, self._needs_slow_drives)
         self._round.close()
@@ -170,11 +185,21 @@ class QuorumQuery:
             self._answered += 1
             if not reply.shards:
                 self._wanted = self.needed
+            if self._answered == 1:
+                self._on_first_value(reply)
         else:
             self.refusals.add(reply)
             if self._unasked and self._answered + self._pending < self._wanted:
                 self._ask_next(self._request)
         return self._is_enough()
+
+    def _on_first_value(self, value: Value) -> None:
+        # The average takes 0 for the lack of a sample.
+        self._first_reply.add(min(trio.current_time() - self._begun, _MAX_HEDGE_SECONDS) + 1e-6)
+        if value.shards and self._unasked and self._wanted < self._wanted_with_shards:
+            self._wanted = self._wanted_with_shards
+            while self._unasked and self._answered + self._pending < self._wanted:
+                self._ask_next(self._beside)
 
 
 class BodySearch:

@@ -28,6 +28,7 @@ from cluster.base.errors import (
 from cluster.base.ids import OpId, RowKey
 from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
+from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import Drive
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.levels import SECOND_LEVEL
@@ -130,6 +131,7 @@ class Table:
         self.timer = RoundTimer(self._settings.slow_seconds)
         # Cold lookups overtake each other all the time, while a listing should stay on the drives that it has warmed.
         self._overtaken, self._overtaken_in_scans = OvertakenDrives(), OvertakenDrives()
+        self._first_reply = SmoothedLatency()
         self._locks = WriteLocks(locks)
         self._committer = Committer(
             timer=self.timer,
@@ -200,7 +202,13 @@ class Table:
             # One drive's copy of inline data is enough.
             beside = replace(request, bodies=False) if bodies else None
             query = QuorumQuery(
-                members, request, self.timer, self._overtaken, beside=beside, shards=k
+                members,
+                request,
+                self.timer,
+                self._overtaken,
+                self._first_reply,
+                beside=beside,
+                shards=k,
             )
             begun = trio.current_time()
             await query.run(

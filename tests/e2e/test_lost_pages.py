@@ -6,14 +6,15 @@ from contextlib import closing
 import pytest
 
 from cli.client import send_request
+from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.status import GetClusterStatus
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from tests.disks.index_pages import leaf_with_keys
 from tests.e2e.client import Client
-from tests.e2e.moves import wait_until
 from tests.e2e.node import lose_directory, running_node
 from tests.tier.processes import run
+from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 KEYS = [f"data/{number:03}{'x' * 200}" for number in range(120)]
@@ -92,10 +93,8 @@ def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_
         assert {status for status, _ in find_unreadable(node).values()} == {404}
         assert ask(node, "PUT", lost[0])[0] == 200
         assert list_keys(node) == [*before, lost[0], *behind]
-        count = f'"objects": {len(KEYS) - len(lost) + 1}'
-        wait_until(
-            node, lambda: count in node.storectl("bucket", "info", "bucket", "--json").stdout
-        )
+        count = len(KEYS) - len(lost) + 1
+        block_until(lambda: send_request(node.state, ListBucketUsage())[0].objects == count)
 
 
 @pytest.mark.long

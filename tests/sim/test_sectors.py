@@ -242,7 +242,7 @@ async def tombstone_is_purged_meanwhile(rng, trace):
             await s.store.get(s.bucket, b"key")
 
 
-_ABSENT = group_read._read_heads, "and row in losses", "and False"
+_ABSENT = group_read.read_heads, "and row in losses", "and False"
 _FORGET = comparison.RowComparison.note_forgotten
 MUTANTS = {
     "a lost row is absent": (only_witnesses_lose_the_row, *_ABSENT),

@@ -1,5 +1,6 @@
 """Slow drives make requests slow, but do not make them fail, and dead ones are still passed over (ADR 86)."""
 
+from collections import Counter
 from functools import partial
 from random import Random
 
@@ -10,8 +11,13 @@ from cluster.base.errors import UnavailableError
 from cluster.base.supervision import run_for_each, run_together
 from cluster.metadata.commit import TableSettings
 from cluster.objects.model import PartChoice, Seal, VersionPosition
+from cluster.register.keys import is_object
+from cluster.register.messages import Query
+from tests.drives.memory.drive import MemoryDrive
+from tests.objects.local_store import read_all
 from tests.s3.client import Client
 from tests.sim.content import put_request
+from tests.sim.mutants import replaced
 from tests.sim.run import simulate
 from tests.sim.spread import Plan, in_a_spread
 from tests.sim.test_reads import SIZE, read
@@ -247,3 +253,32 @@ def test_a_client_can_continue_the_short_pages_of_every_listing():
                 assert 10 <= len(pages[0]) < len(wanted)
 
     run(work, KEYS[:1], nodes=1)
+
+
+@pytest.mark.parametrize(("size", "drives_asked"), [(10, 3), (20_000, 4)])
+def test_reads_that_queue_at_the_disks_are_spread_and_not_hedged(size, drives_asked):
+    asked = Counter()
+
+    def count(usual):
+        def submit(drive, request, reply):
+            asked[drive.drive_id] += isinstance(request, Query) and is_object(request.row)
+            return usual(drive, request, reply)
+
+        return submit
+
+    async def work(world, store, bucket):
+        await run_for_each(KEYS, partial(put, store, bucket, size=size), 64)
+        await trio.sleep(1)
+        for drive in world.drives():
+            await drive.collect()
+        await trio.sleep(1)
+        drop_caches(world)
+        set_faults(world.drives(), read_seconds=0.1)
+        await run_for_each(KEYS[:10], partial(read_all, store, bucket), 1)
+        await trio.sleep(3)
+        with replaced(MemoryDrive, "submit", count):
+            await run_for_each(KEYS[10:], partial(read_all, store, bucket), 1)
+        assert asked.total() <= 1.1 * drives_asked * 50
+        assert min(asked[drive.drive_id] for drive in world.drives()) >= 15
+
+    run(work, keys=[], nodes=1)

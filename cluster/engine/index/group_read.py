@@ -12,7 +12,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from itertools import islice
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 import msgspec
 import trio
@@ -48,6 +48,24 @@ class FoundHeads(msgspec.Struct, frozen=True):
     lost: Collection[RowKey] = ()  # the keys that have no row, but are in a lost range
 
 
+class Prefetcher(Protocol):
+    """Reads the pages of queued lookups ahead. `is_cold` says whether lookups have lately waited for seeks."""
+
+    is_cold: bool
+
+    def measure(self, work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
+        """Runs lookups in a reader's thread, and updates `is_cold`."""
+        ...
+
+    def add(self, row: RowKey, *, with_body: bool) -> None:
+        """Queues a row."""
+        ...
+
+    def discard(self, row: RowKey) -> None:
+        """Drops a row from the queue."""
+        ...
+
+
 class _Scan(msgspec.Struct, frozen=True, eq=False):
     read: Read
     behind: int  # the number of the last launch that must end first
@@ -66,9 +84,10 @@ class GroupRead:
         on_broken: Callable[[str], None] = lambda _: None,
         *,
         begin_scan: _Begin | None = None,
+        prefetcher: Prefetcher | None = None,
     ) -> None:
         """`begin_scan` takes the place of `begin` for scans."""
-        self._begin_scan = begin_scan or begin
+        self._begin_scan, self._prefetcher = begin_scan or begin, prefetcher
         self._scans: OrderedDict[_Scan, None] = OrderedDict()
         self._last_scan = 0  # its launch number
         self._begin, self._soon = begin, soon
@@ -94,11 +113,16 @@ class GroupRead:
 
     def read_head(self, row: RowKey, *, with_body: bool = False) -> None:
         """Queues the read of a head row. With `with_body`, its newest body is read too if it is an inline object."""
+        ahead = self._prefetcher
+        if ahead and ahead.is_cold and (self._heads or self._reads_heads) and not self._failed:
+            ahead.add(row, with_body=with_body)
         self._heads[row] = with_body or self._heads.get(row, False)
         self._schedule()
 
     def withdraw_head(self, row: RowKey) -> bool:
         """Drops the read of a head row unless it has begun, and returns whether it did."""
+        if self._prefetcher:
+            self._prefetcher.discard(row)
         return self._heads.pop(row, None) is not None
 
     def submit(
@@ -179,7 +203,7 @@ class GroupRead:
                 receiver(found or FoundHeads(), list(asked), error)
 
             self._pending += 1
-            reads.insert(0, (partial(_read_heads, asked), on_heads))
+            reads.insert(0, (self._measured(partial(read_heads, asked)), on_heads))
         if self._failed:
             scans, self._scans = self._scans, OrderedDict()
             self._refuse(reads + [scan.read for scan in scans])
@@ -187,6 +211,9 @@ class GroupRead:
         if reads:
             self._hand_over(self._begin, reads)
         self._launch_scan()
+
+    def _measured(self, work: Callable[[IndexReads], _T]) -> Callable[[IndexReads], _T]:
+        return partial(self._prefetcher.measure, work) if self._prefetcher else work
 
     def _launch_scan(self) -> None:
         if not self._scans or self._failed or self._last_scan in self._in_flight:
@@ -240,7 +267,8 @@ def _run_slice(work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
     return work(index)
 
 
-def _read_heads(asked: Mapping[RowKey, bool], index: IndexReads) -> FoundHeads:
+def read_heads(asked: Mapping[RowKey, bool], index: IndexReads) -> FoundHeads:
+    """Reads head rows, with the newest inline body of those that map to True."""
     found = index.heads(list(asked))
     bodies = [
         newest_body(head)

@@ -31,6 +31,7 @@ from cluster.engine.index.group_commit import ROLLBACK, GroupCommit, OnCommitted
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.incarnations import Incarnations
 from cluster.engine.index.losses import NO_LOSSES, Losses
+from cluster.engine.index.prefetch import PrefetchThreads
 from cluster.engine.index.rows import Batch, ShardRow
 from cluster.engine.index.threads import ReaderThread, WriterThread
 from cluster.engine.local.error_counter import ErrorCounter
@@ -89,8 +90,9 @@ class IndexedDrive(ABC):
         self._writer = WriterThread(
             storage.apply, threads.running, self._report_bug, on_idle=storage.drop_cache
         )
-        self._reader = ReaderThread(storage.open_reader, threads.running, self._report_bug)
-        self._scanner = ReaderThread(storage.open_reader, threads.running, self._report_bug)
+        start_reader = partial(ReaderThread, storage.open_reader, threads.running, self._report_bug)
+        self._reader, self._scanner = start_reader(), start_reader()
+        self._prefetcher = PrefetchThreads(start_reader)
         self._commits = GroupCommit(
             lambda batch, on_committed: self._writer.begin(
                 batch, partial(self._end_commit, on_committed)
@@ -106,6 +108,7 @@ class IndexedDrive(ABC):
         self._reads = GroupRead(
             lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
             soon, partial(self.health.fail, kind=DiskErrorKind.READ),
+            prefetcher=self._prefetcher,
             begin_scan=lambda some, deliver: self._scanner.begin(some, partial(self._run_callback, deliver)),
         )  # fmt: skip
         self.health.when_out(self._commits.fail, self._reads.fail, threads.fail)
@@ -473,6 +476,7 @@ class IndexedDrive(ABC):
         self._writer.stop()
         self._reader.stop()
         self._scanner.stop()
+        self._prefetcher.stop()
         self.drop_caches()  # the cycle collector frees a drive late, and never one that was opened at the start
         with trio.move_on_after(3) as scope:
             scope.shield = True
@@ -492,6 +496,7 @@ class IndexedDrive(ABC):
         self._writer.join()
         self._reader.join()
         self._scanner.join()
+        self._prefetcher.join()
         self._threads.join()
         try:
             self.storage.close(checkpoint=checkpoint)
