@@ -15,9 +15,10 @@ from typing import Any
 import apsw
 import apsw.sqlite_extra
 
-from cluster.base.ids import BucketId
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import BucketId, RowKey
 from cluster.engine.index.queries import SqlIndex
-from cluster.engine.index.rows import ROWS_PASSED, Batch
+from cluster.engine.index.rows import ROWS_PASSED, Batch, HeadRow
 from cluster.engine.index.scans import CheckedRow, read_joined
 from cluster.engine.index.schema import INDEX_SCHEMA, SCHEMA_VERSION, IndexVersionError
 from cluster.engine.index.totals import (
@@ -29,6 +30,7 @@ from cluster.engine.index.totals import (
 from cluster.engine.index.wal_link import keep_log, restore_log
 from cluster.engine.index.writes import create_triggers, transaction, write_batch
 from cluster.register.counts import Counts
+from cluster.register.messages import ScanRow, Skip
 
 INDEX_FILE = "meta.db"
 CHECKSUM_VFS = "cksmvfs"
@@ -40,6 +42,8 @@ _LAST_PAGES = 256  # pages that may be copied while the writer is blocked
 _RESTART_MS = 200  # longest time that a checkpoint blocks the writer to wait for readers
 _MAX_INT = 2**31 - 1  # largest value of a pragma
 RESERVED_BYTES = 8  # at the end of every page, for its checksum
+_LOCAL_KEY_BYTES = 460  # the rest of a key may be in an overflow page
+_NO_BALLOT = BALLOT_ZERO.pack()
 LAST_BODY = "last_body"  # control value, from level 3: no lost body had a higher rowid
 FIND_LAST_BODY = f"""
 SELECT max(ifnull((SELECT max(id) FROM body), 0),
@@ -224,7 +228,36 @@ class Index(SqlIndex[apsw.Connection]):
 
     def _read_checked(self, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
         joined = read_joined(self._db, source, arguments)
-        return super()._read_checked(source, arguments) if joined is None else joined
+        rows = super()._read_checked(source, arguments) if joined is None else joined
+        for row in rows:
+            if row[1] is None:
+                _check_key(row[0], row[2])
+        return rows
+
+    def _rows(self, columns: str, start: RowKey, stop: RowKey | None, limit: int) -> list[Any]:
+        self._check_search(start)
+        rows = super()._rows(columns, start, stop, limit)
+        for row in rows:
+            if row[1] == _NO_BALLOT:
+                _check_key(row[0], row[2])
+        return rows
+
+    def _scan(self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip) -> list[ScanRow]:
+        self._check_search(start)
+        return super()._scan(start, stop, limit, skip)
+
+    def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
+        """See IndexReads."""
+        for row in rows:
+            self._check_search(row)
+        return super().heads(rows)
+
+    def _check_search(self, key: RowKey) -> None:
+        """Raises apsw.CorruptError if a key that has lost its end misleads a search, which then ends just after it."""
+        if len(key) > _LOCAL_KEY_BYTES:
+            sql = "SELECT row, flags, ballot FROM head WHERE row < ? ORDER BY row DESC LIMIT 1"
+            if (before := self._one(sql, (key,))) and before[2] == _NO_BALLOT:
+                _check_key(*before[:2])
 
     def last_body(self) -> int:
         """Returns the highest rowid that a body has, or that a lost body may have had."""
@@ -249,6 +282,14 @@ class Index(SqlIndex[apsw.Connection]):
     def spare_bytes(self) -> int:
         """See IndexReads."""
         return int(self._one("PRAGMA freelist_count")[0]) * PAGE_BYTES
+
+
+def _check_key(row: RowKey, flags: int) -> None:
+    """Raises apsw.CorruptError if a corrupt row has zeros from within its key on, since they pass the page's checksum."""
+    if (
+        len(row) > _LOCAL_KEY_BYTES and row.endswith(b"\0") and flags <= 1
+    ):  # a 1 is stored before the key
+        raise apsw.exception_for(apsw.SQLITE_CORRUPT)
 
 
 _loading = threading.Lock()  # drives are opened in several threads

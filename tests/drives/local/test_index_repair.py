@@ -291,3 +291,27 @@ def test_no_page_is_cut_out_while_the_disk_fails_as_a_whole(sample, tmp_path):
         with pytest.raises(OSError, match="Input/output error"):
             read(directory, lambda index: index.scan(b"", None, 1000))
         assert not directory.repair.cuts
+
+
+@pytest.mark.parametrize("method", ["heads", "scan", "scan_flags", "scrub"])
+def test_zeros_in_place_of_the_end_of_a_long_key_hide_no_row(directory, method):
+    """SQLite notices nothing, and the changed key misleads its searches for the neighbours as well."""
+    keys = [object_row(BUCKETS[9], b"k" * 1000 + b"end%02d" % number) for number in range(12)]
+    directory.apply(
+        Batch(heads={key: HeadRow(key, Ballot(1, 0, 0), CHOSEN | LIVE, b"s", b"") for key in keys})
+    )
+    for key in keys[::3]:
+        directory.checkpoint(0, 0)
+        at = directory.index_file.read_cached(0, 8 << 20).rindex(key[-9:])
+        damage(directory, [at // PAGE_BYTES + 1], b"\0")
+
+        def is_known(key, index):
+            if method == "heads":
+                return key in index.heads([key]) or key in index.losses
+            if method == "scrub":
+                return index.checked_heads(b"", None, 1000)
+            return getattr(index, method)(key, key + b"\0", 1) or key in index.losses
+
+        assert all(read(directory, partial(is_known, one)) for one in keys)
+        assert key in directory.repair.losses
+    assert directory.writer._db.execute("PRAGMA integrity_check(head)").fetchall() == [("ok",)]

@@ -167,7 +167,8 @@ def _read_payload(read: ReadPage, cell: Cell) -> bytes:
     while len(payload) < cell.size:
         content = read(page)
         payload += content[4 : btree.USABLE_BYTES]
-        if len(payload) < cell.size and not btree.read_number(content):
+        is_cut_short = len(payload) < cell.size and not btree.read_number(content)
+        if is_cut_short or (cell.rowid is None and not any(content)):  # only a body can be zeros
             raise BadPageError(page)
         page = btree.read_number(content)
     return bytes(payload[: cell.size])
