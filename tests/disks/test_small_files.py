@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import time
 
 import pytest
 
@@ -82,11 +83,11 @@ def test_a_node_restarts_on_a_full_state_disk_and_outlives_a_hung_and_a_dead_one
         disk.free()
         node.wait_ready()
         block_until(lambda: not warns())
-        disk.stall(600)
+        disk.stall(50)  # the watermarks are written every 30 seconds
         put()
         block_until(warns)
         put()
-        disk.stall(0)
+        assert time.monotonic() < disk.control.stall_until
         block_until(lambda: not warns())
         disk.add_defect(DefectKind.UNWRITABLE, 0, disk.size_bytes)
         put()
