@@ -182,6 +182,10 @@ class LocalShard(Protocol):
         """Returns the stripe digests from the page cache, or None if the caller must use Drive.read_digests."""
         ...
 
+    def locate(self) -> int:
+        """Returns a number by which the files of a drive sort as they lie on its disk. It must run in a worker thread."""
+        ...
+
     def read_uncached(
         self, first: int, lengths: Sequence[int], buffer: memoryview
     ) -> Sequence[memoryview] | None:

@@ -14,6 +14,8 @@ from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
 from cluster.base.ids import DataId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.extents import locate_file
 from cluster.healing.repair.giving_up import GivingUp
 from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.row_repair import Copier
@@ -79,6 +81,33 @@ async def world(root: Path) -> AsyncIterator[World]:
         switch = BackgroundSwitch(BackgroundSettings())
         repair = ShardRepair(local.store.context, HealingSettings(), switch)
         yield World(local, drives, bucket, repair, switch)
+
+
+async def test_sources_are_read_in_the_order_in_which_they_lie(tmp_path, monkeypatch):
+    opened, open_file = [], FileOps.open_direct
+
+    def record(self, path):
+        opened.append(path.stem)
+        return open_file(self, path)
+
+    async with world(tmp_path) as w:
+        w.set("broken-stages", 5)
+        for number in range(5):
+            await w.local.store.put(w.bucket, b"%d" % number, put_request(noise(600_000)))
+        w.set("fine")
+        await w.wait_for_writes()
+        orders = []
+        for root in w.local.paths[:5]:
+            files = sorted(root.glob("shards/*/*"), reverse=True)
+            for file in files:  # as in a restored copy, their order is no longer that of their ids
+                file.write_bytes(file.rename(tmp_path / file.name).read_bytes())
+                FileOps().evict(file)
+            orders.append(
+                [one.stem for one in sorted(files, key=lambda f: locate_file(f, FileOps()))]
+            )
+        monkeypatch.setattr(FileOps, "open_direct", record)
+        await ShardRepair(w.local.store.context, HealingSettings(at_once=1), w.switch).repair_all()
+        assert list(dict.fromkeys(opened)) in orders
 
 
 async def test_objects_of_an_outage_survive_the_loss_of_two_other_drives(tmp_path):

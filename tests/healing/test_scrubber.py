@@ -10,7 +10,7 @@ from cluster.base.ids import RowKey
 from cluster.drives.drive import ScrubStatus
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch, Priority
 from cluster.engine.index.sqlite import Index
-from cluster.engine.local.scrub.extents import locate_file
+from cluster.engine.local.shards.extents import locate_file
 from cluster.engine.local.shards.files import shard_path
 from cluster.register.anti_entropy import ListMissing, MissingRow, MissingRows, Sync, SyncPage
 from cluster.register.messages import Accepted, Body, Done, NeedBodies, ReadBody, Value

@@ -20,11 +20,11 @@ from cluster.engine.local.file_threads import FileThreads, low_priority
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.index_trees import IndexTrees
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, Damage, DirectFile
-from cluster.engine.local.scrub.extents import locate_file
 from cluster.engine.local.scrub.index_files import find_bad_pages, find_log_damage
 from cluster.engine.local.scrub.small_files import SMALL_FILES
 from cluster.engine.local.scrubber_interface import CheckedPiece, FileCursor
 from cluster.engine.local.shards.check import check_shard, make_check_buffer
+from cluster.engine.local.shards.extents import locate_file
 from cluster.engine.local.shards.files import shard_path
 from cluster.engine.os_errors import ErrorClass, classify_error
 

@@ -17,7 +17,7 @@ import attrs
 import trio
 
 from cluster.base.errors import CorruptError, UnavailableError
-from cluster.base.ids import DriveId, PartitionId, RowKey
+from cluster.base.ids import DataId, DriveId, PartitionId, RowKey
 from cluster.base.supervision import run_for_each, run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.succeeding_drive import SucceedingDrive
@@ -32,11 +32,13 @@ from cluster.healing.repair.damaged_body import DamagedBody
 from cluster.layout.document import Layout
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
+from cluster.objects.read.get import cut_piece
 from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 
 _CHUNKS_AT_ONCE = 4  # of one body
 _CODERS = 2  # more threads would only compete with clients for the interpreter
+_LOCATE_SECONDS = 5.0  # enough for a hard disk to read the inodes of a page of the repair queue
 _READ_BACK = 64  # blocks at a time
 _KEPT_BYTES = 256 * 1024  # a last chunk up to this size is sent with `close`, saving a call
 # The blocks of each lost shard, and the digests of the part.
@@ -81,6 +83,31 @@ class Rebuilder:
         self._coders, self._coding = FileThreads(), Window(lambda: _CODERS)
         self._admissions = defaultdict[Throttle, trio.StrictFIFOLock](trio.StrictFIFOLock)
         self._memory = Window(lambda: context.settings.buffer_budget // 2)
+
+    async def locate(
+        self, bodies: Sequence[tuple[RowKey, Part, Collection[int]]]
+    ) -> dict[DataId, int]:
+        """Returns numbers by which bodies sort as their files lie on the disks, for those with a source on this node.
+
+        Each body is given by its owner, its part and its lost positions. The drives of a partition have received their
+        files in about the same order, so one of them decides. The others read their inodes meanwhile, for which they
+        would otherwise seek between the files.
+        """
+        sources = defaultdict[DriveId, dict[DataId, LocalShard]](dict)
+        for owner, part, lost in bodies:
+            for drive, shard in _list_local_sources(self._context, owner, part, lost):
+                sources[drive][part.data_id] = shard
+        found: dict[DriveId, dict[DataId, int]] = {}
+
+        async def locate_on(drive: DriveId) -> None:
+            with suppress(DriveError, OSError), trio.move_on_after(_LOCATE_SECONDS):
+                found[drive] = await self._readers[drive].run(
+                    lambda: {key: shard.locate() for key, shard in sources[drive].items()}
+                )
+
+        if sources and len(bodies) > 1:
+            await run_together(*(partial(locate_on, drive) for drive in sources))
+        return {key: at for drive in sorted(found) for key, at in found[drive].items()}
 
     async def rebuild(
         self, owner: RowKey, home: int, part: Part, positions: Collection[int]
@@ -206,6 +233,27 @@ async def _copy_from_former(
                 for former, shard in zip(formers, lost, strict=True)
             ], digests
     return None
+
+
+def _list_local_sources(
+    context: StoreContext, owner: RowKey, part: Part, lost: Collection[int]
+) -> list[tuple[DriveId, LocalShard]]:
+    """Returns the files on this node from which the lost shards of a part may be copied or computed."""
+    if part.size <= SMALL_WORK:
+        return []
+    drives = dict(enumerate(context.drives_for(part.set_id, owner)[: part.k + part.m]))
+    sources = {
+        at: one.former
+        for at, one in drives.items()
+        if at in lost and isinstance(one, SucceedingDrive) and one.former.state in ANSWERING
+    } or {at: one for at, one in drives.items() if at not in lost}
+    piece, now = cut_piece(context, part, 0, part.size), trio.current_time()
+    return [
+        (drive.drive_id, shard)
+        for at, drive in sources.items()
+        if not context.read_times.is_slow(drive.drive_id, now)
+        if (shard := drive.find_local(piece.shard(owner, at))) is not None
+    ]
 
 
 def _find_local_shards(

@@ -346,13 +346,9 @@ class ShardRepair:
             async with self._bodies.hold(min(part.size, _LARGE_BYTES)):
                 await self._repair(body, part, copier.set_id)
 
-        def rank(body: LackingBody) -> tuple[int, bool, DataId]:
-            # Small shards lie in the index. Both they and the files lie in about the order of their ids.
-            return body.good, parts[body.repair.data_id].size > SMALL_WORK, body.repair.data_id
-
         await for_each(sorted(by_owner), self._settings.at_once, find)
         known = [body for body in mine if body.repair.data_id in parts]
-        await for_each(sorted(known, key=rank), self._settings.at_once, repair)
+        await for_each(await self._sort(known, parts), self._settings.at_once, repair)
         if gone:
             request = DropMissingShards(data=gone, epoch=copier.epoch)
             partitions = {body.partition for body in mine if body.repair.data_id in gone}
@@ -363,6 +359,20 @@ class ShardRepair:
             }
             await copier.ask_each([(drive, request) for drive in drives.values()])
             self.count.dropped += len(gone)
+
+    async def _sort(
+        self, bodies: Sequence[LackingBody], parts: Mapping[DataId, Part]
+    ) -> list[LackingBody]:
+        """Sorts bodies by their number of intact shards, and then as they lie on the disks, or else by their age."""
+        addresses = await self._rebuilder.locate(
+            [(one.repair.owner, parts[one.repair.data_id], one.lacking) for one in bodies]
+        )
+
+        def rank(body: LackingBody) -> tuple[int, bool, int, DataId]:
+            data_id = body.repair.data_id
+            return body.good, parts[data_id].size > SMALL_WORK, addresses.get(data_id, 0), data_id
+
+        return sorted(bodies, key=rank)
 
     async def _confirm(self, copier: Copier, bodies: Sequence[LackingBody]) -> list[LackingBody]:
         """Leaves out the shards whose files a drive has kept through the renewal of its index."""

@@ -8,6 +8,7 @@ import attrs
 from cluster.base.ids import ClusterId
 from cluster.drives.drive import DriveError
 from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.shards.extents import locate_file
 from cluster.engine.local.shards.files import fill_blocks, read_direct, read_footer, shard_path
 from cluster.engine.local.shards.page_cache import CachedFileOps
 from cluster.engine.running_calls import RunningCalls
@@ -46,6 +47,15 @@ class LocalShardFile:
         except (DriveError, OSError):
             return None
         return footer.digests
+
+    def locate(self) -> int:
+        """See LocalShard."""
+        path = shard_path(self._root, self._header.data_id, self._header.position)
+        number = self._running.begin("a read of a file")
+        try:
+            return locate_file(path, self._files)
+        finally:
+            self._running.end(number)
 
     def read_uncached(
         self, first: int, lengths: Sequence[int], buffer: memoryview
