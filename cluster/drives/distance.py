@@ -27,7 +27,7 @@ class SmoothedLatency:
 def distance_rank(cost: float) -> int:
     """Returns 0 for a local drive, one more rank for each doubling of `cost`, and the last rank if it is infinite.
 
-    The ranks are deliberately coarse. Drives of equal rank stay in position order, which puts data before parity.
+    The ranks are deliberately coarse. Drives of equal rank keep their order, which puts data before parity.
     """
     if cost <= 0:
         return 0
@@ -50,14 +50,18 @@ def order_by_node(drives: Sequence[Drive], among: Sequence[int]) -> Sequence[int
     return sorted(among, key=lambda index: drives[index].cost)
 
 
-def prefer_data_shards(drives: Sequence[Drive], nearest: Sequence[int], k: int) -> Sequence[int]:
-    """Moves data positions ahead in `nearest`, unless they are much farther away than the k nearest drives.
+def prefer_data_shards(
+    drives: Sequence[Drive], nearest: Sequence[int], data: Sequence[int]
+) -> Sequence[int]:
+    """Moves the k `data` positions ahead in `nearest`, unless they are much farther away than the k nearest.
 
     A read takes as long as its farthest shard. If it needs another node anyway, fetching a data shard is cheaper than
     decoding a local parity shard, which is also less likely to be in the page cache.
     """
-    needed = drives[nearest[k - 1]].cost
+    needed = drives[nearest[len(data) - 1]].cost
     if not needed:
         return nearest
     limit = 2 * needed + _DECODING_SECONDS
-    return sorted(nearest, key=lambda position: position >= k or drives[position].cost > limit)
+    return sorted(
+        nearest, key=lambda position: position not in data or drives[position].cost > limit
+    )

@@ -4,7 +4,7 @@ liberasurecode prefixes every fragment with an 80-byte header. That header is no
 stripped after encoding and restored before decoding (ADR 3). Decoding with the wrong matrix silently produces wrong
 bytes, so the layout, every record and every shard header store the identity of the code.
 
-The code is systematic: the first k blocks are the data itself, and a read that has all of them decodes nothing. PyECLib
+The code is systematic: k of the blocks are the data itself, and a read that has all of them decodes nothing. PyECLib
 holds the GIL while it computes, so callers pass one stripe at a time.
 """
 
@@ -15,6 +15,7 @@ from pyeclib.ec_iface import ECDriver, ECDriverError
 
 from cluster.base.errors import CorruptError
 from cluster.base.meters import CounterMeter
+from cluster.erasure.rotation import shard_positions, split_codec
 
 CODEC = "isa_l_rs_cauchy/8"
 _HEADER_BYTES = 80
@@ -29,13 +30,21 @@ _RECONSTRUCTED = CounterMeter(
 
 
 class Codec:
-    """An encoder and decoder for stripes of k data blocks and m parity blocks, shared by all bodies with that code."""
+    """An encoder and decoder for stripes of k data blocks and m parity blocks, shared by all bodies with that code.
+
+    Attributes:
+        data_positions: The positions of the data blocks, in the order of the plaintext.
+        parity_positions: The positions of the blocks that `parity` returns.
+    """
 
     def __init__(self, k: int, m: int, identity: str = CODEC) -> None:
-        if identity != CODEC:
+        if split_codec(identity)[0] != CODEC:
             raise CorruptError(f"this node does not know the code {identity!r}, only {CODEC!r}")
         self.k, self.m, self.n = k, m, k + m
-        self._driver = ECDriver(k=k, m=m, ec_type="isa_l_rs_cauchy") if m else None
+        positions = shard_positions(identity, self.n)
+        self.data_positions, self.parity_positions = positions[:k], positions[k:]
+        self._fragment_at = {position: number for number, position in enumerate(positions)}
+        self._driver = _driver_for(k, m) if m else None
         self._headers: dict[int, list[bytes]] = {}  # fragment headers by block length
 
     def parity(self, plaintext: bytes) -> list[memoryview]:
@@ -54,9 +63,9 @@ class Codec:
         Raises:
             CorruptError: There are fewer than k blocks, or they cannot be decoded.
         """
-        missing = [position for position in range(self.k) if position not in blocks]
+        missing = [position for position in self.data_positions if position not in blocks]
         found = dict(zip(missing, self.rebuild(blocks, length, missing), strict=True))
-        return [found[p] if p in found else blocks[p] for p in range(self.k)]
+        return [found[p] if p in found else blocks[p] for p in self.data_positions]
 
     def rebuild(
         self, blocks: Mapping[int, memoryview], length: int, missing: Sequence[int]
@@ -68,15 +77,15 @@ class Codec:
             return []
         assert self._driver is not None
         _RECONSTRUCTED.add(length * len(missing))
-        headers = self._headers_for(length)
-        chosen = sorted(blocks)[: self.k]
-        fragments = [b"".join((headers[position], blocks[position])) for position in chosen]
+        headers, number = self._headers_for(length), self._fragment_at.__getitem__
+        chosen, wanted = sorted(blocks, key=number)[: self.k], sorted(map(number, missing))
+        fragments = [b"".join((headers[number(position)], blocks[position])) for position in chosen]
         try:
-            rebuilt = self._driver.reconstruct(fragments, sorted(missing))
+            rebuilt = self._driver.reconstruct(fragments, wanted)
         except ECDriverError as error:
             raise CorruptError(f"the stripe cannot be decoded: {error}") from error
-        found = dict(zip(sorted(missing), rebuilt, strict=True))
-        return [memoryview(found[position])[_HEADER_BYTES:] for position in missing]
+        found = dict(zip(wanted, rebuilt, strict=True))
+        return [memoryview(found[number(position)])[_HEADER_BYTES:] for position in missing]
 
     def _headers_for(self, length: int) -> list[bytes]:
         known = self._headers.get(length)
@@ -97,6 +106,12 @@ class Codec:
 
 
 @functools.lru_cache(maxsize=64)
+def _driver_for(k: int, m: int) -> ECDriver:
+    """Creating a driver takes a few milliseconds, so all rotations of a code share one."""
+    return ECDriver(k=k, m=m, ec_type="isa_l_rs_cauchy")
+
+
+@functools.lru_cache(maxsize=64)
 def codec_for(k: int, m: int, identity: str = CODEC) -> Codec:
-    """Returns the codec for k+m. Codecs are cached, because creating one takes a few milliseconds."""
+    """Returns the cached codec for k+m. Raises CorruptError if `identity` is unknown."""
     return Codec(k, m, identity)

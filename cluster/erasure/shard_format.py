@@ -19,6 +19,7 @@ import msgspec
 import xxhash
 
 from cluster.base.ids import ClusterId, DataId, RowKey
+from cluster.erasure.rotation import shard_positions
 
 _MAGIC = b"STCTLSHD"
 FOOTER_MAGIC = b"STCTLEND"
@@ -57,6 +58,11 @@ class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
     codec: str
     # The set of the owner's register, or None if it is the shard's own set. Known when the shard is written.
     home: int | None = None
+
+    @property
+    def is_parity(self) -> bool:
+        """Whether this is not one of the k data shards."""
+        return self.position not in shard_positions(self.codec, self.k + self.m)[: self.k]
 
 
 def pack_header(header: ShardHeader, cluster: ClusterId) -> bytes:

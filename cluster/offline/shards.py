@@ -53,7 +53,7 @@ class OfflineShards:
     ) -> tuple[list[memoryview], bytes]:
         """Returns the plaintext of a stripe and its digest. Parity is only read if the data blocks do not suffice."""
         part, blocks = piece.part, _Blocks()
-        for position in range(part.k + part.m):
+        for position in piece.positions:
             block = self._read_block(owner, piece, position)
             if block is None:
                 continue

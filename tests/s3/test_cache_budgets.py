@@ -17,7 +17,7 @@ BOUNDED_OTHERWISE = {
     "decode_layout": "two layouts of at most 4 MiB",
     "_decoder_for": "its arguments are the classes of queries",
     "_load": "it keeps only the kinds of drives that are installed",
-    "codec_for": "the name of a codec comes from the layout",
+    "codec_for": "the name of a codec comes from the layout, with a rotation below n",
     "decode_parts": "two part lists of at most 10,000 parts each",
 }
 

@@ -179,6 +179,7 @@ class ShardInfo(AdminResponse, frozen=True):
     drive: str
     staged_at_commit: bool
     state: str  # "present", "missing", or "unreachable: " and the reason
+    parity: bool | None = None  # None from version 1.1, which has parity at the last positions
 
 
 class PartPlacement(AdminResponse, frozen=True):

@@ -25,6 +25,7 @@ from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
 from cluster.drives.shared_space import divide_shared_space
+from cluster.erasure.rotation import shard_positions
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import Code, Layout, Partition
 from cluster.layout.placement import home_set
@@ -273,6 +274,7 @@ async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlaceme
             drive=drive.drive_id.hex(),
             staged_at_commit=bool(part.staged >> position & 1),
             state=await _find_shard_state(drive, part, position),
+            parity=position in shard_positions(part.codec, part.k + part.m)[part.k :],
         )
         for position, drive in enumerate(drives[: part.k + part.m])
     ]

@@ -261,7 +261,8 @@ def _find_local_shards(
 ) -> dict[int, LocalShard]:
     """Returns k shards on this node by position, or none if it has fewer."""
     shards, now, part = dict[int, LocalShard](), trio.current_time(), piece.part
-    for position, drive in enumerate(context.drives_for(part.set_id, owner)[: part.k + part.m]):
+    drives = context.drives_for(part.set_id, owner)
+    for position, drive in ((p, drives[p]) for p in piece.positions if p < len(drives)):
         is_wanted = len(shards) < part.k and position not in lost
         if is_wanted and not context.read_times.is_slow(drive.drive_id, now):
             shard = drive.find_local(piece.shard(owner, position))
@@ -302,7 +303,7 @@ async def _compute(
         except CorruptError:
             raise error from None
     code = partial(_code, piece.part, plain, lost)
-    is_quick = is_small or max(lost) < piece.part.k
+    is_quick = is_small or set(lost).issubset(piece.positions[: piece.part.k])
     return code() if is_quick else await context.runtime.offload(code), digests
 
 
@@ -339,7 +340,7 @@ def _open_stages(
 def _code(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]]:
     """Returns the blocks for each of `positions`. Data blocks are views of the plaintext."""
     codec, k = codec_for(part.k, part.m, part.codec), part.k
-    parity = [position for position in positions if position >= k]
+    parity = [position for position in positions if position in codec.parity_positions]
     blocks: list[list[Blob]] = [[] for _ in positions]
     for pieces in plain:
         length = -(-sum(map(len, pieces)) // k)
@@ -347,7 +348,7 @@ def _code(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]
             position: piece
             if len(piece) == length
             else memoryview(bytes(piece).ljust(length, b"\0"))
-            for position, piece in enumerate(pieces)
+            for position, piece in zip(codec.data_positions, pieces, strict=True)
         }
         stripe |= dict(zip(parity, codec.rebuild(stripe, length, parity), strict=True))
         for index, position in enumerate(positions):

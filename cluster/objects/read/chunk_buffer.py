@@ -1,6 +1,6 @@
 """Divides the pooled buffer of a chunk among its shard reads, so that data blocks arrive at their final place.
 
-The buffer has k lanes. Lane p consists of block p of every stripe, so the k data shards in their own lanes are the
+The buffer has k lanes. Lane i consists of block i of every stripe, so the k data shards in their own lanes are the
 plaintext. A parity shard takes any free lane, because the allocator would retain heap memory in addition to the pool's.
 """
 
@@ -31,11 +31,11 @@ class ChunkBuffer:
         """The buffer, or None if a drive may still write into it, in which case it must not be reused."""
         return None if self._unsettled else self._buffer
 
-    def take(self, position: int) -> Lane | None:
-        """Returns a lane for a read of this position, or None if the read must allocate its own memory."""
+    def take(self, shard: int) -> Lane | None:
+        """Returns a lane for the shard with this number in the code, or None if its read must allocate memory."""
         if not self._free:
             return None
-        number = position if position in self._free else self._free[-1]
+        number = shard if shard in self._free else self._free[-1]
         self._free.remove(number)
         self._unsettled += 1
         return self._lanes[number]
@@ -50,6 +50,6 @@ class ChunkBuffer:
         self._free += [number for number, own in enumerate(self._lanes) if own is lane]
 
     def find_plaintext(self, shards: Mapping[int, Lane]) -> memoryview | None:
-        """Returns the buffer if `shards` are the data shards in their own lanes, or else None."""
+        """Returns the buffer if `shards`, by their numbers, are the data shards in their own lanes, or else None."""
         is_in_order = all(shards.get(number) is lane for number, lane in enumerate(self._lanes))
         return self._buffer if is_in_order else None

@@ -27,6 +27,7 @@ from cluster.drives.drive import (
 )
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
+from cluster.erasure.rotation import shard_positions
 from cluster.erasure.shard_format import (
     DIGEST_BYTES,
     ShardHeader,
@@ -71,6 +72,11 @@ class Piece(msgspec.Struct, frozen=True):
     def stop(self) -> int:
         """The offset in the part at which the piece's last stripe ends."""
         return self.shape.stripe_range(self.run[-1])[1]
+
+    @property
+    def positions(self) -> Sequence[int]:
+        """The positions of the part's shards, beginning with the k that need no decoding."""
+        return shard_positions(self.part.codec, self.part.k + self.part.m)
 
     def split(self, stripes: int) -> "tuple[Piece, Piece | None]":
         """Returns up to `stripes` stripes from the first chunk of the piece, and the remainder or None."""
@@ -124,10 +130,11 @@ class ChunkRead:
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._got: dict[int, Sequence[memoryview]] = {}
         self._times, self._buffer = context.read_times, ChunkBuffer()
-        nearest = order_by_distance(self._drives, range(len(self._drives)))
+        order = self._order = piece.positions
+        nearest = order_by_distance(self._drives, [p for p in order if p < len(self._drives)])
         self._left_digests = self._rank(nearest, lost)
         if piece.held_bytes > SMALL_WORK and not lost:
-            nearest = prefer_data_shards(self._drives, nearest, part.k)
+            nearest = prefer_data_shards(self._drives, nearest, order[: part.k])
         self._left = self._rank(nearest, lost)  # positions whose blocks have not been requested
         self._open: set[int] = set()  # positions whose blocks are being read
         self._open_digests: set[int] = set()
@@ -188,8 +195,10 @@ class ChunkRead:
             if not is_damaged or len(self._piece.run) == 1:
                 raise
             return await self._run_in_halves()
-        work = partial(self._assemble, sorted(self._got)[:k])
-        small = sum(self._lengths) * k <= _INLINE_BYTES or all(p in self._got for p in range(k))
+        work = partial(self._assemble, sorted(self._got, key=self._order.index)[:k])
+        small = sum(self._lengths) * k <= _INLINE_BYTES or all(
+            p in self._got for p in self._order[:k]
+        )
         plain = work() if small else await self._context.runtime.offload(work)
         if plain is None:
             plain = await self._search()
@@ -303,7 +312,8 @@ class ChunkRead:
 
     def _start_blocks(self, choice: int = 0) -> None:
         position = self._left.pop(choice)
-        into = self._buffer.take(position) if self._drives[position].state in ANSWERING else None
+        number = self._order.index(position)
+        into = self._buffer.take(number) if self._drives[position].state in ANSWERING else None
         if into is not None and self._read_cached(position, into):
             self._got[position] = into
             self._buffer.settle(into)
@@ -380,7 +390,7 @@ class ChunkRead:
 
     def _assemble(self, chosen: list[int]) -> Plain | None:
         shards = {position: self._got[position] for position in chosen}
-        plaintext = self._buffer.find_plaintext(shards)
+        plaintext = self._buffer.find_plaintext({self._order.index(p): shards[p] for p in chosen})
         if plaintext is None:
             stripes, digests = assemble(self._piece, shards)
         else:

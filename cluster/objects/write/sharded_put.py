@@ -19,8 +19,10 @@ from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import block_bytes
+from cluster.erasure.rotation import rotate_codec
 from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
 from cluster.layout.document import Code, Layout
+from cluster.layout.levels import THIRD_LEVEL
 from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import ClientWindow, Lease
 from cluster.objects.context import StoreContext
@@ -32,7 +34,7 @@ from cluster.objects.write.moved_shards import follow_moves
 from cluster.objects.write.refused import give_up_body
 from cluster.objects.write.staging import Staging
 from cluster.objects.write.target_choice import Target, TargetChoice
-from cluster.register.keys import owner_row
+from cluster.register.keys import object_key, owner_row
 from cluster.register.records import Part
 
 _SPLIT_WORK = 1024 * 1024  # larger chunks are hashed and encoded by two threads
@@ -123,7 +125,8 @@ async def _store(
     lease, filled = first.lease, first.filled
     try:
         while True:
-            body = _Body(context, ref, target, request, hasher, on_closing, on_received)
+            codec = _choose_codec(layout, target, ref, number, filled if first.is_last else size)
+            body = _Body(context, ref, target, codec, request, hasher, on_closing, on_received)
             try:
                 if first.is_last:
                     return await body.store_whole(lease, filled, number)
@@ -134,6 +137,19 @@ async def _store(
     finally:
         lease.release()
     return await body.store_rest(intake, number)
+
+
+def _choose_codec(
+    layout: Layout, target: Target, ref: RegisterRef, number: int, size: int | None
+) -> str:
+    """Returns the name of a new body's codec, which includes its rotation.
+
+    A body of one stripe is not rotated, because its shards are read together with its record (ADR 75).
+    """
+    is_small = size is not None and size <= target.k * layout.block
+    if is_small or target.k == target.code.n or layout.feature_level < THIRD_LEVEL:
+        return layout.codec
+    return rotate_codec(layout.codec, object_key(owner_row(ref.row)), number, target.code.n)
 
 
 def _first_stripes(request: PutRequest, stripe: int, layout: Layout) -> int:
@@ -169,6 +185,7 @@ class _Body:
         context: StoreContext,
         ref: RegisterRef,
         target: Target,
+        codec: str,
         request: PutRequest,
         hasher: _BodyHasher,
         on_closing: Callable[[], None],
@@ -179,10 +196,10 @@ class _Body:
         self._context, self._request, self._set_id = context, request, target.partition.set_id
         self._header = ShardHeader(
             data_id=context.draw_data_id(), owner=owner_row(ref.row), position=0, k=k,
-            m=n - k, block=layout.block, codec=layout.codec,
+            m=n - k, block=layout.block, codec=codec,
             home=None if self._set_id == ref.set_id else ref.set_id,
         )  # fmt: skip
-        self._codec = codec_for(k, n - k, layout.codec)
+        self._codec = codec_for(k, n - k, codec)
         self._stripe = k * layout.block
         self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
         self._digests: list[bytes] = []
@@ -316,21 +333,21 @@ class _Body:
         Parity is copied into `parity_buffer`. Otherwise many small heap allocations would stay alive until the slowest
         drive has written them.
         """
-        k = self._header.k
-        blocks: list[list[Blob]] = [[] for _ in range(self._codec.n)]
+        k, codec = self._header.k, self._codec
+        blocks: list[list[Blob]] = [[] for _ in range(codec.n)]
         for start in range(0, len(data), self._stripe):
             stripe = data[start : start + self._stripe]
             self._digests.append(stripe_digest(stripe))
             length = block_bytes(len(stripe), k)
             plain = bytes(stripe).ljust(length * k, b"\0")
             view = stripe if len(stripe) == len(plain) else memoryview(plain)
-            for position in range(k):
-                blocks[position].append(view[position * length : (position + 1) * length])
-            for offset, parity in enumerate(self._codec.parity(plain)):
+            for at, position in enumerate(codec.data_positions):
+                blocks[position].append(view[at * length : (at + 1) * length])
+            for position, parity in zip(codec.parity_positions, codec.parity(plain), strict=True):
                 if len(parity_buffer) < length:  # a code for fewer drives has more parity
-                    blocks[k + offset].append(parity)
+                    blocks[position].append(parity)
                     continue
                 parity_buffer[:length] = parity
-                blocks[k + offset].append(parity_buffer[:length])
+                blocks[position].append(parity_buffer[:length])
                 parity_buffer = parity_buffer[length:]
         return blocks

@@ -154,7 +154,7 @@ class ShardWriter:
         data shards as long as all drives are in service. A slow drive gets no direct I/O, with which concurrent shards
         would cost a seek for every write, and hold their buffers meanwhile.
         """
-        if not self._offset and self._header.position >= self._header.k:
+        if not self._offset and self._header.is_parity:
             self._is_large_parity = True
             self._pages = None if self._is_slow else WholePages(self._fd, self._files)
         self._append(self._frame(blocks))

@@ -68,16 +68,12 @@ function verdict(part) {
 
 function drawPart(part, count, drives) {
   const title = count > 1 ? `Part ${formatCount(part.number)}` : "Data";
-  const shard = ({ position, drive: id, state }) => {
+  const shard = ({ parity, drive: id, state }) => {
     const [drive, isPresent] = [drives.get(id), state === "present"];
     return h(
       "li",
       { class: isPresent ? "ok" : "danger", title: `${drive?.path ?? id}: ${state}` },
-      h(
-        "p",
-        icon(isPresent ? "ok" : "danger"),
-        h("strong", position < dataShards(part) ? "Data" : "Parity"),
-      ),
+      h("p", icon(isPresent ? "ok" : "danger"), h("strong", parity ? "Parity" : "Data")),
       drive && h("p.small", drive.node_name),
       h("p.small.mono", id.slice(0, 8)),
       !isPresent && h("p.small.toned", state === "missing" ? "Missing" : "No answer"),
