@@ -21,8 +21,8 @@ from cluster.engine.local import format as drive_format, reconciler
 from cluster.engine.local.drive import open_local_drive
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.shards import group_sync
 from cluster.engine.local.shards.files import FANOUT
-from cluster.engine.local.shards.group_sync import GroupSync
 from cluster.engine.rows import register_rows
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import ShardHeader
@@ -201,9 +201,7 @@ def mutate(mutant):
     elif mutant == "no-reconciler":
         reconciler.list_directory = lambda root, number: iter(())
     elif mutant == "group-only-written-back":
-        GroupSync._sync_together = lambda self, group: self._call(
-            lambda: self._write_back(group), group
-        )
+        group_sync._call_together = lambda calls: None
     elif mutant == "no-log-sync":
         from tests.powercut.recorder import RecordingFile
 
@@ -225,6 +223,7 @@ def format_drive(root):
 
 def main(directory, mutant=None):
     mutate(mutant)
+    group_sync._MANY_WRITERS = 1  # so that a short workload forms groups
     scratch = Path(directory)
     root, base = scratch / "drive", scratch / "base"
     log = Log()

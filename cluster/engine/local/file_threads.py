@@ -19,9 +19,6 @@ from cluster.engine.running_calls import DiskFaultInjector, RunningCalls
 
 _T = TypeVar("_T")
 THREADS = 8  # per drive; enough queue depth for a disk to reorder requests
-_SYNC_THREADS = (
-    32  # per drive; the syncs of a group wait for the same flush, and must not hold up reads
-)
 _IOPRIO_SET = {"x86_64": 251, "aarch64": 30}.get(platform.machine())  # see ioprio_set(2)
 _THIS_THREAD = (1, 0)
 _LOWEST = 2 << 13 | 7  # best-effort class, since the idle class could starve on a busy disk
@@ -34,16 +31,13 @@ class FileThreads:
 
     def __init__(self, injector: DiskFaultInjector | None = None) -> None:
         self._limiter = trio.CapacityLimiter(THREADS)
-        self._sync_limiter = trio.CapacityLimiter(_SYNC_THREADS)
         self.running = RunningCalls(injector)
         self._waiting: set[trio.CancelScope] = set()
         self._failed = ""
         self._jobs: set[threading.Lock] = set()  # each is held while its job runs
         self._is_joined = False
 
-    async def run(
-        self, work: Callable[[], _T], *, may_take_long: bool = False, is_group_sync: bool = False
-    ) -> _T:
+    async def run(self, work: Callable[[], _T], *, may_take_long: bool = False) -> _T:
         """Runs `work` in a thread, and returns its result or raises its error.
 
         `may_take_long` exempts work that makes many system calls from hang detection. Raises DriveError if the drive
@@ -67,13 +61,14 @@ class FileThreads:
                 finally:
                     self._jobs.discard(running)
 
-        limiter = self._sync_limiter if is_group_sync else self._limiter
         with trio.CancelScope() as scope:
             if self._failed:
                 raise DriveError(self._failed)
             self._waiting.add(scope)
             try:
-                return await trio.to_thread.run_sync(job, limiter=limiter, abandon_on_cancel=True)
+                return await trio.to_thread.run_sync(
+                    job, limiter=self._limiter, abandon_on_cancel=True
+                )
             except (RuntimeError, MemoryError) as error:
                 if lacks_thread_or_memory(error):
                     raise DriveError(f"no thread is available for the drive: {error!r}") from error
@@ -97,9 +92,8 @@ class FileThreads:
 
     async def wait_idle(self) -> None:
         """Waits until no thread is running, including abandoned ones. No work can be run afterwards."""
-        for limiter in (self._limiter, self._sync_limiter):
-            for _ in range(int(limiter.total_tokens)):
-                await limiter.acquire_on_behalf_of(object())
+        for _ in range(THREADS):
+            await self._limiter.acquire_on_behalf_of(object())
 
 
 @contextmanager

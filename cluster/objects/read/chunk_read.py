@@ -195,10 +195,9 @@ class ChunkRead:
             if not is_damaged or len(self._piece.run) == 1:
                 raise
             return await self._run_in_halves()
-        work = partial(self._assemble, sorted(self._got, key=self._order.index)[:k])
-        small = sum(self._lengths) * k <= _INLINE_BYTES or all(
-            p in self._got for p in self._order[:k]
-        )
+        chosen = sorted(self._got, key=self._order.index)[:k]
+        work = partial(self._assemble, chosen)
+        small = sum(self._lengths) * k <= _INLINE_BYTES or chosen == list(self._order[:k])
         plain = work() if small else await self._context.runtime.offload(work)
         if plain is None:
             plain = await self._search()

@@ -93,6 +93,7 @@ async def waiting_group(bench, drive, **options):
                 errors[number] = error
 
     bench.tools.gate.clear()
+    bench.drive._syncs._writers = len(GROUP)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(write, 1)
         await until(lambda: bench.tools.count("sync_file"))
@@ -113,6 +114,17 @@ async def test_a_group_syncs_each_file_and_each_directory_once(bench):
         for number in GROUP:
             assert bench.tools.calls.count(("sync_file", file_of(bench, number))) == 1
             assert await drive.read_blocks(header(number), 0, [BLOCK] * 2) == BLOCKS
+
+
+async def test_few_writers_do_not_wait_for_each_other(bench):
+    async with opened(bench) as drive, trio.open_nursery() as nursery:
+        bench.tools.gate.clear()
+        for number in range(1, 6):
+            nursery.start_soon(stage, drive, header(number), BLOCKS)
+            await until(lambda number=number: bench.tools.count("sync_file") == number)
+        nursery.start_soon(stage, drive, header(6), BLOCKS)
+        await until(lambda: bench.drive._syncs._waiting)
+        bench.tools.gate.set()
 
 
 async def test_the_repairs_of_a_group_share_one_commit(bench):

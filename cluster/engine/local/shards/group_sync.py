@@ -1,10 +1,14 @@
 """Syncs the new shard files of a slow drive in groups, so that they share its seeks and cache flushes (ADR 91).
 
-The files that are completed while one group is being synced form the next, so a lone file waits for nothing. First the
-data of all files is sent to the disk. Then all files and their directories are synced at the same time, which a file
-system serves with one write to its journal. Each file still has its own fdatasync, and so its own error.
+First the data of all files of a group is sent to the disk. Then the files and their directories are synced at the same
+time, which a file system serves with one write to its journal. Each file has its own fdatasync, and so its own error.
+
+With few writers, every file is synced at once. With many, one group is synced at a time. The next one waits briefly for
+the writers of the last, during which the index commits their rows.
 """
 
+import math
+import queue
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -12,6 +16,7 @@ from pathlib import Path
 from typing import Protocol
 
 import attrs
+import outcome
 import trio
 
 from cluster.base.meters import CounterMeter
@@ -20,7 +25,11 @@ from cluster.drives.drive import DriveError
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 
-_MAX_FILES = 64  # in one group; this bounds the time for which the first of them waits
+_MAX_FILES = 32  # in one group; this bounds its duration and its threads
+_MANY_WRITERS = 6  # fewer lose more by waiting for each other than the disk gains (measured)
+_WAIT_FRACTION = 0.75  # of the writers, for which a group waits
+_MAX_WAIT_SECONDS = 0.1  # it waits as long as the last group took, up to this
+_DECAY = 0.8  # applied to the estimated number of writers after each group
 # A slow sync adds one to a drive's score, and a fast one subtracts three. The drive therefore counts as slow if more
 # than three quarters of its syncs are, which a busy CPU alone rarely causes.
 _FAST_PENALTY, _SLOW_SCORE, _MAX_SCORE = 3, 6, 24
@@ -71,7 +80,10 @@ class GroupSync:
         self._loop = loop_calls()
         self._slow_seconds, self._score = slow_seconds, 0 if slow_seconds else _MAX_SCORE
         self._waiting: deque[_Member] = deque()
-        self._idle = trio.lowlevel.ParkingLot()
+        self._syncing: set[_Member] = set()
+        self._writers = 0.0  # decaying maximum of the number of files in both
+        self._wait_until = -math.inf  # the next group waits for more files until then
+        self._changed = trio.lowlevel.ParkingLot()
         self._is_running = False
 
     @property
@@ -92,7 +104,7 @@ class GroupSync:
         if not self._is_running:
             raise DriveError(_CLOSED)
         self._waiting.append(member := _Member(file, directory))
-        self._idle.unpark_all()
+        self._count_writers()
         await member.done.wait()
         if isinstance(member.error, DriveError):
             raise member.error
@@ -100,45 +112,66 @@ class GroupSync:
             raise self._report(member.error) from member.error
 
     async def run(self) -> None:
-        """Syncs one group after the other, until it is cancelled."""
-        waiting, group = self._waiting, list[_Member]()
+        """Starts the groups, until it is cancelled."""
+        waiting = self._waiting
         self._is_running = True
         try:
-            while True:
-                while not waiting:
-                    await self._idle.park()
-                group = [waiting.popleft() for _ in range(min(len(waiting), _MAX_FILES))]
-                if len(group) == 1:
-                    await self._call(partial(self._sync_alone, group[0]), group)
-                else:
-                    await self._sync_together(group)
-                self._note_group(group)
-                # All writers go on in the same tick, so their rows share a commit.
-                for member in group:
-                    member.done.set()
-                group = []
+            async with trio.open_nursery() as nursery:
+                while True:
+                    await self._wait_for_group()
+                    group = [waiting.popleft() for _ in range(min(len(waiting), _MAX_FILES))]
+                    self._syncing.update(group)
+                    nursery.start_soon(self._run_group, group)
         finally:
             self._is_running = False
-            for member in (*group, *waiting):
+            for member in (*self._syncing, *waiting):
                 member.error = DriveError(_CLOSED)
                 member.done.set()
+            self._syncing.clear()
             waiting.clear()
 
-    def _sync_alone(self, member: _Member) -> None:
-        member.sync()
-        self._files.sync_directory(member.directory)
+    async def _wait_for_group(self) -> None:
+        while not self._waiting or (self._syncing and self._writers >= _MANY_WRITERS):
+            await self._changed.park()
+        if self._writers >= _MANY_WRITERS:
+            with trio.move_on_at(self._wait_until):
+                while len(self._waiting) < round(self._writers * _WAIT_FRACTION):
+                    await self._changed.park()
 
-    async def _sync_together(self, group: Sequence[_Member]) -> None:
-        await self._call(partial(self._write_back, group), group)
+    def _count_writers(self, decay: float = 1.0) -> None:
+        present = min(len(self._waiting) + len(self._syncing), _MAX_FILES)
+        self._writers = max(present, self._writers * decay)
+        self._changed.unpark_all()
+
+    async def _run_group(self, group: Sequence[_Member]) -> None:
+        begun = trio.current_time()
+        try:
+            await self._threads.run(partial(self._sync_group, group))
+        except DriveError as error:
+            _fail(group, error)
+        now = trio.current_time()
+        self._wait_until = now + min(now - begun, _MAX_WAIT_SECONDS)
+        self._count_writers(_DECAY)
+        self._note_group(group)
+        self._syncing.difference_update(group)
+        for member in group:  # all go on in the same tick, so their rows share a commit
+            member.done.set()
+
+    def _sync_group(self, group: Sequence[_Member]) -> None:
         by_directory: dict[Path, list[_Member]] = {}
         for member in group:
             by_directory.setdefault(member.directory, []).append(member)
-        async with trio.open_nursery() as nursery:
-            for directory, members in by_directory.items():
-                work = partial(self._files.sync_directory, directory)
-                nursery.start_soon(self._call, work, members)
-            for member in group:
-                nursery.start_soon(self._call, member.sync, [member])
+        calls = [partial(self._attempt, member.sync, [member]) for member in group]
+        calls += [
+            partial(self._attempt, partial(self._files.sync_directory, directory), members)
+            for directory, members in by_directory.items()
+        ]
+        if len(group) == 1:
+            for call in calls:
+                call()
+        else:
+            self._write_back(group)
+            _call_together(calls)
 
     def _note_group(self, group: Sequence[_Member]) -> None:
         if times := sorted(member.seconds for member in group if member.seconds is not None):
@@ -151,12 +184,6 @@ class GroupSync:
         for wait in (False, True):
             for member in group:
                 self._attempt(partial(member.file.write_back, wait=wait), [member])
-
-    async def _call(self, work: Callable[[], None], members: Sequence[_Member]) -> None:
-        try:
-            await self._threads.run(partial(self._attempt, work, members), is_group_sync=True)
-        except DriveError as error:
-            _fail(members, error)
 
     def _attempt(self, work: Callable[[], None], members: Sequence[_Member]) -> None:
         """Runs `work` in this thread for the members that depend on it, and fails them if it raises an error."""
@@ -177,3 +204,18 @@ class GroupSync:
 def _fail(members: Sequence[_Member], error: OSError | DriveError) -> None:
     for member in members:
         member.error = member.error or error
+
+
+def _call_together(calls: Sequence[Callable[[], None]]) -> None:
+    """Makes each call in a thread of its own, as far as threads can be started, and waits for all of them."""
+    results: queue.SimpleQueue[outcome.Outcome[None]] = queue.SimpleQueue()
+    own = [calls[0]]
+    for call in calls[1:]:
+        try:
+            trio.lowlevel.start_thread_soon(call, results.put)
+        except (RuntimeError, MemoryError):
+            own.append(call)
+    for call in own:
+        results.put(outcome.capture(call))
+    for result in [results.get() for _ in calls]:
+        result.unwrap()
