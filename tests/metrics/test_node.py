@@ -132,6 +132,8 @@ def test_every_metric_of_a_node_changes(tmp_path):
         "node_may_be_copy",  # see tests/e2e/test_copied_stores.py
         "cluster_revoked_nodes",  # see tests/rotation/test_theft.py, also for the next one
         "cluster_exposed_secrets",
+        "shard_sync_groups_total",  # see tests/drives/local/test_group_sync.py, also for the next
+        "shard_sync_group_files_total",
         "key_server_up",  # see tests/rotation/test_key_server.py
         "rewrapped_records_total",  # see tests/rotation/test_steps.py, also for the next two
         "rotation_in_progress",

@@ -223,7 +223,7 @@ def format_drive(root):
 
 def main(directory, mutant=None):
     mutate(mutant)
-    group_sync._MANY_WRITERS = 1  # so that a short workload forms groups
+    group_sync._MANY_WRITERS = 0  # so that a short workload forms groups
     scratch = Path(directory)
     root, base = scratch / "drive", scratch / "base"
     log = Log()

@@ -76,7 +76,9 @@ class LocalDrive(IndexedDrive):
         self._busy_gateways: set[object] = set()  # those with a long call in progress
         self._gateways_idle = trio.lowlevel.ParkingLot()
         settings = opening.settings
-        self._syncs = GroupSync(threads, files, self._judge_write_error, settings.slow_sync_seconds)
+        self._syncs = GroupSync(
+            threads, files, self._judge_write_error, self._writing, settings.slow_sync_seconds
+        )
         self._shards = ShardReads(
             directory.root, cluster, files, threads, self._rows,
             bad_shards_allowed=settings.bad_shards_allowed, health=self.health,

@@ -23,7 +23,7 @@ class DriveSettings:
     guard_seconds: float = 10.0  # interval of the checks for a lost directory and hung calls
     free_seconds: float = 1.0  # interval of the checks of free space and log size
     hung_seconds: float = 30.0  # a commit or system call counts as hung after this long
-    # A drive whose syncs take this long syncs its shard files in groups. With 0, every drive does so from the start.
+    # A drive whose syncs take this long counts as slow (see GroupSync). With 0, every drive does from the start.
     slow_sync_seconds: float = 0.006
     # The log size that triggers a checkpoint (less on a small file system). A short log stays in the page cache and is
     # overwritten soon, which costs half as much as growing it.

@@ -123,6 +123,7 @@ class LeasedStage:
                 header,
                 files.ops,
                 is_slow=reply.is_slow,
+                in_group=reply.in_group,
             )
         else:
             self._lease = None

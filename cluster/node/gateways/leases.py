@@ -54,7 +54,8 @@ class GatewayLeases:
             failure = error
         state = DriveState.MISSING if drive is None else drive.state
         if granted is not None:
-            return FileReply(state, os.fsencode(granted.root), is_slow=granted.syncs.is_slow)
+            root, syncs = os.fsencode(granted.root), granted.syncs
+            return FileReply(state, root, is_slow=syncs.is_slow, in_group=syncs.is_wanted)
         if failure is None:
             return FileReply(state)
         return FileReply(state, error=str(failure), is_full=isinstance(failure, DriveFullError))

@@ -151,7 +151,8 @@ class FileReply(msgspec.Struct, frozen=True):
     root: bytes = b""  # the directory of the drive, if a lease was granted
     error: str | None = None  # that of a DriveError
     is_full: bool = False
-    is_slow: bool = False  # the file of the granted lease is to be synced with SyncLease
+    is_slow: bool = False  # see GroupSync
+    in_group: bool = False  # the file of the granted lease is to be synced with SyncLease
 
 
 GatewayRequest: TypeAlias = CheckHealth | ExecuteAdmin | AnswerChallenge

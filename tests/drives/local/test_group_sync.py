@@ -12,6 +12,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.drives.drive import DriveError, DriveFullError, DriveState
+from cluster.engine.local.shards import group_sync
 from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.shard_format import DIGEST_BYTES
 from tests.contracts.benches import BLOCK, LocalBench, Tools, header, stage
@@ -59,7 +60,8 @@ class Disk(Tools):
 
 
 @pytest.fixture(params=[LocalBench, GatewayBench])
-def bench(request, tmp_path):
+def bench(request, tmp_path, monkeypatch):
+    monkeypatch.setattr(group_sync, "_MANY_SHARDS", 0)
     bench = request.param(tmp_path)
     bench.tools, bench.settings = Disk(), attrs.evolve(bench.settings, slow_sync_seconds=0)
     yield bench
@@ -70,9 +72,13 @@ def bench(request, tmp_path):
 async def opened(bench):
     with trio.fail_after(60):
         async with bench.open() as drive:
-            await until(lambda: bench.drive._syncs.is_slow)
+            await until(lambda: bench.drive._syncs.is_wanted)
             bench.tools.calls.clear()
             yield drive
+
+
+def count_groups():
+    return [meter.series.get((), [0])[0] for meter in (group_sync._GROUPS, group_sync._FILES)]
 
 
 def file_of(bench, number):
@@ -107,7 +113,8 @@ async def waiting_group(bench, drive, **options):
 async def test_a_group_syncs_each_file_and_each_directory_once(bench):
     async with opened(bench) as drive:
         async with waiting_group(bench, drive) as (errors, _):
-            pass
+            groups, files = count_groups()
+        assert count_groups() == [groups + 2, files + 1 + len(GROUP)]
         assert not errors
         directories = {file_of(bench, number).parent for number in GROUP}
         assert bench.tools.count("sync_directory") == 1 + len(directories) < len(GROUP)
@@ -116,13 +123,29 @@ async def test_a_group_syncs_each_file_and_each_directory_once(bench):
             assert await drive.read_blocks(header(number), 0, [BLOCK] * 2) == BLOCKS
 
 
+async def test_groups_begin_with_many_shards_and_end_with_a_lone_writer(bench, monkeypatch):
+    async with opened(bench) as drive:
+        monkeypatch.undo()
+        syncs = bench.drive._syncs
+        assert not syncs.is_wanted
+        others = [bench.drive.open_stage(header(number), 0) for number in range(30, 38)]
+        assert syncs.is_wanted
+        async with waiting_group(bench, drive):
+            for other in others:
+                other.abort()
+        assert syncs.is_wanted
+        for number in range(20, 25):
+            await stage(drive, header(number), BLOCKS)
+        assert not syncs.is_wanted
+
+
 async def test_few_writers_do_not_wait_for_each_other(bench):
     async with opened(bench) as drive, trio.open_nursery() as nursery:
         bench.tools.gate.clear()
-        for number in range(1, 6):
+        for number in range(1, 5):
             nursery.start_soon(stage, drive, header(number), BLOCKS)
             await until(lambda number=number: bench.tools.count("sync_file") == number)
-        nursery.start_soon(stage, drive, header(6), BLOCKS)
+        nursery.start_soon(stage, drive, header(5), BLOCKS)
         await until(lambda: bench.drive._syncs._waiting)
         bench.tools.gate.set()
 

@@ -100,9 +100,11 @@ class ShardWriter:
         files: FileOps,
         *,
         is_slow: bool = False,
+        in_group: bool = False,
     ) -> None:
-        """`is_slow` describes the drive. See GroupSync."""
-        self._root, self._files, self._is_slow = root, files, is_slow
+        """See GroupSync.is_slow, and GroupSync.is_wanted for `in_group`."""
+        self._root, self._files = root, files
+        self._is_slow, self._in_group = is_slow, in_group
         self._cluster, self._header = cluster, header
         self._final_path = shard_path(root, header.data_id, header.position)
         self._path = self._final_path  # of the file that is being written
@@ -119,7 +121,7 @@ class ShardWriter:
     @property
     def needs_group(self) -> bool:
         """Whether `finish` leaves the syncs to a GroupSync. A replacement has to be renamed between its two."""
-        return self._is_slow and self._path == self._final_path and not self.has_replaced
+        return self._in_group and self._path == self._final_path and not self.has_replaced
 
     @property
     def directory(self) -> Path:

@@ -10,7 +10,7 @@ the writers of the last, during which the index commits their rows.
 import math
 import queue
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from functools import partial
 from pathlib import Path
 from typing import Protocol
@@ -26,7 +26,10 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 
 _MAX_FILES = 32  # in one group; this bounds its duration and its threads
-_MANY_WRITERS = 6  # fewer lose more by waiting for each other than the disk gains (measured)
+_MANY_SHARDS = (
+    8  # groups begin when so many are being written, and go on while there are many writers
+)
+_MANY_WRITERS = 5  # fewer lose more by waiting for each other than the disk gains (measured)
 _WAIT_FRACTION = 0.75  # of the writers, for which a group waits
 _MAX_WAIT_SECONDS = 0.1  # it waits as long as the last group took, up to this
 _DECAY = 0.8  # applied to the estimated number of writers after each group
@@ -66,16 +69,18 @@ class _Member:
 
 
 class GroupSync:
-    """The syncs of one drive's shard files. Writers use `sync` if the drive `is_slow`, or else call `note_sync`."""
+    """The syncs of one drive's shard files. Writers use `sync` if it `is_wanted`, or else call `note_sync`."""
 
     def __init__(
         self,
         threads: FileThreads,
         files: FileOps,
         report: Callable[[OSError], DriveError],
+        writing: Sized,
         slow_seconds: float,
     ) -> None:
-        """`report` gets every error, even if its writer has gone. See DriveSettings for `slow_seconds`."""
+        """`report` gets every error, even if its writer has gone. `writing` holds the shards being written."""
+        self._writing = writing
         self._threads, self._files, self._report = threads, files, report
         self._loop = loop_calls()
         self._slow_seconds, self._score = slow_seconds, 0 if slow_seconds else _MAX_SCORE
@@ -88,8 +93,14 @@ class GroupSync:
 
     @property
     def is_slow(self) -> bool:
-        """Whether syncs take so long that sharing them is worth the additional calls of threads."""
-        return self._is_running and self._score >= _SLOW_SCORE
+        """Whether syncs take as long as those of a hard disk."""
+        return self._score >= _SLOW_SCORE
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether a new file should be synced in a group."""
+        is_busy = len(self._writing) >= _MANY_SHARDS or self._writers >= _MANY_WRITERS
+        return self._is_running and self.is_slow and is_busy
 
     def note_sync(self, seconds: float) -> None:
         """Takes note of how long the sync of a file took."""

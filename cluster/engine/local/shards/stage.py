@@ -92,8 +92,9 @@ class LocalStage:
     def _open_writer(self) -> ShardWriter:
         if self._writer is None:
             self._writer = ShardWriter(
-                self._root, self._cluster, self._header, self._files, is_slow=self._syncs.is_slow
-            )
+                self._root, self._cluster, self._header, self._files,
+                is_slow=self._syncs.is_slow, in_group=self._syncs.is_wanted,
+            )  # fmt: skip
             self._writer.begin()
         return self._writer
 
@@ -171,7 +172,7 @@ class LocalStage:
         self._writing.discard((self._header.data_id, self._header.position))
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
-        """See Stage. A fast drive writes and syncs a shard that arrives in one piece in a single thread call."""
+        """See Stage. Outside a group, a shard of one piece is written and synced in a single thread call."""
         header, left = self._header, self._buffer(last, is_last=True)
         if not self._has_file and not left:
             body = b"".join(self._buffered)
