@@ -8,6 +8,7 @@ plain files. All functions block, and raise OSError.
 import fcntl
 import os
 import re
+import stat
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -126,9 +127,11 @@ def _scrub(path: Path) -> list[FileDamage]:
 
 def _is_own(path: Path) -> bool:
     """Returns False for a missing file, and for a secret that the operator keeps off this disk by a link or a mount."""
-    return (
-        not path.is_symlink() and path.is_file() and path.stat().st_dev == path.parent.stat().st_dev
-    )
+    try:
+        status = path.lstat()  # from Python 3.14, `is_file` hides an I/O error
+    except FileNotFoundError:
+        return False
+    return stat.S_ISREG(status.st_mode) and status.st_dev == path.parent.stat().st_dev
 
 
 def _is_garbage(path: Path, data: bytes) -> bool:
