@@ -252,12 +252,22 @@ class Index(SqlIndex[apsw.Connection]):
             self._check_search(row)
         return super().heads(rows)
 
+    def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
+        """See IndexReads. A key that has lost its end sorts earlier, so the gap after it would include the real one."""
+        before, behind = super().neighbours(row)
+        if before is not None and len(before) > _LOCAL_KEY_BYTES:
+            self._check_previous(row)
+        return before, behind
+
     def _check_search(self, key: RowKey) -> None:
         """Raises apsw.CorruptError if a key that has lost its end misleads a search, which then ends just after it."""
         if len(key) > _LOCAL_KEY_BYTES:
-            sql = "SELECT row, flags, ballot FROM head WHERE row < ? ORDER BY row DESC LIMIT 1"
-            if (before := self._one(sql, (key,))) and before[2] == _NO_BALLOT:
-                _check_key(*before[:2])
+            self._check_previous(key)
+
+    def _check_previous(self, key: RowKey) -> None:
+        sql = "SELECT row, flags, ballot FROM head WHERE row < ? ORDER BY row DESC LIMIT 1"
+        if (before := self._one(sql, (key,))) and before[2] == _NO_BALLOT:
+            _check_key(*before[:2])
 
     def last_body(self) -> int:
         """Returns the highest rowid that a body has, or that a lost body may have had."""

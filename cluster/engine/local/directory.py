@@ -7,7 +7,7 @@ import math
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import apsw
@@ -24,6 +24,7 @@ from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
 from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
+from cluster.engine.local.index_verification import read_from_disk, verify_pages
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
 from cluster.engine.local.log_check import are_frames_intact, recover_index
 from cluster.engine.local.opened_mark import was_opened
@@ -33,7 +34,6 @@ from cluster.engine.local.shards.files import make_directories, skip_empty_direc
 from cluster.engine.os_errors import DamagedIndexError, ErrorClass, classify_error
 
 RECONCILED = "reconciled"  # control value: the next shard directory to reconcile
-_READ_BYTES = 1 << 20
 # The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
 # of the log, so the reserve of a full drive is enough for both.
 _MAX_LOG_SHARE = 1 / 64
@@ -77,12 +77,14 @@ class DriveDirectory:
         self.may_retry = False  # the last batch failed for a reason outside the drive
         self._log_checked_at = -math.inf
         self._lock = DriveLock(root)
-        with ExitStack() as on_error:
+        with ExitStack() as on_error, ExitStack() as verifying:
             on_error.callback(self._lock.release)
             for path in root.iterdir():
                 if path.name not in SYSTEM_ENTRIES:
                     make_private(path)  # a restore or Kubernetes may have widened the mode
-            _evict_index(root, files, whole=check_index)
+            _evict_log(root, files)
+            if check_index:
+                verifying.enter_context(read_from_disk(root / INDEX_FILE, files))
             self.writer = recover_index(root, vfs, files, knows_last_commit=knows_last_commit)
             on_error.callback(self.writer.close, checkpoint=False)
             self.writer.limit_log(int(files.free_bytes(root)[0] * _MAX_LOG_SHARE))
@@ -96,10 +98,10 @@ class DriveDirectory:
             self._log = files.open_read(root / f"{INDEX_FILE}-wal")
             on_error.callback(files.close, self._log)
             self._ballast = Ballast(root, files, ballast_bytes)
-            if check_index:
-                self._check_pages()
             files.sync_directory(root)
             self.repair = IndexRepair(self.writer, drive, vfs, self.index_file, self.frozen_log)
+            if check_index:
+                self._check_pages()
             self.control = self.repair.read(self.writer, Index.control)
             self.was_clean = self.writer.value("clean") == b"1"
             self.last_body = self.repair.read(self.writer, Index.last_body)
@@ -125,11 +127,8 @@ class DriveDirectory:
             on_error.pop_all()
 
     def _check_pages(self) -> None:
-        check = IndexCheck(self.root, vfs=self._vfs)
-        try:
-            check.check_pages()
-        finally:
-            check.close()
+        with closing(self.open_check()) as index:
+            verify_pages(index, self.repair)
 
     def drop_cache(self) -> None:
         """Frees the page cache of the writer's connection."""
@@ -283,20 +282,7 @@ class DriveDirectory:
         self._lock.release()
 
 
-def _evict_index(root: Path, files: FileOps, *, whole: bool) -> None:
-    """Evicts the log from the page cache. With `whole`, also evicts the database file and reads it back.
-
-    SQLite's own check would report an unreadable page as corruption, whereas the plain read raises OSError.
-    """
-    index = root / INDEX_FILE
+def _evict_log(root: Path, files: FileOps) -> None:
     for log in (root / f"{INDEX_FILE}-wal", root / f"{INDEX_FILE}-log"):
         if log.exists():
             files.evict(log)
-    if whole and index.exists():
-        files.evict(index)
-        fd, buffer, offset = files.open_read(index), bytearray(_READ_BYTES), 0
-        try:
-            while count := files.read(fd, [buffer], offset):
-                offset += count
-        finally:
-            files.close(fd)

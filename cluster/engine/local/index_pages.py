@@ -71,8 +71,14 @@ class IndexPages:
                 raise damage.error
 
     def find_damaged_trunk(self, first_page: bytes, among: Container[int]) -> BadPageError | None:
-        """Follows the free list for as long as its trunks are in `among`, and returns the first damaged one."""
+        """Follows the free list for as long as its trunks are in `among`, and returns the first damaged one.
+
+        Zeros are a valid last trunk, which SQLite may have changed or used up since. All that shows is a list that is
+        too short, so the result is then the page at which it ends.
+        """
         page, left = count_free_pages(first_page)
+        if left and not page:
+            return BadPageError(1)
         while left > 0 and page in among:
             try:
                 content = self.read(page)

@@ -185,7 +185,8 @@ class IndexRepair:
     def _check_repairable(
         self, access: PageAccess, pages: IndexPages, damage: BadPageError, name: str
     ) -> None:
-        pages.confirm(damage)
+        if name != FREE_LIST or damage.error:  # an intact page of the log may end that list
+            pages.confirm(damage)
         if name in tables.ESSENTIAL:
             raise _unbounded(damage, f"every row depends on its table `{name}`")
         layout = read_layout(access.value("layout") or b"")

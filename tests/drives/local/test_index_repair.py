@@ -38,8 +38,10 @@ LAYOUT = first_layout(ClusterId(bytes(16)), {NODE: DRIVES}, Profile(2, 1))
 
 
 @contextmanager
-def opened(root, files=None):
-    directory = DriveDirectory(root, DRIVES[0], files or FileOps(), CHECKSUM_VFS, ballast_bytes=0)
+def opened(root, files=None, **options):
+    directory = DriveDirectory(
+        root, DRIVES[0], files or FileOps(), CHECKSUM_VFS, ballast_bytes=0, **options
+    )
     try:
         yield directory
     finally:
@@ -248,6 +250,17 @@ def test_a_damaged_free_list_costs_no_row(sample, directory, content):
     verify(directory, sample, ())
 
 
+@pytest.mark.parametrize("freed", [(), range(200, 210)])
+def test_a_free_list_that_sqlite_has_used_despite_its_zeros_is_dropped(sample, directory, freed):
+    """Zeros are a valid last trunk, so only the commit that needs a page beyond it fails."""
+    damage(directory, [find_first_trunk(directory.index_file.read_cached(0, PAGE_BYTES))], b"\0")
+    directory.apply(Batch(drop_bodies=set(freed)))
+    for rowid in range(1000, 1003):
+        directory.apply(Batch(bodies={rowid: bytes(200_000 if freed else 3000)}))
+    assert [one.tree for one in directory.repair.cut_pages] == ["free list"]
+    read(directory, lambda index: index.check_pages())
+
+
 def test_damaged_free_pages_are_overwritten(sample, directory):
     file = directory.index_file
     trunk = find_first_trunk(file.read_cached(0, PAGE_BYTES))
@@ -315,3 +328,50 @@ def test_zeros_in_place_of_the_end_of_a_long_key_hide_no_row(directory, method):
         assert all(read(directory, partial(is_known, one)) for one in keys)
         assert key in directory.repair.losses
     assert directory.writer._db.execute("PRAGMA integrity_check(head)").fetchall() == [("ok",)]
+
+
+def test_zeros_in_place_of_the_end_of_a_long_key_do_not_put_it_into_a_gap(directory):
+    key = object_row(BUCKETS[9], b"k" * 1000 + b"the end")
+    directory.apply(Batch(heads={key: HeadRow(key, Ballot(1, 0, 0), CHOSEN | LIVE, b"s", b"")}))
+    directory.checkpoint(0, 0)
+    at = directory.index_file.read_cached(0, 8 << 20).rindex(key[-9:])
+    damage(directory, [at // PAGE_BYTES + 1], b"\0")
+    before, _ = read(directory, lambda index: index.neighbours(object_row(BUCKETS[9], b"kl")))
+    assert before >= key or key in directory.repair.losses
+
+
+class BadSectorFiles(FileOps):
+    """A disk that cannot read one page of the database file."""
+
+    def __init__(self, root, page):
+        super().__init__()
+        self._inode, self._offset = (root / INDEX_FILE).stat().st_ino, offset_of(page)
+
+    def read(self, fd, buffers, offset):
+        is_hit = offset <= self._offset < offset + sum(map(len, buffers))
+        if is_hit and os.fstat(fd).st_ino == self._inode:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return super().read(fd, buffers, offset)
+
+
+@pytest.mark.parametrize("state", ["corrupt", "unreadable", "detached"])
+def test_a_drive_that_returns_after_a_fault_loses_only_its_damaged_page(sample, tmp_path, state):
+    page = find(sample, "head", "leaf")[9]
+    with copied(sample, tmp_path) as directory:
+        damage(directory, [page])
+        if state == "detached":
+            scrub(directory, [page])
+    files = None if state == "corrupt" else BadSectorFiles(tmp_path, page)
+    with opened(tmp_path, files, check_index=True) as directory:
+        assert len(directory.repair.losses.ranges) == 1
+        assert verify(directory, sample, {"head"})
+
+
+@pytest.mark.parametrize("tree", ["ctl", "head"])
+def test_an_unreadable_page_that_keeps_a_drive_out_counts_as_an_io_error(sample, tmp_path, tree):
+    (page,) = (page for name, path, _, page in sample[1] if (name, path) == (tree, "/"))
+    with copied(sample, tmp_path) as directory:
+        damage(directory, [page])
+    files = BadSectorFiles(tmp_path, page)
+    with pytest.raises(OSError, match="Input/output"), opened(tmp_path, files, check_index=True):
+        pass
