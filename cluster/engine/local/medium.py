@@ -4,10 +4,10 @@ import errno
 from contextlib import closing, suppress
 from pathlib import Path
 
+from cluster.engine.index.sqlite import PAGE_BYTES
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import COPIES
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, DirectFile
-from cluster.engine.local.shards.direct_io import DISK_PAGE
 
 _PROBE_FILE = "probe"
 
@@ -38,7 +38,7 @@ def can_write(root: Path, files: FileOps) -> bool:
         files.unlink(path)
         fd = files.create(path)
         try:
-            files.append(fd, 0, [bytes(DISK_PAGE)])
+            files.append(fd, 0, [bytes(PAGE_BYTES)])
             files.sync_file(fd)
         finally:
             files.close(fd)
