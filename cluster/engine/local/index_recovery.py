@@ -71,7 +71,7 @@ class IndexRecovery:
         while cursor < stop and cuts == directory.repair.cuts:
             begun = trio.current_time()
             # This read brings the rows into the page cache, so that commits do not wait for the disk.
-            until = await self._rows.read(partial(_pass_rows, cursor, stop))
+            until = await self._rows.scan(partial(_pass_rows, cursor, stop))
             await self._threads.run(partial(directory.recount, cursor, until, cuts))
             await self._throttle.pause(Priority.CLEANUP, begun)
             cursor = until

@@ -129,7 +129,7 @@ class Reconciler:
     async def _reconcile(self, files: Sequence[File]) -> None:
         if not files:
             return
-        known = await self._rows.read(
+        known = await self._rows.scan(
             lambda index: {(d, p) for d, p, _ in files if index.shard(d, p) is not None}
         )
         for data_id, position, path in files:

@@ -63,7 +63,7 @@ _PURGE_BYTES = 200  # memory per tracked row, without its key
 _ROWS_AT_A_TIME = 64
 _UNDECIDED_SCAN = "undecided"
 # One search for undecided rows makes so many reads of so many rows, which is about 1 MiB of the index.
-_SEARCH_READS, _SEARCHED_ROWS = 16, 256
+_SEARCH_READS, _SEARCHED_ROWS = 64, 64
 
 
 AntiEntropyRequest: TypeAlias = (

@@ -66,6 +66,10 @@ class ShardRows:
         """Runs a read on the index. Raises DriveError."""
         return await self._reads.run(work)
 
+    async def scan(self, work: Callable[[IndexReads], _T]) -> _T:
+        """Runs a read of many rows, for which no lookup has to wait. Raises DriveError."""
+        return await self._reads.run_scan(work)
+
     async def find(self, data_id: DataId, position: int) -> ShardRow | None:
         """Returns the row of a durable shard, or None. Raises DriveError."""
         await self.commit_deferred()
@@ -222,7 +226,7 @@ class ShardRows:
             return due, not index.due_garbage(sys.maxsize, 1)
 
         end_read = self._no_garbage.begin_read()
-        found, is_empty = await self._reads.run_scan(find)
+        found, is_empty = await self.scan(find)
         end_read(is_empty)
         return found
 
