@@ -216,6 +216,7 @@ class RowComparison:
                 return
             await self._commits.committed(self._commits.newest)  # the index must show these rows
         is_first = start == FIRST_ROW
+        following: RowKey | None = start
         for _ in range(_SEARCH_READS):
             rows, flags, following = await self._reads.run_scan(partial(_find_unchosen, start))
             for row in rows:
