@@ -54,6 +54,7 @@ async def read_after_a_lost_commit(rng, trace):
         failing.fail("fsync failed")
         failing.disk.index = medium
         failing.reopen()
+        await trio.sleep(60)  # until the write is no longer waiting to be sent to the third node
         for pair in ((FIRST, THIRD), (THIRD, FIRST)):
             world.network.unblock(*pair)
         answers = [await read() for _ in range(10)]
