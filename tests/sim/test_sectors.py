@@ -21,8 +21,8 @@ from cluster.objects.buckets.records import record_ref
 from cluster.register.anti_entropy import Install, Purge, RowAt
 from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import end_of, object_row
-from cluster.register.messages import Accept, Accepted, Done, Prepare, Promise, Query, Value
-from cluster.register.records import EMPTY, decode_state
+from cluster.register.messages import Accept, Accepted, Done, Prepare, Promise, Query, Skip, Value
+from cluster.register.records import EMPTY, ChangeKind, KeyState, PendingChange, decode_state
 from tests.objects.local_store import read_all
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
@@ -53,8 +53,8 @@ class Script:
         epoch = self.table.layout().epoch
         return kind(row=self.row, epoch=epoch, bucket_epoch=ANY_EPOCH, set_id=0, **fields)
 
-    def accept(self, ballot):
-        return self.about(Accept, ballot=ballot, base=BALLOT_ZERO, state=EMPTY, bodies={})
+    def accept(self, ballot, state=EMPTY):
+        return self.about(Accept, ballot=ballot, base=BALLOT_ZERO, state=state, bodies={})
 
     async def put(self, key, value=(1, 10)):
         await self.store.put(self.bucket, key, put_request(value, self.world.rng))
@@ -74,6 +74,11 @@ class Script:
         with trio.fail_after(30):
             while any(map(abstains, self.drives)):  # noqa: ASYNC110 - a simulator may poll
                 await trio.sleep(0.5)
+
+    async def refill(self, drive):
+        """Ends the lost range at once, so that no row has been repaired yet."""
+        (lost,) = drive.disk.index.losses.ranges
+        await lost_ranges.refill_page(self.table, HealingSettings(), drive.lost_rows, lost)
 
     async def list_rows(self):
         start = self.row_of(b"")
@@ -200,6 +205,33 @@ async def row_survives_only_in_the_cache(rng, trace):
             raise ViolationError("I36: the range has ended without the row")
 
 
+async def forgotten_row_is_still_cached(rng, trace):
+    """No cleanup would ever find such a row, since they all scan the index (I31)."""
+    async with script(rng, trace) as s:
+        drive = s.drives[0]
+        assert isinstance(await s.ask(drive, s.accept(s.table.clock.tick())), Accepted)
+        drive.disk.index.lose([s.row])
+        await s.refill(drive)
+        if (await s.ask(drive, s.about(Query))).register.ballot != BALLOT_ZERO:
+            raise ViolationError("I36: the drive shows a state that its index lacks")
+
+
+async def row_with_a_change_is_lost(rng, trace):
+    """The drive may be the only one in a read quorum that had the change (I23, I24)."""
+    async with script(rng, trace) as s:
+        drive, ballot = s.drives[0], s.table.clock.tick()
+        change = PendingChange(
+            sequencer=ballot, time_ms=0, kind=ChangeKind.CREATED, cause="", bucket="sim", version_id=None,
+            delete_marker=False, size=0, etag="", details=b"", recipients=(("subscriber", ""),),
+        )  # fmt: skip
+        for one in s.drives[:4]:
+            await s.ask(one, s.accept(ballot, KeyState(changes=(change,))))
+        await s.lose(drive, s.row)
+        await s.refill(drive)
+        if not drive.disk.index.scan_past(s.row, None, 1, Skip.NO_CHANGES)[0]:
+            raise ViolationError("I36: the outbox denies the row")
+
+
 async def last_system_row_is_lost(rng, trace):
     """The range reaches from the system registers, which have their own voters, to the first object."""
     async with script(rng, trace) as s:
@@ -253,6 +285,8 @@ MUTANTS = {
     "a gap includes a range": (gap_beside_a_lost_range, known_gaps._find_neighbours, "else None", "else gap"),
     "the sources keep their floors": (accepts_arrive_after_the_refill, lost_ranges._read_pages, "lost.ceiling_ms", "1"),
     "the cache is trusted": (row_survives_only_in_the_cache, LostRows.name, "self._rows.write_again(key, row)", "pass"),
+    "the cache outlasts the range": (forgotten_row_is_still_cached, LostRows.name, "self._rows.drop_caches()", "pass"),
+    "the outbox lacks a lost row": (row_with_a_change_is_lost, LostRows.name, "key in with_changes", "False"),
     "one range for all kinds of rows": (last_system_row_is_lost, Losses.with_range, "(start, min(stop, AFTER_SYSTEM)), (max(start, AFTER_SYSTEM), stop)", "[(start, stop)]"),
     "system rows are not refilled": (last_system_row_is_lost, lost_ranges.refill_page, "(partition == SYSTEM) is (lost.start < AFTER_SYSTEM)", "partition != SYSTEM and lost.start >= AFTER_SYSTEM"),
     "old copies are installed": (tombstone_is_purged_meanwhile, _FORGET, "self._commits.seq", "0"),

@@ -1,6 +1,6 @@
 """Turns the lost ranges of a drive's index into corrupt rows, once other drives have supplied the keys (ADR 84)."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 
 import attrs
 
@@ -46,13 +46,14 @@ class LostRows:
         sets: Mapping[RowKey, int],
         floor: Ballot,
         *,
+        with_changes: Container[RowKey],
         gives_up: bool,
     ) -> None:
         """Durably ends the part of a range below `until`. Raises DriveError.
 
         `sets` has the set of every row in that part that the drive must not report as absent. Those that it lacks are
         stored as corrupt rows, which are then repaired like any others, or with `gives_up` become absent after all.
-        `floor` is the highest floor of the sources.
+        `floor` is the highest floor of the sources, and `with_changes` has the rows that are in their outboxes.
         """
 
         def restore(key: RowKey, row: Row) -> None:
@@ -62,7 +63,7 @@ class LostRows:
             if row.register is not None:  # it may exist only in the cache
                 self._rows.write_again(key, row)
             elif not gives_up:
-                self._rows.write_corrupt(key, row, sets[key])
+                self._rows.write_corrupt(key, row, sets[key], has_changes=key in with_changes)
 
         await self._rows.visit(list(sets), restore)
         self._comparison.note_forgotten(floor)
@@ -70,3 +71,4 @@ class LostRows:
         commits.batch.refilled[lost.number] = until
         if not await commits.committed(commits.seq):
             raise DriveError(commits.failed)
+        self._rows.drop_caches()  # no cleanup would find a forgotten row that is still cached (I31)

@@ -310,15 +310,19 @@ class RegisterRows:
         self.cache.put_again(key, row, len(encoded) + sum(map(len, row.body_data.values())))
         commits.schedule()
 
-    def write_corrupt(self, key: RowKey, row: Row, set_id: int) -> None:
-        """Adds a row that fails its checksum to the open batch, in the place of one whose state is unknown."""
+    def write_corrupt(
+        self, key: RowKey, row: Row, set_id: int, *, has_changes: bool = False
+    ) -> None:
+        """Adds a row that fails its checksum to the open batch, in the place of one whose state is unknown.
+
+        With `has_changes`, it appears in the outbox, whose readers then get its changes from a quorum (I24).
+        """
         self._on_write(key)
         holdings = self._acceptor.holdings
         row.register, row.seq = None, self._commits.seq
         row.tag = holdings.tag_of(holdings.locate(set_id, key))
-        self._commits.batch.heads[key] = HeadRow(
-            key, BALLOT_ZERO, CHOSEN | LIVE | row.tag, b"", b"", is_corrupt=True
-        )
+        flags = CHOSEN | LIVE | row.tag | (CHANGES if has_changes else 0)
+        self._commits.batch.heads[key] = HeadRow(key, BALLOT_ZERO, flags, b"", b"", is_corrupt=True)
         self._gaps.add_row(key)
         self._acceptor.corrupt_bound(key)
         self.missing.add(key, set_id, None)

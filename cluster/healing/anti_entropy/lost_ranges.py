@@ -27,7 +27,7 @@ from cluster.metadata.members import Members
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow
 from cluster.register.keys import AFTER_SYSTEM
-from cluster.register.messages import Done
+from cluster.register.messages import CHANGES, Done
 
 
 async def refill_page(
@@ -71,9 +71,9 @@ async def refill_page(
         found += [(set_id, one) for page in pages.values() for one in page.rows]
         floor = max([floor, *(page.gc_floor for page in pages.values())])
     found = [(set_id, one) for set_id, one in found if one.row < until]
-    await drive.name(
-        lost, until, {one.row: set_id for set_id, one in found}, floor, gives_up=gives_up
-    )
+    sets = {one.row: set_id for set_id, one in found}
+    with_changes = {one.row for _, one in found if one.flags & CHANGES}
+    await drive.name(lost, until, sets, floor, with_changes=with_changes, gives_up=gives_up)
     for set_id, one in found if gives_up else ():
         await _take_copy(Copier(table, set_id, settings), holdings.drive, one)
 
