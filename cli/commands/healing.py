@@ -70,10 +70,13 @@ def heal_give_up(*, yes: bool, state: Path | None, as_json: bool, **item: Any) -
 
 @heal.command("give-up-keys")
 @click.argument("drive")
+@click.option("--force", is_flag=True, help="Ignore drives that are out of service.")
 @YES
 @STATE
 @JSON
-def heal_give_up_keys(*, drive: str, yes: bool, state: Path | None, as_json: bool) -> None:
+def heal_give_up_keys(
+    *, drive: str, force: bool, yes: bool, state: Path | None, as_json: bool
+) -> None:
     """Accept the loss of the keys whose metadata a drive cannot get back.
 
     `storectl heal status` lists them. Afterwards they can be listed and written again. The command is refused while a
@@ -85,7 +88,7 @@ def heal_give_up_keys(*, drive: str, yes: bool, state: Path | None, as_json: boo
             "may return to an earlier state."
         )
     confirm(yes=yes)
-    request = api.GiveUpKeys(absolute_drive(drive))
+    request = api.GiveUpKeys(absolute_drive(drive), force)
     call_node(state, request)
     show(request, lambda _: paragraph("the lost keys have been given up"), as_json=as_json)
 

@@ -87,7 +87,7 @@ def _name_keys(lost: LostKeys) -> str:
     if lost.kind == "system":
         return "records of buckets, users or access keys"
     if lost.kind == "other":
-        return "parts of uploads, old versions or internal data"
+        return "parts of uploads, old versions, or keys of unknown buckets"
     # A key followed by a zero byte is the smallest key after it.
     start = f"after {lost.start[:-1]!r}" if lost.start.endswith("\0") else f"from {lost.start!r}"
     stop = f"up to {lost.stop[:-1]!r}" if lost.stop.endswith("\0") else f"before {lost.stop!r}"

@@ -13,7 +13,7 @@ from cluster.engine.index.losses import LostRange
 from cluster.engine.rows.lost_rows import LostRows
 from cluster.healing.anti_entropy.lost_ranges import refill_page
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import Layout
+from cluster.layout.document import SYSTEM, Layout
 from cluster.node.core import Core
 from cluster.register.keys import AFTER_SYSTEM, end_of, object_key, object_row
 from cluster.register.shared import SpacePart
@@ -63,19 +63,22 @@ def _describe_range(
     return found or [LostKeys(drive, "system" if start < AFTER_SYSTEM else "other")]
 
 
-async def give_up_ranges(core: Core, drive: LostRows) -> None:
+async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
     """Ends the lost ranges of a drive, with whatever the other drives have left of them.
 
     Raises:
         ConfigError: The drive has no lost range, or one remains whose rows protect other data.
-        UnavailableError: A drive that may have the rows does not answer.
+        UnavailableError: A drive that may have the rows does not answer. `force` ignores those that are down.
         DriveError: The drive has failed.
     """
     if not drive.losses().ranges:
         raise ConfigError("the drive has no lost keys")
-    if any(one.start < AFTER_SYSTEM for one in drive.losses().ranges):
-        # A policy that denies something, or the record of a bucket with all its objects, would silently vanish.
-        raise ConfigError(f"lost records of buckets, users or keys cannot be given up: {_SALVAGE}")
+    while lost := next((one for one in drive.losses().ranges if one.start < AFTER_SYSTEM), None):
+        if len(core.table.members_of(SYSTEM).readers) == 1:
+            raise ConfigError(
+                f"lost records of buckets, users or keys cannot be given up: {_SALVAGE}"
+            )
+        await _end_page(core, drive, lost, force=force)
     spaces = {one.sharing.space for one in await core.store.list_buckets() if one.sharing}
     referrers = [SpacePart.REFERRERS.bucket(one) for one in spaces]
     numbers = {
@@ -85,15 +88,18 @@ async def give_up_ranges(core: Core, drive: LostRows) -> None:
         and not any(lost.start < end_of(one) and one < lost.stop for one in referrers)
     }
     while lost := next((one for one in drive.losses().ranges if one.number in numbers), None):
-        await _end_page(core, drive, lost)
+        await _end_page(core, drive, lost, force=force)
     if drive.losses().ranges:
         raise ConfigError(
             f"a range remains, without which deduplicated data that is in use could be deleted: {_SALVAGE}"
         )
 
 
-async def _end_page(core: Core, drive: LostRows, lost: LostRange) -> None:
+async def _end_page(core: Core, drive: LostRows, lost: LostRange, *, force: bool) -> None:
     try:
         await refill_page(core.table, HealingSettings(), drive, lost)
     except QuorumError:
-        await refill_page(core.table, HealingSettings(), drive, lost, gives_up=True)
+        without = core.layout_drives.find_down() if force else ()
+        await refill_page(
+            core.table, HealingSettings(), drive, lost, gives_up=True, without=without
+        )

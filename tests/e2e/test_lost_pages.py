@@ -32,8 +32,8 @@ def fill_and_stop(node):
     node.stop()
 
 
-def damage_leaf(drive, fraction=0.5):
-    leaf = leaf_with_keys(drive, "data/", fraction)
+def damage_leaf(drive, fraction=0.5, prefix="data/"):
+    leaf = leaf_with_keys(drive, prefix, fraction)
     with (drive / INDEX_FILE).open("r+b") as file:
         file.seek(leaf.offset)
         file.write(b"\xa5" * PAGE_BYTES)
@@ -106,9 +106,26 @@ def test_giving_up_takes_the_last_copy_when_a_rebuild_lacks_its_quorum(tmp_path)
         node.start()
         assert find_unreadable(node)
         give_up = "heal", "give-up-keys", str(node.drive(1)), "--yes"
-        assert "replace" in node.storectl(*give_up).stderr  # the missing drive may have newer rows
+        assert "--force" in node.storectl(*give_up).stderr  # the missing drive may have newer rows
         node.drive(2).mkdir(exist_ok=True)
         run(node, "drive", "replace", str(node.drive(2)), "--yes", "--no-wait")
         run(node, *give_up)
         run(node, "heal", "status", "--wait")
+        assert not find_unreadable(node)
+
+
+@pytest.mark.long
+def test_a_store_recovers_from_a_dead_drive_and_lost_system_registers_on_another(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        fill_and_stop(node)
+        damage_leaf(node.drive(1), 0, "\0sbucket/bucket")
+        lose_directory(node.drive(2))
+        node.start(wait=False)
+        node.wait_logged("IndexPageLost")
+        give_up = "heal", "give-up-keys", str(node.drive(1)), "--yes"
+        block_until(lambda: "--force" in node.storectl(*give_up).stderr)
+        run(node, *give_up, "--force")
+        node.wait_ready()
+        node.drive(2).mkdir(exist_ok=True)
+        run(node, "drive", "replace", str(node.drive(2)), "--yes")
         assert not find_unreadable(node)

@@ -59,7 +59,7 @@ class LostKeys(AdminResponse, frozen=True):
     """Keys whose metadata a drive may have lost with a page of its index.
 
     For `objects`, they are those of a bucket from `start` up to `stop`, which is excluded. An empty bound is open.
-    `system` stands for the records of buckets, users and keys, and `other` for uploads, old versions and internal data.
+    `system` stands for the records of buckets, users and keys, and `other` for all that is in no known bucket's keys.
     """
 
     drive: str
@@ -114,6 +114,7 @@ class GiveUpKeys(AdminRequest[None], frozen=True):
     route = "POST /heal/give-up-keys"
     is_forwardable = True
     drive: Name
+    force: bool = False  # ignores drives that are out of service, as long as another one answers
 
 
 class PauseBackgroundWork(AdminRequest[BackgroundState], frozen=True):

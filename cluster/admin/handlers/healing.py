@@ -75,16 +75,16 @@ async def _give_up_keys(context: AdminContext, request: api.GiveUpKeys) -> None:
     node = context.node
     found = find_known_drive(await known_drives(node), request.drive, node.core.me)
     if found.ref.node != node.core.me:
-        await context.forward(found.ref.node, api.GiveUpKeys(found.ref.drive.hex()))
+        await context.forward(found.ref.node, api.GiveUpKeys(found.ref.drive.hex(), request.force))
         return
     drive = node.slots.by_id.get(found.ref.drive)
     if drive is None or drive.lost_rows is None:
         raise ConfigError(f"{found.name} is out of service: {found.status.reason}")
     try:
-        await give_up_ranges(node.core, drive.lost_rows)
+        await give_up_ranges(node.core, drive.lost_rows, force=request.force)
     except QuorumError as error:
         raise UnavailableError(
-            "a drive that may have the metadata does not answer: bring it back, or replace it"
+            "a drive that may have the metadata does not answer: bring it back, or use --force if it is lost"
         ) from error
     except DriveError as error:
         raise UnavailableError(f"{found.name} has failed: {error}") from error

@@ -10,7 +10,7 @@ drives neither have nor will accept cannot be chosen any more, and may be forgot
 See Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (2018).
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
@@ -37,11 +37,14 @@ async def refill_page(
     lost: LostRange,
     *,
     gives_up: bool = False,
+    without: Collection[DriveId] = (),
 ) -> None:
     """Ends a lost range, or as much of it as one page of each source covers.
 
     With `gives_up`, the other voters need not be a quorum, and their own lost ranges count as empty, but all of them
-    must answer. The drive takes the newest chosen states that they have, and forgets all others for good.
+    must answer. The drive takes the newest chosen states that they have, and forgets all others for good. System
+    registers must be intact on those voters, or a policy or a whole bucket could vanish unnoticed. The voters in
+    `without` need not answer, as long as there is another one.
 
     Raises:
         UnavailableError: Too few drives can supply the start of the range.
@@ -58,12 +61,14 @@ async def refill_page(
     for set_id, partitions in by_set.items():
         request = Sync(
             start=lost.start, stop=until, limit=settings.rows, max_bytes=settings.page_bytes,
-            epoch=epoch, set_id=set_id, is_survey=gives_up,
+            epoch=epoch, set_id=set_id, is_survey=gives_up and set_id != SYSTEM,
         )  # fmt: skip
         sources = {key: _other_voters(one, holdings.drive) for key, one in partitions.items()}
         pages = await _read_pages(Copier(table, set_id, settings), sources, lost, request)
         for partition, drives in sources.items():
-            needed = len(drives) if gives_up else partitions[partition].electorate.read.needed
+            needed = partitions[partition].electorate.read.needed
+            if gives_up:
+                needed = len(drives.keys() - without) or len(drives)
             ends = [pages[one].next or until for one in drives if one in pages]
             if len(ends) < needed:
                 raise QuorumError(needed, len(ends))

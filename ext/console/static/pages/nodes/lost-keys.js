@@ -13,7 +13,7 @@ import { change } from "./plan-dialog.js";
 
 const KINDS = {
   system: "Records of buckets, users or access keys",
-  other: "Parts of uploads, old versions or internal data",
+  other: "Parts of uploads, old versions, or keys of unknown buckets",
 };
 
 /** Returns a banner if any of the drives has lost ranges. */
