@@ -112,7 +112,10 @@ async def test_the_document_has_this_form_and_no_other(world, make):
     control = BackgroundControl(table, BackgroundSwitch(), notify_no_peers, 10.0)
     await control.change(lambda _: BackgroundSettings(True, mib_per_second=2.5, scrub_request=7))
     data, _ = await table.read_document(BACKGROUND_DOCUMENT)
-    assert data == b"SCUP\x01\x93\xc3\xcb@\x04\x00\x00\x00\x00\x00\x00\x07"
+    fields = b"\xc3\xcb@\x04\x00\x00\x00\x00\x00\x00\x07"
+    assert data == b"SCUP\x01\x94" + fields + b"\xc0"
+    await table.write_document(BACKGROUND_DOCUMENT, b"SCUP\x01\x93" + fields)  # from version 1.1
+    assert await control.change(pause) == BackgroundSettings(True, 2.5, 7)
     for other in (data.replace(b"\x01", b"\x02"), data[:-1], data[5:], b"SCUP\x01\x91\xa1\xff"):
         await table.write_document(BACKGROUND_DOCUMENT, other)
         with pytest.raises(ConfigError, match="does not know"):

@@ -13,8 +13,8 @@ from cluster.admin.forced_recovery import force_recovery, prepare_recovery
 from cluster.base.errors import ClusterError, NotFoundError, StaleBucketError
 from cluster.drives.drive import ANSWERING
 from cluster.engine.rows import listing_pages
-from cluster.engine.rows.partition_cleanup import PartitionCleanup
 from cluster.engine.rows.queues.hints import HintedHandoff
+from cluster.engine.rows.register_rows import RegisterRows
 from cluster.erasure.profile import Profile
 from cluster.healing import settings as healing_settings
 from cluster.healing.anti_entropy import full_sync, scan
@@ -479,7 +479,7 @@ MUTANTS = {
     ),
     "the usage of a partition is not counted": (
         still_bucket_during_growth,
-        lambda: without(PartitionCleanup, "_update_tags"),
+        lambda: replaced(RegisterRows, "update_tag", lambda _: lambda *_: None),
         "usage",
     ),
     "a listing does without the quorum of a partition": (
