@@ -8,6 +8,7 @@ from msgspec.structs import asdict
 
 from cli import exits
 from cli.client import call_node
+from cli.commands.move_index import drive_move_index
 from cli.commands.options import JSON, NO_WAIT, STATE, TARGET_NODE, YES, absolute_drive, confirm
 from cli.commands.readmit import drive_readmit
 from cli.exits import fail
@@ -21,7 +22,7 @@ from cluster.state.locations import is_url
 _STALLED_POLLS = 10  # with the same number of missing shards; then the command looks for the cause
 
 
-@click.group(commands=[drive_readmit])
+@click.group(commands=[drive_move_index, drive_readmit])
 def drive() -> None:
     """List, replace, add and retire drives.
 

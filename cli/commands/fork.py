@@ -10,7 +10,7 @@ import click
 from cli import exits
 from cli.client import call_node
 from cli.commands.backup import PASSPHRASE, read_backup
-from cli.commands.options import JSON, STATE, YES, confirm
+from cli.commands.options import INDEX_DIRECTORIES, JSON, STATE, YES, confirm
 from cli.exits import fail
 from cli.output.console import paragraph, print_warning, show
 from cli.target import refuse_remote
@@ -20,7 +20,7 @@ from cluster.base.errors import ConfigError, SealedError
 from cluster.layout.document import Outbound
 from cluster.layout.forks import OUTBOUND_WORK
 from cluster.layout.names import name_of
-from cluster.state.config import expand_drives
+from cluster.state.config import expand_directories, expand_drives
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveUrl, only_directories
 
@@ -49,6 +49,7 @@ _PATH = click.Path(path_type=Path)
     help="A copy of that node's state directory, or a new directory if --backup is given.",
 )
 @click.option("--backup", type=_PATH, help="A file from `cluster backup`, for the master key.")
+@INDEX_DIRECTORIES
 @PASSPHRASE
 @click.option(
     "--write-identity",
@@ -71,6 +72,7 @@ _PATH = click.Path(path_type=Path)
 def fork(
     *,
     drives: tuple[str, ...],
+    index_directories: tuple[str, ...],
     state_path: Path,
     backup: Path | None,
     passphrase_file: Path | None,
@@ -95,7 +97,8 @@ def fork(
     os.umask(0o077)
     state = StateDirectory(state_path.absolute())
     try:
-        with open_copied_node(_find_directories(drives, state), state) as node:
+        indexes = expand_directories(index_directories)
+        with open_copied_node(_find_directories(drives, state), state, indexes) as node:
             chosen = _choose_identity(node, identity, write_identity, confirmation)
             keys = read_backup(backup, passphrase_file) if backup is not None else None
             node.check(chosen, keys)

@@ -29,6 +29,12 @@ JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as
 CONFIG_FILE = click.option(
     "--config", "config_file", type=click.Path(path_type=Path), help="A TOML file with settings."
 )
+INDEX_DIRECTORIES = click.option(
+    "--index-directories",
+    multiple=True,
+    metavar="DIR",
+    help="Where the indexes that were moved off these drives are now. May be repeated.",
+)
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 NO_WAIT = click.option(
     "--no-wait",

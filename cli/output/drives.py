@@ -28,6 +28,8 @@ def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None
     if any(row.disk_errors and row.disk_errors.last for row in rows):
         columns["errors r/w/c"] = [_count_errors(row.disk_errors) for row in rows]
     columns["path"] = [row.path for row in rows]
+    if any(row.index for row in rows):
+        columns["index"] = [row.index.directory if row.index else "-" for row in rows]
     table(list(columns), zip(*columns.values(), strict=True))
 
 
@@ -65,6 +67,11 @@ def print_drive(drive: api.DriveInfo) -> None:
         rows.append(("disk errors", counts + "; growing, so replace the disk" * errors.is_growing))
         if errors.last_ms is not None:
             rows.append(("last error", f"{format_time(errors.last_ms)} UTC, {errors.last}"))
+    if index := drive.index:
+        rows.append(
+            ("index", f"in {index.directory}, which has {format_size(index.free_bytes)} free")
+        )
+        rows.append(("errors there r/w/c", _count_errors(index.disk_errors)))
     table(("drive", drive.drive), rows)
 
 

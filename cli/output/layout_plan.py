@@ -65,4 +65,6 @@ def _print_outlooks(columns: Mapping[str, Outlook]) -> None:
         rows.append(("zones that may fail", *(str(one.tolerates_zones) for one in outlooks)))
     table(("store", *columns), rows)
     if shares_disks:
-        paragraph("Some drives are directories on the same disk, so they fail together.")
+        paragraph(
+            "Some drives are directories on the same disk, so they fail together. So do those whose indexes share one."
+        )

@@ -12,14 +12,14 @@ import click
 
 from cli import exits
 from cli.commands.backup import PASSPHRASE, read_backup
-from cli.commands.options import JSON, LOCAL_STATE
+from cli.commands.options import INDEX_DIRECTORIES, JSON, LOCAL_STATE
 from cli.exits import fail
 from cli.output.console import paragraph
 from cli.output.text import escaped, format_size
 from cli.salvage.output import MANIFEST_FILE, read_manifest
 from cli.target import refuse_remote
 from cluster.base.errors import ConfigError
-from cluster.state.config import expand_drives
+from cluster.state.config import expand_directories, expand_drives
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveUrl, only_directories
 
@@ -55,12 +55,14 @@ if TYPE_CHECKING:
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="A directory into which the prefix of a tier was downloaded. May be repeated.",
 )
+@INDEX_DIRECTORIES
 @PASSPHRASE
 @LOCAL_STATE
 @JSON
 def salvage_command(
     *,
     drives: tuple[str, ...],
+    index_directories: tuple[str, ...],
     target: Path,
     buckets: tuple[str, ...],
     prefix: str,
@@ -93,6 +95,7 @@ def salvage_command(
             read_backup(backup, passphrase_file) if backup is not None else None,
             StateDirectory(state) if state is not None else None,
             tier_copies,
+            expand_directories(index_directories),
         )
     except ConfigError as error:
         fail(str(error), exits.CONFIG)

@@ -54,13 +54,14 @@ def salvage(
     backup: Backup | None,
     state: StateDirectory | None,
     tier_copies: Sequence[Path] = (),
+    index_directories: Sequence[Path] = (),
 ) -> Summary:
     """Writes the selected objects and the manifest into `target`. `tier_copies` are downloads of the tiers.
 
     Raises ConfigError, before anything is written, if the drives, the keys or the target cannot be used; and OSError if
     writing fails.
     """
-    with open_offline_drives(drives) as found:
+    with open_offline_drives(drives, index_directories) as found:
         store = OfflineStore(found, tier_copies)
         if unknown := sorted(name for name in selection.buckets if store.lacks_bucket(name)):
             raise ConfigError(f"these drives hold no bucket named {', '.join(unknown)}")

@@ -35,6 +35,7 @@ _MAX_FEED_TEXT = 8192  # characters of a field in the live feed
 # All other events have the level "info". docs/reference/log-events.md describes them.
 _ERRORS = frozenset({
     "AuditRecordsLost", "AuditTargetFails", "BeyondRepair", "bug", "CertificateRefused", "DeclarationRefused",
+    "IndexNotMoved",
     "DriveHeldOut", "DriveNotOpened", "DriveTakenOut", "LayoutInDoubt", "ReloadRefused", "ResponseBroken", "stop_hangs",
     "storage_process_ended", "AccessLogRecordsLost", "TierCopyLost", "RecodingFailed",
 })  # fmt: skip

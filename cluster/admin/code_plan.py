@@ -11,7 +11,8 @@ from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import FULL_FRACTION
 from cluster.layout.document import Code
 from cluster.topology.changes.code import begin_code_change, has_extra_positions
-from cluster.topology.outcome import as_repaired
+from cluster.topology.index_disks import becomes_dependent
+from cluster.topology.outcome import as_repaired, expect_layout
 from cluster.topology.planner import forecast
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Disk, KeySpace, ShortageError
@@ -58,6 +59,13 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     if has_extra_positions(begun):  # the planned moves may not be made before the recoding
         meanwhile = weakest(meanwhile, judge_target_code(begun))
     loss = _describe_loss(disks, after, now, then) or _describe_dip(now, meanwhile, then)
+    if not loss and layout.index_disks:
+        stages = (expect_layout(layout, spaces) for spaces in (on_the_way, after))
+        if any(becomes_dependent(layout, stage) for stage in stages):
+            loss = (
+                "With it, or on the way there, the store would not survive the loss of one disk with indexes: first "
+                "move some of them with `storectl drive move-index`."
+            )
     if loss and not force:
         raise ConfigError(f"{refusal} {loss} {_FORCE}")
     return CodePlan(

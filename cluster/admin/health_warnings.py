@@ -10,7 +10,12 @@ from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
 from cluster.admin.lost_ranges import warn_of_lost_ranges
 from cluster.admin.moves import list_move_warnings
-from cluster.admin.redundancy import has_parity, warn_of_placement, warn_of_redundancy
+from cluster.admin.redundancy import (
+    has_parity,
+    warn_of_index_disks,
+    warn_of_placement,
+    warn_of_redundancy,
+)
 from cluster.admin.revocation import list_revocation_warnings
 from cluster.admin.space_warnings import list_space_warnings
 from cluster.admin.state_disks import list_state_warnings
@@ -62,6 +67,7 @@ def list_warnings(
             f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "
             f"{', '.join(layout.turned_off)}. If it has taken the place of that cluster, run `storectl cluster promote`"
         )
+    warnings += _warn_of_indexes(core, drives)
     warnings += list_space_warnings(layout, drives)
     if queues is not None:
         is_space_short = any(drive.state in FULL for drive in drives)
@@ -193,3 +199,18 @@ def _warn_of_failing_disks(core: Core, drives: Sequence[DriveStatus]) -> Iterato
             f"errors in {RECENT_DAYS} days. Replace the disk: {command}. If you have removed another cause, such as a "
             f"bad cable, run `storectl drive clear-errors {name}`"
         )
+
+
+def _warn_of_indexes(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
+    if dependence := warn_of_index_disks(core.layout, drives):
+        yield dependence
+    for drive in drives:
+        if (index := drive.index) and index.errors and index.errors.is_growing:
+            where, name = (
+                ", ".join(filter(None, [index.directory, index.errors.device])),
+                drive.drive.hex()[:8],
+            )
+            yield (
+                f"the disk with the index of drive {name} ({where}) has had {index.errors.recent:,} errors in "
+                f"{RECENT_DAYS} days. Empty it with `storectl drive move-index --back`, and replace it"
+            )

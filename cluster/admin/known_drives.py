@@ -5,12 +5,12 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from cluster.admin.api.drives import DiskErrorCounts, DriveInfo, ScrubProgress
+from cluster.admin.api.drives import DiskErrorCounts, DriveInfo, ExternalIndexInfo, ScrubProgress
 from cluster.admin.state_disks import warn_of_removal
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.disk_errors import DiskErrors
-from cluster.drives.drive import DriveState, DriveStatus
+from cluster.drives.drive import DriveState, DriveStatus, IndexStatus
 from cluster.layout.document import DriveRef, Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import node_names, with_node_names
@@ -134,6 +134,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         device=status.errors.device if status.errors else "",
         disk_errors=_describe_errors(status.errors) if status.errors else None,
         lost_ranges=len(status.lost_ranges),
+        index=_describe_index(status.index) if status.index else None,
         missing_shards=status.missing_shards,
         scrub=ScrubProgress()
         if scrub is None
@@ -146,6 +147,16 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
             needed_seconds=scrub.needed_seconds or None,
             is_window_too_short=scrub.is_window_too_short,
         ),
+    )
+
+
+def _describe_index(index: IndexStatus) -> ExternalIndexInfo:
+    errors = _describe_errors(index.errors) if index.errors else None
+    return ExternalIndexInfo(
+        directory=index.directory,
+        total_bytes=index.total,
+        free_bytes=index.free,
+        disk_errors=errors,
     )
 
 

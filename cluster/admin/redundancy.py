@@ -5,11 +5,13 @@ from collections.abc import Sequence
 from itertools import chain
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveStatus
-from cluster.drives.shared_space import find_shared_disks
+from cluster.drives.shared_space import find_index_disks, find_shared_disks
 from cluster.layout.document import Layout, Machines, Partition
 from cluster.layout.names import node_names
+from cluster.topology.index_disks import depends_on_one
 from cluster.topology.planner.domains import Domains
 from cluster.topology.planning import disks_of
 from cluster.topology.tolerance import find_holders, tolerates
@@ -41,7 +43,7 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
         change = layout.code_change
         return _NO_PARITY_YET if change is not None and change.target.m else _NO_PARITY
     hosts = {ref.drive: ref.node for ref in layout.all_drives()}
-    shared = find_shared_disks(one for one in drives if one.drive in hosts)
+    shared = find_shared_disks(replace(one, index=None) for one in drives if one.drive in hosts)
     if not shared:
         return ""
     tolerance = tolerates(layout, disks=shared)
@@ -65,6 +67,21 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
             f"{directories} {'directory' if directories == 1 else 'directories'}, but not of {lost}"
         )
     return f"{cause}, so the store survives the loss of {effect}. Give each drive a disk of its own"
+
+
+def warn_of_index_disks(layout: Layout, drives: Sequence[DriveStatus]) -> str:
+    """Returns a warning if the store depends on one disk with external indexes, or an empty string."""
+    disks = find_index_disks(drives)
+    if not depends_on_one(layout, disks):
+        return ""
+    ((fullest, count),) = Counter(disks.values()).most_common(1)
+    directory = next(
+        one.index.directory for one in drives if one.index and disks[one.drive] == fullest
+    )
+    return (
+        f"the store does not survive the loss of one disk with indexes: that of {directory} is needed by {count} of its "
+        "drives. Unless that is a mirror, use `storectl drive move-index`"
+    )
 
 
 def warn_of_placement(layout: Layout) -> str:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from cluster.admin.index_plan import DEPENDENCE
 from cluster.admin.known_drives import (
     KnownDrive,
     find_known_drive,
@@ -19,7 +20,7 @@ from cluster.admin.known_drives import (
 )
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
-from cluster.drives.drive import ANSWERING
+from cluster.drives.drive import ANSWERING, DriveState
 from cluster.layout.document import SYSTEM, DriveEntry, DriveRef, Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.recovery_advice import LAST_RESORT
@@ -31,6 +32,7 @@ from cluster.topology.changes.positions import (
     find_positions,
     position_at,
 )
+from cluster.topology.index_disks import becomes_dependent
 from cluster.topology.tolerance import tolerates
 
 _ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that has yet to be formatted
@@ -77,6 +79,8 @@ async def plan_replacement(
             f"{failed.name} is still working (it is {failed.status.state.value}). Use `storectl drive retire` to empty "
             "it without losing redundancy, or --force to replace it as if it had failed"
         )
+    if failed.status.state is DriveState.MOVING and not force:
+        raise ConfigError(f"{failed.name} returns by itself when its index has been moved")
     learner = None if at is None or has_partitions else position_at(node.layout, at).learner
     if learner is not None and not new:
         raise ConfigError(
@@ -92,6 +96,10 @@ async def plan_replacement(
     )
     ref = unused.ref if unused is not None else DriveRef(_ANY_DRIVE, node.core.me)
     changed = change(node.layout, ref)
+    if not force and becomes_dependent(node.layout, changed):
+        raise ConfigError(
+            f"with that drive, {DEPENDENCE}: move its index back first, or use --force"
+        )
     renews_index = False
     if directory is not None:
         renews_index = await node.node_drives.check_directory(directory, failed.ref.drive)
@@ -136,7 +144,12 @@ def _assign_position(
     if layout.feature_level >= SECOND_LEVEL:
         # The new drive is measured soon. Until then, it counts as large as the old one.
         listed = layout.entries.get(new.drive) or before
-        entry = DriveEntry(new.drive, new.node, listed.capacity if listed is not None else 1)
+        entry = DriveEntry(
+            new.drive,
+            new.node,
+            listed.capacity if listed is not None else 1,
+            index_disk=layout.index_disks.get(new.drive, 0),
+        )
         return replace_everywhere(
             layout, old, entry, force=force, accept_data_loss=accept_data_loss
         )

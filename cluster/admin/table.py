@@ -7,6 +7,7 @@ from cluster.admin.handlers.forks import FORK_OPERATIONS
 from cluster.admin.handlers.groups import GROUP_OPERATIONS
 from cluster.admin.handlers.healing import HEALING_OPERATIONS
 from cluster.admin.handlers.iam import IAM_OPERATIONS, PolicyHandlers
+from cluster.admin.handlers.indexes import INDEX_OPERATIONS
 from cluster.admin.handlers.layout import LAYOUT_OPERATIONS
 from cluster.admin.handlers.nodes import NODE_OPERATIONS
 from cluster.admin.handlers.recovery import RECOVERY_OPERATIONS
@@ -23,5 +24,5 @@ def built_in_operations(policies: PolicyHandlers) -> OperationTable:
         *STATUS_OPERATIONS, *DRIVE_OPERATIONS, *NODE_OPERATIONS, *LAYOUT_OPERATIONS, *HEALING_OPERATIONS,
         *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *GROUP_OPERATIONS, *policies.operations(),
         *DETAIL_OPERATIONS, *UPGRADE_OPERATIONS, *FORK_OPERATIONS, *ROTATION_OPERATIONS,
-        VitalsHandler().operation(),
+        *INDEX_OPERATIONS, VitalsHandler().operation(),
     ])  # fmt: skip

@@ -18,6 +18,8 @@ from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.directory_lock import DriveLock
+from cluster.engine.local.external.location import is_external
+from cluster.engine.local.external.move import remove_unused
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import (
     DirectoryContent,
@@ -130,6 +132,8 @@ def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> Non
         if not store_fault([path], former, reason, files):
             raise ConfigError(f"{path} cannot be written: its disk is broken, or hangs")
         mark_opened(path, former)  # a damaged file would count for the new drive, too
+        if is_external(path):
+            remove_unused(path, former, [(path / INDEX_FILE).readlink().parent.parent], path)
         for file in path.glob(f"{INDEX_FILE}*"):
             files.unlink(file)
         files.sync_directory(path)

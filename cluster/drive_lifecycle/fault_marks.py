@@ -90,6 +90,7 @@ class _MarksFile(msgspec.Struct, frozen=True):
     faults: dict[str, FaultMark] = {}
     watermarks: dict[str, int] = {}
     errors: dict[str, ErrorHistory] = {}
+    index_errors: dict[str, ErrorHistory] = {}
 
 
 _decoder = msgspec.json.Decoder(_MarksFile)
@@ -124,6 +125,10 @@ class FaultMarks:
         """Returns the errors that were counted for a drive."""
         return self._stored.errors.get(drive.hex(), ErrorHistory())
 
+    def index_errors(self, drive: DriveId) -> ErrorHistory:
+        """Returns the errors that were counted for the disk of a drive's external index."""
+        return self._stored.index_errors.get(drive.hex(), ErrorHistory())
+
     async def put(self, drive: DriveId, mark: FaultMark | None, emit: Emit) -> None:
         """Sets or clears a mark, and waits up to two seconds for it to be durable. Errors are emitted as events."""
         if mark == self.get(drive):
@@ -133,13 +138,18 @@ class FaultMarks:
         await self._store(replace(self._stored, faults=faults), emit)
 
     async def put_counts(
-        self, commits: Mapping[DriveId, int], errors: Mapping[DriveId, ErrorHistory], emit: Emit
+        self,
+        commits: Mapping[DriveId, int],
+        errors: Mapping[DriveId, ErrorHistory],
+        index_errors: Mapping[DriveId, ErrorHistory],
+        emit: Emit,
     ) -> None:
         """Stores the last durable commit number and the errors of each drive, with the same guarantees as `put`."""
         content = replace(
             self._stored,
             watermarks={drive.hex(): number for drive, number in commits.items()},
             errors={drive.hex(): one for drive, one in errors.items() if one.counts},
+            index_errors={drive.hex(): one for drive, one in index_errors.items() if one.counts},
         )
         if content != self._stored or self.problem:
             await self._store(content, emit)

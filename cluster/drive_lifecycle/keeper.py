@@ -5,6 +5,7 @@ then remain valid, and the other drives know what it has missed. DriveDirectory 
 gives the safety argument. When a drive is reopened depends on its fault:
 
     missing, wrong   when its directory is back
+    moving           when its index has been copied
     hung             when all its system calls have returned
     I/O error        when its whole index has been read back from the disk and verified
     corruption       as after an I/O error, but only at a restart or on request
@@ -34,15 +35,18 @@ from cluster.base.supervision import TaskFailed
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drive_lifecycle.flap_damping import FlapDamping
+from cluster.drive_lifecycle.index_move import IndexMoved, IndexNotMoved, recover_and_move
 from cluster.drive_lifecycle.quarantine import QuarantinedDrive
 from cluster.drive_lifecycle.start_plan import Plan, Slot, find_drive
-from cluster.drives.disk_errors import DiskErrorKind
+from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
 from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.engine.index.schema import IndexVersionError
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.block_devices import name_device
-from cluster.engine.local.drive import open_local_drive
+from cluster.engine.local.drive import LocalDrive, open_local_drive
 from cluster.engine.local.error_counter import ErrorCounter, classify_outage
+from cluster.engine.local.external.location import IndexUnavailableError
+from cluster.engine.local.external.move import name_place
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.format import store_fault
@@ -136,6 +140,12 @@ class SlotKeeper:
         self._acknowledged = owner.marks.acknowledged(self.drive_id)
         history = owner.marks.errors(self.drive_id)
         self.errors = ErrorCounter(self.drive_id, owner.runtime, history, owner.store_soon)
+        self.errors.index_history = owner.marks.index_errors(self.drive_id)
+        self._move: tuple[Path, Path] | None = None  # the drive, and where its index is to go
+        self.move_failure = ""
+        self.index_away_since: float | None = (
+            None  # the Trio time, while an external index is unavailable
+        )
         self._damping = FlapDamping(owner.settings.hung_seconds)
         self._hold_seconds = self._retry_seconds = 0.0
         self._requested, self._attempted = trio.Event(), trio.Event()
@@ -179,6 +189,9 @@ class SlotKeeper:
             while True:
                 if self._slot.state is DriveState.ACTIVE:
                     await self._attempt()
+                if self._move is not None:
+                    await self._move_index(*self._move)
+                    continue
                 self.show()
                 if self.fault is FaultKind.ROLLBACK:
                     await self._wait_until_taken_back()
@@ -195,6 +208,36 @@ class SlotKeeper:
         if not self._is_serving and self.fault is not FaultKind.ROLLBACK:
             self._requested.set()
             await self._attempted.wait()
+
+    def move_index(self, drive: LocalDrive, directory: Path | None) -> None:
+        """Begins to move the index of this drive, which must be in service, into a directory or back to the drive."""
+        root, token = drive.directory.root, self._owner.runtime.rng.randbytes(4)
+        self._move = root, name_place(directory, self.drive_id, token) if directory else root
+        drive.health.leave_for_move()
+
+    async def _move_index(self, root: Path, target: Path) -> None:
+        owner, self._move = self._owner, None
+        try:
+            if self.mark is not None:
+                raise DriveError(self.mark.reason)
+            await self._offload(
+                partial(
+                    recover_and_move,
+                    root,
+                    self.drive_id,
+                    target,
+                    self._acknowledged,
+                    owner.settings,
+                    owner.files,
+                )
+            )
+        except (*OPENING_ERRORS, ConfigError) as error:
+            self.move_failure = str(error)
+            self._emit(IndexNotMoved(str(root), self.move_failure))
+        else:
+            self.errors.index_history = ErrorHistory()
+            self._emit(IndexMoved(str(root), str(target)))
+        self._slot = await self._find(self._slot)
 
     def _stay_out(self) -> None:
         """Notifies the waiting tasks that the drive was not opened."""
@@ -258,6 +301,7 @@ class SlotKeeper:
         drive, self._retry_seconds = None, 0.0
         try:
             async with self._open(self._slot) as drive:
+                self.index_away_since = None
                 if drive.state in ANSWERING:
                     await self._enter_service(drive)
                 await drive.health.out_of_service.wait()
@@ -272,7 +316,8 @@ class SlotKeeper:
             # No write from this open may reach the disk after one from the next. Waiting also bounds the number of
             # threads.
             await drive.wait_closed()
-            if self.fault is FaultKind.HANG and drive.write_error:  # the hung write failed
+            was_writing = self.fault is FaultKind.HANG or drive.state is DriveState.MOVING
+            if was_writing and drive.write_error:
                 drive.health.report_error(DiskErrorKind.WRITE, "", drive.write_error)
                 await self._set_mark(classify_failure(drive.write_error), drive.write_error)
 
@@ -336,6 +381,10 @@ class SlotKeeper:
 
     async def _note_opening_error(self, error: Exception) -> None:
         self._slot = slot = explain_opening_error(self._slot, error)
+        if not isinstance(error, IndexUnavailableError):
+            self.index_away_since = None
+        elif self.index_away_since is None:
+            self.index_away_since = trio.current_time()
         is_io_error = classify_failure(slot.reason) is FaultKind.IO_ERROR
         if slot.state is DriveState.FAULTY and is_io_error:
             is_index = await self._offload(partial(self._is_confined_to_index, error))
@@ -483,6 +532,9 @@ def explain_opening_error(slot: Slot, error: Exception) -> Slot:
     reason = f"{slot.path} cannot be opened: {error}"
     if isinstance(error, apsw.Error):
         reason = describe_index_error(error, "opened")
+    if isinstance(error, IndexUnavailableError):
+        advice = "If the index is lost, `storectl drive replace` makes a new one and keeps the shard files"
+        return replace(slot, state=DriveState.WRONG, reason=f"{error}. {advice}")
     if isinstance(error, IndexVersionError):
         return replace(slot, state=DriveState.WRONG, reason=reason)
     code = error.errno if isinstance(error, OSError) else None

@@ -24,6 +24,7 @@ from cluster.drive_lifecycle.keeper import DriveNotOpened, SlotKeeper, describe_
 from cluster.drive_lifecycle.start_plan import Plan, Slot
 from cluster.drives.disk_errors import ErrorHistory
 from cluster.drives.drive import DriveState
+from cluster.engine.local.external.location import INDEX_UNAVAILABLE
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import store_fault
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
@@ -99,7 +100,8 @@ class DriveSlots:
             if isinstance(drive, IndexedDrive) and drive.drive_id in commits:
                 commits[drive.drive_id] = max(commits[drive.drive_id], drive.watermark.durable)
         errors = {drive: keeper.errors.history for drive, keeper in self.keepers.items()}
-        await self.marks.put_counts(commits, errors, self.runtime.emit)
+        of_indexes = {drive: keeper.errors.index_history for drive, keeper in self.keepers.items()}
+        await self.marks.put_counts(commits, errors, of_indexes, self.runtime.emit)
 
     def store_soon(self) -> None:
         """See SlotOwner."""
@@ -107,7 +109,8 @@ class DriveSlots:
 
     async def clear_errors(self, drive: DriveId) -> None:
         """Forgets the errors that were counted for a drive."""
-        self.keepers[drive].errors.history = ErrorHistory()
+        errors = self.keepers[drive].errors
+        errors.history = errors.index_history = ErrorHistory()
         await self.store_watermarks()
 
     async def keep_watermarks(self) -> None:
@@ -130,6 +133,12 @@ class DriveSlots:
     def find_open_directories(self) -> list[Path]:
         """Returns the open drives that are directories. Only these hold key shares and copies of the node's key."""
         return only_directories(self.find_open_roots())
+
+    def find_without_index(self) -> list[Path]:
+        """Returns the directories of the drives that are present, but whose external index is unavailable."""
+        return only_directories(
+            one.location for one in self.keepers.values() if one.index_away_since is not None
+        )
 
     def count_directories(self) -> int:
         """Returns the number of the drives that are directories, whether or not they are in service."""
@@ -156,15 +165,23 @@ class DriveSlots:
             self.plan = replace(self.plan, slots=tuple(slots))
 
     def find_damaged(self) -> list[DriveId]:
-        """Returns the drives that must be replaced because their index is corrupt or was rolled back."""
+        """Returns the drives that must be replaced because their index is corrupt, was rolled back, or stays away."""
         final = {FaultKind.CORRUPTION, FaultKind.ROLLBACK}
-        return [drive for drive, keeper in self.keepers.items() if keeper.fault in final]
+        long_ago = trio.current_time() - self.settings.index_wait_seconds
+        return [
+            drive
+            for drive, keeper in self.keepers.items()
+            if keeper.fault in final
+            or (keeper.index_away_since is not None and keeper.index_away_since < long_ago)
+        ]
 
     def find_reusable(self, drive: DriveId | None) -> dict[DriveId, str]:
         """Returns {drive: fault} if the drive is faulty or abandoned, so that its directory may be reused, else {}."""
         keeper = self.keepers.get(drive) if drive is not None else None
         if keeper is not None and keeper.mark is None and self.is_given_up(keeper.drive_id):
             return {keeper.drive_id: "it was given up by a forced recovery"}
+        if keeper is not None and keeper.index_away_since is not None:
+            return {keeper.drive_id: INDEX_UNAVAILABLE}
         if keeper is None or keeper.mark is None or keeper.fault is FaultKind.HANG:
             return {}
         return {keeper.drive_id: keeper.mark.reason}

@@ -35,6 +35,7 @@ class DriveState(enum.Enum):
     MISSING = "missing"  # the directory is gone, empty or unmounted
     EXHAUSTED = "exhausted"  # even the index cannot be written; out of service until space is freed
     WRONG = "wrong"  # the directory holds something else, such as another drive
+    MOVING = "moving"  # out of service while its index is copied to another disk (level 3)
 
     # Each request tests set membership of states dozens of times, and Enum's own hash is slow Python code.
     __hash__ = object.__hash__
@@ -44,7 +45,12 @@ FULL = frozenset({DriveState.READONLY, DriveState.OUT_OF_SPACE})
 VOTING = FULL | {DriveState.ACTIVE}
 ANSWERING = VOTING | {DriveState.REBUILDING}  # handles register messages and all shard reads
 # A drive in these states may serve shard files, which need no index. A read-only directory is WRONG.
-SERVING_FILES = ANSWERING | {DriveState.FAULTY, DriveState.EXHAUSTED, DriveState.WRONG}
+SERVING_FILES = ANSWERING | {
+    DriveState.FAULTY,
+    DriveState.EXHAUSTED,
+    DriveState.WRONG,
+    DriveState.MOVING,
+}
 STAGING = frozenset({DriveState.ACTIVE, DriveState.REBUILDING})
 
 
@@ -76,6 +82,16 @@ class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
     disk: int = 0
     # The free pages of the index that have yet to be returned to the file system (ADR 58).
     reclaimable: int = 0
+
+
+class IndexStatus(msgspec.Struct, frozen=True, array_like=True):
+    """Where a drive's external index is. The numbers are as in DriveUsage."""
+
+    directory: str  # as in node.index_directories
+    disk: Uint63
+    total: Uint63
+    free: Uint63
+    errors: DiskErrors | None = None  # those that this drive has met there
 
 
 class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
@@ -125,6 +141,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_quarantined: bool = False  # rolled back; a forced recovery can readmit it
     state_directory: str = ""  # the path of its node's state directory, if that is on the same disk
     errors: DiskErrors | None = None  # None if unknown
+    index: IndexStatus | None = None  # None if it is on the drive, or the drive is out of service
     # The first few ranges [start, stop) of rows that its index has lost (ADR 84).
     lost_ranges: tuple[tuple[RowKey, RowKey], ...] = ()
 

@@ -1,7 +1,7 @@
 """Accounts for drives that share a file system or a disk."""
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -27,8 +27,38 @@ def divide_shared_space(statuses: Sequence[DriveStatus]) -> list[DriveStatus]:
 
 
 def find_shared_disks(statuses: Iterable[DriveStatus]) -> dict[DriveId, int]:
-    """Returns the id of the disk for each drive that is known to share it with another of these drives."""
-    # A node of version 1.0 reports only the file system.
-    disks = {one.drive: one.usage.disk or one.usage.file_system for one in statuses if one.usage}
+    """Returns the id of the disk for each drive that is known to share it with another of these drives.
+
+    A drive with an external index needs two disks. They count as one, which can only understate the tolerance.
+    """
+    disks = _join({one.drive: _list_disks(one) for one in statuses})
     sharers = Counter(disks.values())
-    return {drive: disk for drive, disk in disks.items() if disk and sharers[disk] > 1}
+    return {drive: disk for drive, disk in disks.items() if sharers[disk] > 1}
+
+
+def find_index_disks(statuses: Sequence[DriveStatus]) -> dict[DriveId, int]:
+    """Returns the id of the disk for each drive that needs a disk with external indexes."""
+    wanted = {one.index.disk for one in statuses if one.index}
+    return _join(
+        {one.drive: [disk for disk in _list_disks(one) if disk in wanted] for one in statuses}
+    )
+
+
+def _list_disks(status: DriveStatus) -> list[int]:
+    # A node of version 1.0 reports only the file system. Unknown disks with indexes are assumed to be the same.
+    own = status.usage and (status.usage.disk or status.usage.file_system)
+    return ([own] if own else []) + ([status.index.disk] if status.index else [])
+
+
+def _join(needs: Mapping[DriveId, Sequence[int]]) -> dict[DriveId, int]:
+    """Returns one id for all disks that are connected through drives, each of which needs up to two."""
+    parents: dict[int, int] = {}
+
+    def find(disk: int) -> int:
+        while parents.get(disk, disk) != disk:
+            disk = parents[disk]
+        return disk
+
+    for disks in filter(None, needs.values()):
+        parents[find(disks[0])] = find(disks[-1])
+    return {drive: find(disks[0]) for drive, disks in needs.items() if disks}

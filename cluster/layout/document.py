@@ -18,7 +18,7 @@ import msgspec
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, check_supported
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL, check_supported
 from cluster.layout.names import node_names
 from cluster.layout.quorum import needed_shards
 
@@ -279,6 +279,8 @@ class DriveEntry(_Document, frozen=True):
     # A "retiring" drive is emptied, and then removed from its node. A "failed" one has been out of service for so long
     # that it is rebuilt on the others, and becomes active again if it returns.
     state: Literal["active", "retiring", "failed"] = "active"
+    # Equal for drives whose indexes are on one other disk, or are about to move there; otherwise 0 (level 3).
+    index_disk: int = 0
 
     @property
     def ref(self) -> DriveRef:
@@ -490,6 +492,11 @@ class Layout(_Document, frozen=True, dict=True):
         """The field `drives`, by drive."""
         return {entry.drive: entry for entry in self.drives}
 
+    @cached_property
+    def index_disks(self) -> Mapping[DriveId, int]:
+        """The `index_disk` of the drives that have one."""
+        return {entry.drive: entry.index_disk for entry in self.drives if entry.index_disk}
+
     def partition(self, partition: PartitionId) -> Partition:
         """Returns the partition with this id. Raises KeyError if there is none."""
         return self.by_id[partition]
@@ -696,6 +703,9 @@ def _check_sets(layout: Layout) -> None:
     has_additions = bool(layout.masks or layout.drives) or any(p.is_handing_over for p in in_order)
     has_additions |= layout.code_change is not None
     _check(layout.feature_level >= SECOND_LEVEL or not has_additions, "it needs feature level 2")
+    _check(
+        layout.feature_level >= THIRD_LEVEL or not layout.index_disks, "it needs feature level 3"
+    )
     _check(len(layout.entries) == len(layout.drives), "a drive is listed twice")
 
 

@@ -1,13 +1,16 @@
 """Policies for drives that are out of service: whether startup waits for them, and whether their sets need them."""
 
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drives.drive import DriveState
+from cluster.engine.local.external.location import INDEX_UNAVAILABLE
 from cluster.layout.document import Layout
+from cluster.node.initial_layout import read_noted_layouts
 from cluster.topology.changes.positions import find_positions
 from cluster.topology.tolerance import partition_tolerates, tolerates
 
@@ -32,11 +35,22 @@ def is_needed(layout: Layout, down: Collection[DriveId], drive: DriveId) -> bool
 async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) -> None:
     """Waits until a drive of a starting node is open, because the layout is stored only on the drives.
 
+    A node that has lost its external indexes does not wait if it has peers, which can refill them.
+
     `report` is called with each new reason for the wait. Raises ConfigError if no drive can be expected to open without
     an operator's help.
     """
     reported = ""
     while all(drive.layout is None for drive in slots.drives):
+        if roots := slots.find_without_index():
+            before, noted = (
+                slots.by_id,
+                await slots.runtime.offload(partial(read_noted_layouts, roots)),
+            )
+            if any(len(layout.nodes) > 1 for layout in noted):
+                return
+            if slots.by_id is not before:
+                continue
         causes = _explain_wait([one for one in slots.drives if isinstance(one, AbsentDrive)])
         if causes != reported:
             report(reported := causes)
@@ -49,7 +63,9 @@ def _explain_wait(drives: Sequence[AbsentDrive]) -> str:
         reason = drive.reason.replace(str(drive.root), "the directory")
         by_reason.setdefault(reason, []).append(str(drive.root))
     causes = "; ".join(f"{', '.join(paths)}: {reason}" for reason, paths in by_reason.items())
-    if any(drive.state in _TRANSIENT_STATES for drive in drives):
+    if any(
+        drive.state in _TRANSIENT_STATES or INDEX_UNAVAILABLE in drive.reason for drive in drives
+    ):
         return causes
     raise ConfigError(
         f"cannot start, because no drive of this node can be used. {causes}. When the disks work again, start the "

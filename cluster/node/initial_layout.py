@@ -1,8 +1,14 @@
 """Finds the layout with which a node starts, and then compares it with the layout register."""
 
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import Plan
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.external.notes import LAYOUT_NOTE, read_note
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import parse_profile
 from cluster.layout.document import Layout, NodeEntry as LayoutNode
@@ -27,7 +33,7 @@ def find_layout(
     """
     copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
     held = [found for copy in copies if (found := agreement.read_copy(copy)) is not None]
-    if held:
+    if held := held or read_noted_layouts(slots.find_without_index()):
         newest = max(held, key=lambda layout: layout.epoch)
         check_requested_code(newest, config.erasure)
         return inherit_layout(newest, plan.cluster, plan.ancestors)
@@ -47,6 +53,12 @@ def find_layout(
     )
     drives = [slot.member.drive for slot in plan.slots]
     return first_layout(plan.cluster, {entry: drives}, parse_profile(plan.code))
+
+
+def read_noted_layouts(roots: Sequence[Path]) -> list[Layout]:
+    """Returns the layouts that drives without their external indexes have noted. Blocking."""
+    notes = call_for_directories(partial(read_note, name=LAYOUT_NOTE), roots)
+    return [found for note in notes.values() if (found := agreement.read_copy(note)) is not None]
 
 
 async def agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:

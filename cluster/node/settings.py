@@ -16,7 +16,7 @@ from cluster.node.coordinator import CoreSettings
 from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.objects.write_counts import WriteCounts
 from cluster.rpc.node import PeerSettings
-from cluster.state.config import BUFFERS_MIB, Config
+from cluster.state.config import BUFFERS_MIB, Config, expand_directories
 from cluster.state.locations import only_directories
 
 _MIN_SLOW_SECONDS, _MAX_SLOW_SECONDS = (
@@ -65,6 +65,9 @@ def drive_settings(
         min_free_bytes=config.min_free_mib << 20,
         min_free_ratio=config.min_free_ratio,
         ballast_bytes=ballast_bytes(only_directories(slot.path for slot in plan.slots)),
+        index_directories=expand_directories(config.index_directories),
+        # Well before the drive would be rebuilt on the others, which copies all its shards.
+        index_wait_seconds=60 * config.rebuild_drive_minutes / 3,
         hung_seconds=config.drive_timeout_seconds,
         scrubber=partial(Scrubber, period_seconds=config.scrub_days * 86400),
         background=background,

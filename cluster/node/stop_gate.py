@@ -67,6 +67,14 @@ class StopGate:
         obstacle = self.find_shortfall(nodes, outlooks)
         return obstacle or await self.find_exposure(nodes, outlooks, spared_ms=spared_ms)
 
+    async def check_drive(self, drive: DriveId) -> Obstacle | None:
+        """Like `check`, but for one drive."""
+        outlooks = await self.announce((), StopIntent.ASK)
+        obstacle = self.find_shortfall((), outlooks, {drive})
+        obstacle = obstacle or await self.find_exposure((), outlooks, {drive})
+        # Another drive may have left service during the search.
+        return obstacle or self.find_shortfall((), await self.announce((), StopIntent.ASK), {drive})
+
     async def announce(self, nodes: Collection[NodeId], intent: StopIntent) -> Outlooks:
         """Announces the intent to this node and then to all peers that are up, and collects replies for up to 3 s."""
         request, me = rpc.AnnounceStop(tuple(nodes), intent), self._context.node_id
@@ -102,10 +110,15 @@ class StopGate:
         )
         return await self._gateways.add_outlooks(own, sender if is_notice else None)
 
-    def find_shortfall(self, nodes: Collection[NodeId], outlooks: Outlooks) -> Obstacle | None:
-        """Returns an obstacle if too few drives would remain in the view of any node."""
+    def find_shortfall(
+        self, nodes: Collection[NodeId], outlooks: Outlooks, drives: Collection[DriveId] = ()
+    ) -> Obstacle | None:
+        """Returns an obstacle if too few drives would remain in the view of any node. `drives` stop as well."""
         layout = self._context.layout()
-        stopping, absences = drives_on(layout, nodes), self._list_absences(nodes, outlooks)
+        stopping, absences = (
+            drives_on(layout, nodes).union(drives),
+            self._list_absences(nodes, outlooks),
+        )
         whole = describe_shortfall(layout, stopping)
         refs = layout.all_drives()
         full = {ref.drive for ref in refs if self._drives.drive(ref).state in FULL}
@@ -126,7 +139,12 @@ class StopGate:
         return Obstacle(f"{shortfall} ({'; '.join(causes)})" if causes else shortfall)
 
     async def find_exposure(
-        self, nodes: Collection[NodeId], outlooks: Outlooks, *, spared_ms: int = 0
+        self,
+        nodes: Collection[NodeId],
+        outlooks: Outlooks,
+        drives: Collection[DriveId] = (),
+        *,
+        spared_ms: int = 0,
     ) -> Obstacle | None:
         """Returns an obstacle if an object written before the `outlooks` would be unreadable without these nodes."""
         # The replies have advanced the hybrid clock past all these writes.
@@ -139,7 +157,7 @@ class StopGate:
         with trio.move_on_after(_SEARCH_SECONDS):
             while True:
                 try:
-                    reason = await self._describe_exposure(nodes, outlooks, ignored)
+                    reason = await self._describe_exposure(nodes, outlooks, drives, ignored)
                 except UnavailableError as error:
                     reason = str(error)
                 if not reason:
@@ -150,12 +168,16 @@ class StopGate:
         return Obstacle(f"{reason} (see `storectl heal status`)")
 
     async def _describe_exposure(
-        self, nodes: Collection[NodeId], outlooks: Outlooks, ignored: range
+        self,
+        nodes: Collection[NodeId],
+        outlooks: Outlooks,
+        drives: Collection[DriveId],
+        ignored: range,
     ) -> str:
         """Checks each stage by which a drive learns of a missing shard: hints, reference checks, its repair queue."""
         context, layout = self._context, self._context.layout()
         absent = self._list_absences(nodes, outlooks).keys()
-        stopping = drives_on(layout, nodes) - absent
+        stopping = drives_on(layout, nodes).union(drives) - absent
         gone = stopping | absent
         sets = dict.fromkeys(map(set_of, partitions_with(layout, stopping)))
         copiers = [Copier(context.table, one, self._settings) for one in sets]

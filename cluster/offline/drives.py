@@ -12,6 +12,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.local.directory_lock import LOCK_FILE
+from cluster.engine.local.external.location import IndexUnavailableError, find_index
 from cluster.engine.local.format import DirectoryContent
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError, open_index
@@ -44,7 +45,9 @@ class OfflineDrives:
 
 
 @contextmanager
-def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
+def open_offline_drives(
+    paths: Sequence[Path], index_directories: Sequence[Path] = ()
+) -> Iterator[OfflineDrives]:
     """Opens the drives in these directories read-only, and locks them against nodes until the block exits.
 
     Raises:
@@ -76,9 +79,11 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
             _lock(path, stack)
             index = None
             try:
-                index = open_index(path)
+                if (place := find_index(path, index_directories)) != path:
+                    _lock(place, stack)
+                index = open_index(place)
                 stack.callback(index.close)
-            except UnreadableIndexError as error:
+            except (UnreadableIndexError, IndexUnavailableError, OSError) as error:
                 problems.append(f"the index of {found.path} cannot be read: {error}")
             drive = found.format.drive if found.format is not None else None
             drives.append(

@@ -20,6 +20,12 @@ from cluster.drive_lifecycle.fault_marks import MARKS_FILE
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import DriveLock
+from cluster.engine.local.external.location import (
+    IndexUnavailableError,
+    attach_index,
+    check_owner,
+    find_index,
+)
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
 from cluster.engine.local.whereabouts import WHEREABOUTS_FILE, read_whereabouts
@@ -62,6 +68,7 @@ class CopiedNode:
 
     Attributes:
         formats: The format.json of each drive.
+        indexes: The directory of each drive's index.
         layout: The newest layout on the drives.
         evidence: What the drives tell about the master key.
         state: The state directory, which need not exist.
@@ -69,6 +76,7 @@ class CopiedNode:
     """
 
     formats: Mapping[Path, Format]
+    indexes: Mapping[Path, Path]
     layout: Layout
     evidence: KeyEvidence
     state: StateDirectory
@@ -234,6 +242,8 @@ class CopiedNode:
             forked = replace(
                 form, cluster=identity.cluster, ancestors=identity.ancestors, members=members
             )
+            if self.indexes[path] != path:
+                attach_index(path, self.indexes[path], files)
             (path / WHEREABOUTS_FILE).unlink(missing_ok=True)
             write_format(path, forked, files)
         (state.path / FORK_FILE).unlink()
@@ -262,7 +272,9 @@ class CopiedNode:
 
 
 @contextmanager
-def open_copied_node(paths: Sequence[Path], state: StateDirectory) -> Iterator[CopiedNode]:
+def open_copied_node(
+    paths: Sequence[Path], state: StateDirectory, index_directories: Sequence[Path] = ()
+) -> Iterator[CopiedNode]:
     """Inspects the drives of one node, and locks them and the state directory against nodes.
 
     Raises:
@@ -277,8 +289,9 @@ def open_copied_node(paths: Sequence[Path], state: StateDirectory) -> Iterator[C
                 "that user"
             )
     with ExitStack() as stack:
-        for path in paths:
-            if (path / INDEX_FILE).exists() and (path / INDEX_FILE).stat().st_nlink > 1:
+        indexes = {path: _find_own_index(path, index_directories) for path in paths}
+        for path in dict.fromkeys((*paths, *indexes.values())):
+            if (path / INDEX_FILE).exists() and (path / INDEX_FILE).lstat().st_nlink > 1:
                 raise ConfigError(
                     f"{path / INDEX_FILE} has a hard link in another directory, so the fork would change that one "
                     "too: copy the drive without hard links"
@@ -291,9 +304,10 @@ def open_copied_node(paths: Sequence[Path], state: StateDirectory) -> Iterator[C
                 ) from None
         if state.path.exists():
             state.lock()
-        layout, evidence = _read_indexes(formats)
+        layout, evidence = _read_indexes(formats, indexes)
         yield CopiedNode(
             formats=formats,
+            indexes=indexes,
             layout=layout,
             evidence=evidence,
             state=state,
@@ -317,12 +331,23 @@ def _read_formats(paths: Sequence[Path]) -> dict[Path, Format]:
     return formats
 
 
-def _read_indexes(formats: Mapping[Path, Format]) -> tuple[Layout, KeyEvidence]:
+def _find_own_index(root: Path, directories: Sequence[Path]) -> Path:
+    try:
+        if (place := find_index(root, directories)) != root:
+            check_owner(root, place)
+    except IndexUnavailableError as error:
+        raise ConfigError(f"{root}: {error}. See --index-directories") from error
+    return place
+
+
+def _read_indexes(
+    formats: Mapping[Path, Format], indexes: Mapping[Path, Path]
+) -> tuple[Layout, KeyEvidence]:
     with ExitStack() as stack:
         copies, drives = [], []
         for path, form in formats.items():
             try:
-                index = ReadOnlyIndex(path)
+                index = ReadOnlyIndex(indexes[path])
             except UnreadableIndexError:
                 continue  # the node rebuilds this drive from the others
             stack.callback(index.close)

@@ -33,6 +33,7 @@ from cluster.drives.drive import (
     DriveState,
     DriveStatus,
     DriveUsage,
+    IndexStatus,
     ScrubStatus,
     ShardCorruptError,
     ShardMissingError,
@@ -359,6 +360,7 @@ class Status(Wire, frozen=True, tag=6):
     state_directory: Text = ""
     errors: DiskErrors | None = None
     lost_ranges: tuple[tuple[RowKey, RowKey], ...] = ()
+    index: IndexStatus | None = None
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
@@ -389,6 +391,7 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
         backlog=status.backlog,
         state_directory=status.state_directory,
         errors=status.errors,
+        index=status.index,
         lost_ranges=status.lost_ranges,
     )
 
@@ -413,6 +416,7 @@ def pack_status(status: DriveStatus) -> Status:
         status.state_directory[:1024],
         status.errors,
         status.lost_ranges,
+        status.index,
     )
 
 

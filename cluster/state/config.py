@@ -48,6 +48,11 @@ class Config:
         (),
         "The directories or postgresql:// URLs that are the node's drives. `DIR{1...6}` expands to DIR1 through DIR6.",
     )
+    index_directories: tuple[str, ...] = _setting(
+        "node.index_directories",
+        (),
+        "A directory on each SSD that may hold the indexes of drives. `storectl drive move-index` moves them there.",
+    )
     name: str = _setting(
         "node.name",
         "",
@@ -570,6 +575,12 @@ def expand_drives(patterns: tuple[str, ...]) -> list[DriveLocation]:
     if doubles:
         raise ConfigError(f"drives are listed more than once: {', '.join(doubles)}")
     return paths
+
+
+def expand_directories(patterns: tuple[str, ...]) -> tuple[Path, ...]:
+    """Expands patterns to distinct absolute paths. Raises ConfigError."""
+    names = (name for pattern in patterns for name in expand_range(pattern))
+    return tuple(dict.fromkeys(Path(name).absolute() for name in names))
 
 
 def expand_range(pattern: str) -> list[str]:

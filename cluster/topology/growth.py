@@ -38,6 +38,7 @@ def find_system_size(
             # One zone goes before a second machine, but not before the drives that the code survives.
             survives.write_zones > 0 and survives.write_drives >= parity,
             survives.write_nodes,
+            min(survives.write_disks, parity, 1),
             min(survives.write_drives, parity),
             min(survives.read_nodes, parity, 1),
             layout.recovery is None or len(system) > 1,

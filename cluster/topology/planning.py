@@ -26,6 +26,7 @@ def disks_of(layout: Layout, entries: Sequence[DriveEntry] | None = None) -> lis
             layout.machines[one.node].encode(),
             zones.get(one.node, ""),
             max(1, one.capacity),
+            one.index_disk,
         )
         for one in (usable_drives(layout) if entries is None else entries)
     ]

@@ -81,7 +81,7 @@ def tolerates(
         layout: Where the shards and the rows are.
         down: The drives that have failed already.
         lacking: The drives that vote, but may lack the shard of any object.
-        disks: The disks of the drives that share one.
+        disks: The disks of the drives that share one, by default the disks with indexes that the layout names.
         set_id: The erasure set whose partitions count, by default all.
     """
     needs = _Needs(layout, down, lacking)
@@ -159,6 +159,7 @@ class _Needs:
 
     def count(self, disks: Mapping[DriveId, int] | None = None) -> Tolerance:
         machines, zones = self._layout.machines, self._layout.zones
+        disks = self._layout.index_disks if disks is None else disks
         drives = [
             max(-1, min(len(refs) - needed for refs, needed in thresholds.items()))
             for thresholds in (self._reads, self._writes)

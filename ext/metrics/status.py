@@ -203,6 +203,11 @@ _OF_DRIVE: Measures[DriveInfo] = {
         *_DRIVE,
     ): lambda drive: drive.reclaimable_bytes,
     GaugeMeter(
+        "drive_index_free_bytes",
+        "The free space of the other file system that holds a drive's index.",
+        *_DRIVE,
+    ): lambda drive: drive.index.free_bytes if drive.index else None,
+    GaugeMeter(
         "drive_lost_ranges",
         "The ranges of keys whose metadata a drive has lost and not yet got back, up to 16.",
         *_DRIVE,

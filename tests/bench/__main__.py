@@ -105,6 +105,9 @@ def main(arguments):
         "--disks", choices=["xfs", "ext4", "btrfs"], help="for --peer: on model disks; needs root"
     )
     parser.add_argument("--nodes", type=int, choices=[1, 3], default=1, help="for --disks")
+    parser.add_argument(
+        "--ssds", type=int, choices=[0, 3, 6], default=0, help="for --disks: they hold our indexes"
+    )
     names = f"{' '.join(CASES)}; with --peer: {' '.join(versus.SETUPS)}"
     names += f"; with --disks: {' '.join(hard_disks.CASES)}"
     parser.add_argument("cases", nargs="*", metavar="case", help=names)
@@ -124,7 +127,7 @@ def main(arguments):
     try:
         pairs = _count_pairs(options.pairs, options.minutes)
         if options.disks:
-            shape = Shape(options.disks, options.nodes)
+            shape = Shape(options.disks, options.nodes, ssds=options.ssds)
             return _compare_on_disks(
                 options.cases or list(known), shape, pairs, quick=options.quick
             )

@@ -31,19 +31,28 @@ class Shape:
     nodes: int = 1
     workers: int = 1  # of each node
     drives: int = 6  # of all nodes
+    ssds: int = 0  # of all nodes: disks that always answer at once, and hold the indexes
 
     def __str__(self) -> str:
-        return f"{self.file_system}-nodes{self.nodes}-workers{self.workers}-drives{self.drives}"
+        ssds = f"-ssds{self.ssds}" if self.ssds else ""
+        return (
+            f"{self.file_system}-nodes{self.nodes}-workers{self.workers}-drives{self.drives}{ssds}"
+        )
 
 
 class Store:
     """A store with one bucket. `disks` holds the drives, and `state_disks` the state directories, node by node."""
 
     def __init__(
-        self, cluster: ClusterOfProcesses, disks: list[Disk], state_disks: list[Disk]
+        self,
+        cluster: ClusterOfProcesses,
+        disks: list[Disk],
+        state_disks: list[Disk],
+        ssds: list[Disk],
     ) -> None:
         self.cluster, self.nodes = cluster, cluster.nodes
-        self.disks, self.state_disks, self.all_disks = disks, state_disks, disks + state_disks
+        self.disks, self.state_disks, self.ssds = disks, state_disks, ssds
+        self.all_disks = disks + state_disks + ssds
         self.bucket = Bucket(self.nodes)
 
     def start(self) -> None:
@@ -76,6 +85,12 @@ class Store:
         """Makes the drives as slow as hard disks with 1, and instant with 0."""
         for disk in self.disks:
             disk.control.slowness = factor
+
+    def move_indexes(self, *options: str) -> None:
+        """Runs `drive move-index` on each node."""
+        for node in self.nodes:
+            result = node.storectl("drive", "move-index", "--yes", *options, timeout=300)
+            assert result.returncode == 0, result.stdout + result.stderr
 
     def load(self, keys: list[str], size: int) -> None:
         """Stores many inline objects quickly, and leaves the store stopped."""
@@ -152,26 +167,40 @@ def running_store(
         ]
         for disk in state_disks:
             disk.path.chmod(0o700)
+        fast = [
+            [home / f"ssd{number + 1}" for number in range(shape.ssds // shape.nodes)]
+            for home in homes
+        ]
+        ssds = [
+            stack.enter_context(mounted_disk(path, shape.file_system, disk_bytes))
+            for paths in fast
+            for path in paths
+        ]
+        own = [
+            {**settings, "STORECTL_NODE_INDEX_DIRECTORIES": ",".join(map(str, paths))}
+            for paths in fast
+        ]
         if shape.nodes > 1:
-            place = Place(settings=settings)
             cluster = stack.enter_context(
                 running_cluster(
                     root,
                     nodes=shape.nodes,
                     drives=drives,
                     workers=shape.workers,
-                    place_of=lambda _: place,
+                    place_of=lambda number: Place(settings=own[number]),
                 )
             )
         else:
             keys = "AK" + secrets.token_hex(9).upper(), secrets.token_hex(20)
-            node = NodeProcess(homes[0], drives, *keys, (f"--workers={shape.workers}",), settings)
+            node = NodeProcess(homes[0], drives, *keys, (f"--workers={shape.workers}",), own[0])
             cluster = ClusterOfProcesses([node], [])
-        store = Store(cluster, disks, state_disks)
+        store = Store(cluster, disks, state_disks, ssds)
         stack.callback(store.kill)
         store.start()
         store.bucket.request("PUT")
         try:
+            if ssds:
+                store.move_indexes()
             yield store
         except Exception:
             print(store.log()[-10_000:])

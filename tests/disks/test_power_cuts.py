@@ -53,7 +53,13 @@ def restart_and_check(store: Store) -> None:
 
 @pytest.mark.parametrize(
     "shape",
-    [Shape("xfs"), Shape("ext4", nodes=3), Shape("btrfs", workers=2), Shape("ext4", drives=1)],
+    [
+        Shape("xfs"),
+        Shape("ext4", nodes=3),
+        Shape("btrfs", workers=2),
+        Shape("ext4", drives=1),
+        Shape(ssds=3),
+    ],
     ids=str,
 )
 def test_every_acknowledged_write_survives(tmp_path, shape):

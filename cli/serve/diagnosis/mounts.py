@@ -47,15 +47,19 @@ def parse_mounts(mountinfo: str) -> list[Mount]:
     return mounts
 
 
+def find_mount(mounts: Sequence[Mount], resolved: PurePath) -> Mount | None:
+    """Returns the mount that holds a path. Of two mounts at one point, the later hides the earlier."""
+    above = [mount for mount in reversed(mounts) if resolved.is_relative_to(mount.point)]
+    return max(above, key=lambda one: len(one.point.parts), default=None)
+
+
 def check_mounts(
     mounts: Sequence[Mount], drives: Sequence[InspectedDrive]
 ) -> Iterator[CheckResult]:
     """Yields the problems of each file system once, with all drives on it."""
     sharing: defaultdict[str, list[tuple[InspectedDrive, Mount]]] = defaultdict(list)
     for drive in drives:
-        above = [mount for mount in reversed(mounts) if drive.resolved.is_relative_to(mount.point)]
-        if above:  # of two mounts at one point, the later hides the earlier
-            mount = max(above, key=lambda one: len(one.point.parts))
+        if mount := find_mount(mounts, drive.resolved):
             sharing[mount.device].append((drive, mount))
     for group in sharing.values():
         paths = ", ".join(drive.path for drive, _ in group)

@@ -9,6 +9,7 @@ from typing import get_args
 import trio
 from msgspec.structs import replace
 
+from cli.serve.diagnosis.disks import examine_disks
 from cli.serve.diagnosis.machine import (
     check_certificates,
     check_limits,
@@ -42,6 +43,7 @@ _ALL_IS_WELL: dict[CheckName, str] = {
     "mounts": "each drive has a suitable file system of its own",
     "certificates": "no certificate is missing or about to expire",
     "drives": "the drives of each set have the same size",
+    "hardware": "the nodes have enough memory for their indexes",
     "backup": "the current secrets of the cluster have been backed up",
     "audit": "no audit log fails or has lost records",
     "policies": "no policy is known to have a restriction without effect",
@@ -97,6 +99,7 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
     answers = (await core.ask_processes(CheckAuditLog())).values()
     problems = dict.fromkeys(problem for answer in answers for problem in answer)
     findings = [*found.findings, *(CheckResult("audit", "error", problem) for problem in problems)]
+    findings += await examine_disks(node)
     if fault := warn_of_state_fault(node):
         findings.append(CheckResult("health", "warning", fault))
     if outdated := node.describe_outdated_secrets():

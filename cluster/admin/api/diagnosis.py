@@ -5,7 +5,7 @@ from typing import Literal, TypeAlias
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
 CheckName: TypeAlias = Literal[
-    "nodes", "health", "clocks", "limits", "mounts", "certificates", "drives", "backup", "audit", "policies"
+    "nodes", "health", "clocks", "limits", "mounts", "certificates", "drives", "backup", "audit", "policies", "hardware"
 ]  # fmt: skip
 
 

@@ -33,6 +33,15 @@ class DiskErrorCounts(AdminResponse, frozen=True, kw_only=True):
     last: str  # the place and the message of the last error
 
 
+class ExternalIndexInfo(AdminResponse, frozen=True, kw_only=True):
+    """The directory on another disk that holds a drive's index. Sizes are those of its file system."""
+
+    directory: str
+    total_bytes: int
+    free_bytes: int
+    disk_errors: DiskErrorCounts | None  # those that this drive has met there
+
+
 class DriveInfo(AdminResponse, frozen=True):
     """A drive. Sizes are those of its file system, and null if they are unknown."""
 
@@ -63,6 +72,7 @@ class DriveInfo(AdminResponse, frozen=True):
     disk_errors: DiskErrorCounts | None = None  # null if its node does not report them
     # The ranges of keys whose metadata it has lost and not yet got back, up to 16. GetRepairStatus lists them.
     lost_ranges: int = 0
+    index: ExternalIndexInfo | None = None  # null if it is on the drive, or that is out of service
 
 
 class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):

@@ -70,6 +70,8 @@ class DriveTasks:
 
         def check() -> tuple[DriveState, str] | None:
             self._directory.small_files.remember()  # while the page cache still has the new ones
+            if self._directory.external and (reason := self._directory.external.check()):
+                return DriveState.WRONG, reason
             return self._directory.guard.check()
 
         found = await self._threads.run(check)
@@ -96,11 +98,20 @@ class DriveTasks:
         free_pages = self._directory.free_pages
         with suppress(DriveError):  # the index is busy; try again next time
             free_list = await self._rows.read(lambda index: index.spare_bytes())
-        committed = self._space.logged_bytes - self._commits.pending_body_bytes
+        committed = self._space.of_index.logged_bytes - self._commits.pending_body_bytes
+        place, of_index = self._directory.index_root, self._space.of_index
         try:  # query the file system last, because the update clears the reservations
-            reclaimable, (total, free), inodes, file_system, self._disk = await self._threads.run(
+            (
+                reclaimable,
+                external,
+                (total, free),
+                inodes,
+                file_system,
+                self._disk,
+            ) = await self._threads.run(
                 lambda: (
                     free_pages.measure(free_list or 0),
+                    None if place == root else files.free_bytes(place),
                     files.free_bytes(root),
                     files.free_inodes(root),
                     files.file_system_id(root),
@@ -109,22 +120,40 @@ class DriveTasks:
             )
         except OSError as error:
             if not is_shortage(error):  # a resource shortage is retried next time
+                if place != root:
+                    await self.guard_directory()  # it tells which of the two disks has failed
                 reason = f"{root} is gone ({error.strerror}): mount the drive"
                 self._health.take_out(DriveState.MISSING, reason)
             return
         if free_list is not None:
             self._reclaimable = max(0, reclaimable - free_pages.residue)
-            self._space.update(
-                total, free, self._reclaimable, inodes, file_system, self._disk, committed=committed
-            )
+            if external is None:
+                self._space.update(
+                    total,
+                    free,
+                    self._reclaimable,
+                    inodes,
+                    file_system,
+                    self._disk,
+                    committed=committed,
+                )
+            else:
+                self._space.update(total, free, 0, inodes, file_system, self._disk)
+                of_index.update(*external, self._reclaimable, committed=committed)
             if self._should_reclaim():
                 self._has_free_pages.unpark_all()
         state = self._space.decide_state(self._health.state)
         if state is not self._health.state or state in FULL:
-            self._health.set_fullness(state, lacks_inodes=self._space.lacks_inodes)
+            is_index = place != root and of_index.decide_state(self._health.state) in FULL
+            self._health.set_fullness(
+                state,
+                lacks_inodes=self._space.lacks_inodes,
+                index=place.parent if is_index else None,
+            )
 
     def _kept_bytes(self) -> int:
-        total = self._space.usage.total if self._space.usage else 0
+        usage = self._space.of_index.usage
+        total = usage.total if usage else 0
         return min(_KEPT_BYTES, (total or UNLIMITED) // _KEPT_SHARE)
 
     def _should_reclaim(self) -> bool:
@@ -142,13 +171,13 @@ class DriveTasks:
             late = math.inf if self._space.is_short else 0.0
             await self._throttle.pause(Priority.CLEANUP, begun, late_seconds=late)
         if not self._directory.free_pages.is_supported:
-            self._emit(HolesUnsupported(str(self._directory.root)))
+            self._emit(HolesUnsupported(str(self._directory.index_root)))
 
     async def _checkpoint(self, *, is_idle: bool = False) -> None:
-        if self._space.usage is None:
+        if (usage := self._space.of_index.usage) is None:
             return
         # A replacement drive in a full set must hold as much as the others, so its log must stay small.
-        file_limit = (self._space.usage.total or UNLIMITED) // _LOG_SHARE
+        file_limit = (usage.total or UNLIMITED) // _LOG_SHARE
         limit = min(self._settings.checkpoint_bytes, file_limit // 2)
         if self._health.state in FULL:
             limit = 0  # reclaim every page of the log

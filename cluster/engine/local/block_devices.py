@@ -37,6 +37,19 @@ def name_device(path: Path, mounts: Path = _MOUNTS) -> str:
     return source if source.startswith("/dev/") else ""
 
 
+def is_rotational(path: Path) -> bool:
+    """Returns whether a path is known to be on a hard disk. Many virtual disks claim to be one."""
+    with suppress(OSError):
+        name = name_device(path)  # a container may lack that file
+        disk = find_disk(
+            Path(name).stat().st_rdev if name and Path(name).exists() else path.stat().st_dev
+        )
+        return (
+            _BLOCK_DEVICES / f"{os.major(disk)}:{os.minor(disk)}/queue/rotational"
+        ).read_text().strip() == "1"
+    return False
+
+
 def _unescape(field: bytes) -> str:
     return os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), field))
 

@@ -6,7 +6,7 @@ Everything in this module blocks and must run in a thread.
 import math
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
@@ -15,11 +15,14 @@ import apsw
 from cluster.base.ids import DriveId, RowKey
 from cluster.engine.index.check import IndexCheck
 from cluster.engine.index.damage.page_access import PageAccess
+from cluster.engine.index.group_commit import COMMIT_SEQ
 from cluster.engine.index.incarnations import INCARNATIONS
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
 from cluster.engine.local.ballast import Ballast
 from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
+from cluster.engine.local.external.attachment import ExternalIndex
+from cluster.engine.local.external.location import NEXT_INDEX, find_index
 from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
@@ -52,8 +55,10 @@ class DriveDirectory:
             number was rolled back.
         knows_last_commit: Whether the drive has certainly acknowledged no later commit.
         check_index: Whether to also read the whole index from the disk and verify it.
+        index_directories: Where an external index is looked for.
 
     Raises:
+        IndexUnavailableError: The index is external, and cannot be used.
         ConfigError: Another process has locked the drive.
         FeatureLevelError: The drive has been used at a feature level that this version does not support.
         IndexVersionError: The index has an unsupported schema version.
@@ -71,6 +76,7 @@ class DriveDirectory:
         acknowledged: int = 0,
         knows_last_commit: bool = False,
         check_index: bool = False,
+        index_directories: Sequence[Path] = (),
     ) -> None:
         self.root, self._vfs, self._files = root, vfs, files
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
@@ -79,26 +85,29 @@ class DriveDirectory:
         self._lock = DriveLock(root)
         with ExitStack() as on_error, ExitStack() as verifying:
             on_error.callback(self._lock.release)
-            for path in root.iterdir():
-                if path.name not in SYSTEM_ENTRIES:
-                    make_private(path)  # a restore or Kubernetes may have widened the mode
-            _evict_log(root, files)
+            _tidy(root)
+            self.index_root = place = find_index(root, index_directories)
+            self.external = None if place == root else ExternalIndex(root, place, drive, files)
+            if self.external:
+                on_error.callback(self.external.release)
+                acknowledged = max(acknowledged, self.external.acknowledged)
+            _evict_log(place, files)
             if check_index:
-                verifying.enter_context(read_from_disk(root / INDEX_FILE, files))
-            self.writer = recover_index(root, vfs, files, knows_last_commit=knows_last_commit)
+                verifying.enter_context(read_from_disk(place / INDEX_FILE, files))
+            self.writer = recover_index(place, vfs, files, knows_last_commit=knows_last_commit)
             on_error.callback(self.writer.close, checkpoint=False)
-            self.writer.limit_log(int(files.free_bytes(root)[0] * _MAX_LOG_SHARE))
-            self.checkpointer, self._checkpointing = Index(root, vfs=vfs), threading.Lock()
+            self.writer.limit_log(int(files.free_bytes(place)[0] * _MAX_LOG_SHARE))
+            self.checkpointer, self._checkpointing = Index(place, vfs=vfs), threading.Lock()
             on_error.callback(self.checkpointer.close, checkpoint=False)
             self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
-            self.free_pages = FreePages(root / INDEX_FILE, files)
+            self.free_pages = FreePages(place / INDEX_FILE, files)
             on_error.callback(self.free_pages.close)
-            self.index_file = DirectFile(root / INDEX_FILE, files)  # must stay open (ADR 87)
+            self.index_file = DirectFile(place / INDEX_FILE, files)  # must stay open (ADR 87)
             on_error.callback(self.index_file.close)
-            self._log = files.open_read(root / f"{INDEX_FILE}-wal")
+            self._log = files.open_read(place / f"{INDEX_FILE}-wal")
             on_error.callback(files.close, self._log)
-            self._ballast = Ballast(root, files, ballast_bytes)
-            files.sync_directory(root)
+            self._ballast = Ballast(place, files, ballast_bytes)
+            files.sync_directory(place)
             self.repair = IndexRepair(self.writer, drive, vfs, self.index_file, self.frozen_log)
             if check_index:
                 self._check_pages()
@@ -124,7 +133,14 @@ class DriveDirectory:
             self.small_files.repair_at_opening()
             self.guard = DirectoryGuard(root, drive)
             self._ballast.restore()
+            self._note_index()  # this also shows that the drive's own disk works
             on_error.pop_all()
+
+    def _note_index(self) -> None:
+        if self.external:
+            self.external.note(
+                int(self.writer.value(COMMIT_SEQ) or 0), self.writer.value("layout") or b""
+            )
 
     def _check_pages(self) -> None:
         with closing(self.open_check()) as index:
@@ -141,7 +157,7 @@ class DriveDirectory:
 
     def open_check(self) -> IndexCheck:
         """Opens another connection to the index, for integrity checks."""
-        return RepairingIndex(self.root, self._vfs, self.repair)
+        return RepairingIndex(self.index_root, self._vfs, self.repair)
 
     def apply(self, batch: Batch) -> None:
         """Commits a batch.
@@ -219,7 +235,7 @@ class DriveDirectory:
         with self.frozen_log():
             self._verify_log()
             self.checkpointer.checkpoint(truncate=True)
-            self._files.evict(self.root / f"{INDEX_FILE}-wal")
+            self._files.evict(self.index_root / f"{INDEX_FILE}-wal")
 
     def replace_ballast(self) -> None:
         """Deletes the ballast, and creates a new one if there is space. Raises OSError."""
@@ -271,6 +287,7 @@ class DriveDirectory:
         if checkpoint:
             with suppress(apsw.Error, OSError):  # the next opening judges a log that is left
                 self.replace_log()
+                self._note_index()
         self.checkpointer.close(checkpoint=False)
         self.writer.close(checkpoint=False)
         self._files.close(self._log)
@@ -279,7 +296,17 @@ class DriveDirectory:
 
     def release(self) -> None:
         """Unlocks the directory without blocking."""
+        if self.external:
+            self.external.release()
         self._lock.release()
+
+
+def _tidy(root: Path) -> None:
+    for path in root.iterdir():
+        if path.name == NEXT_INDEX:
+            path.unlink()  # of an interrupted move
+        elif path.name not in SYSTEM_ENTRIES:
+            make_private(path)  # a restore or Kubernetes may have widened the mode
 
 
 def _evict_log(root: Path, files: FileOps) -> None:

@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DataId
 from cluster.base.runtime import Runtime
@@ -15,6 +16,8 @@ from cluster.drives.drive import (
     ANSWERING,
     DriveError,
     DriveState,
+    DriveStatus,
+    IndexStatus,
     Stage,
 )
 from cluster.engine.index.damage.tables import FOUND_BY_SCRUB
@@ -53,7 +56,8 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.register.anti_entropy import FindLacking
 from cluster.register.messages import ReplyTo, Request, Withdraw
 
-_WITHOUT_INDEX = frozenset({DriveState.FAULTY, DriveState.EXHAUSTED})
+_WITHOUT_INDEX = frozenset({DriveState.FAULTY, DriveState.EXHAUSTED, DriveState.MOVING})
+_NOTE_SECONDS = 30.0
 
 
 class LocalDrive(IndexedDrive):
@@ -69,6 +73,10 @@ class LocalDrive(IndexedDrive):
     ) -> None:
         self.directory, self._cluster, self._files = directory, cluster, files
         super().__init__(directory, opening, threads)
+        self.health.errors.index_place = None
+        if directory.external:
+            self._space.separate_index()
+            self.health.errors.index_place = directory.index_root, directory.external.device
         for name, damage in directory.small_files.found_at_opening.items():
             self.health.report_error(DiskErrorKind.of_read(damage), name, damage)
         self._leased: set[ShardKey] = set()
@@ -132,7 +140,24 @@ class LocalDrive(IndexedDrive):
             (seconds, self._reconcile),
             (seconds, self._recovery.run),
             (self._settings.collect_seconds, self.tasks.reclaim),
+            *([(_NOTE_SECONDS, self._note_index)] if self.directory.external else []),
         ]
+
+    async def _note_index(self) -> None:
+        assert self.directory.external is not None
+        await self._threads.run(
+            partial(self.directory.external.note, self._commits.durable, self.layout.data)
+        )
+
+    async def status(self) -> DriveStatus:
+        """See Drive."""
+        status, external = await super().status(), self.directory.external
+        if external is None:
+            return status
+        usage, errors = self._space.of_index.usage, self.health.errors.summarize_index()
+        total, free = (usage.total, usage.free) if usage else (0, 0)
+        directory = str(self.directory.index_root.parent)
+        return replace(status, index=IndexStatus(directory, external.disk, total, free, errors))
 
     async def check_location(self) -> None:
         """See IndexedDrive."""
@@ -178,7 +203,7 @@ class LocalDrive(IndexedDrive):
             states=states,
             awaits_record=header.home is None and not for_repair,
             # A repair has reserved the space for its commit already.
-            reserve_log=None if for_repair else self._space.reserve_log,
+            reserve_log=None if for_repair else self._space.of_index.reserve_log,
         )
 
     def lease_shard(self, header: ShardHeader, size_hint: int) -> ShardLease | None:
@@ -355,6 +380,7 @@ async def open_local_drive(
         acknowledged=acknowledged,
         knows_last_commit=knows_last_commit,
         check_index=check_index,
+        index_directories=opening.settings.index_directories,
     )
 
     def make_drive(directory: DriveDirectory, threads: FileThreads) -> LocalDrive:

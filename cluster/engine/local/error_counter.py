@@ -3,6 +3,7 @@
 import errno
 import os
 from collections.abc import Callable
+from pathlib import Path
 
 import attrs
 import msgspec
@@ -10,6 +11,8 @@ import msgspec
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drives.disk_errors import DiskErrorKind, DiskErrors, ErrorHistory
+from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.ballast import BALLAST_FILE
 from cluster.engine.os_errors import INDEX_DAMAGED
 from cluster.state.locations import DriveLocation
 
@@ -37,6 +40,8 @@ class ErrorCounter:
     history: ErrorHistory = attrs.field(factory=ErrorHistory)
     _on_counted: Callable[[], object] = lambda: None
     device: str = ""  # see DiskErrors
+    index_place: tuple[Path, str] | None = None  # the directory and the device of an external index
+    index_history: ErrorHistory = attrs.field(factory=ErrorHistory)  # the errors of that device
     _minute: int = attrs.field(default=0, init=False)
     _events: int = attrs.field(default=0, init=False)  # in that minute
 
@@ -46,22 +51,37 @@ class ErrorCounter:
         """See DriveHealth.report_error."""
         now_ms = self._runtime.wall_ms()
         text = (isinstance(error, OSError) and error.strerror) or str(error)
-        is_known = self.history.knows(place, now_ms)
-        self.history = self.history.add(kind, place, f"{place}: {text}" if place else text, now_ms)
-        if is_known:
+        is_index = place.startswith((INDEX_FILE, BALLAST_FILE)) or text.startswith("the index ")
+        external = self.index_place if is_index else None
+        before = self.index_history if external else self.history
+        history = before.add(kind, place, f"{place}: {text}" if place else text, now_ms)
+        if external:
+            self.index_history = history
+        else:
+            self.history = history
+        if before.knows(place, now_ms):
             return
         self._on_counted()
         minute = now_ms // 60_000
         self._minute, self._events = minute, self._events + 1 if minute == self._minute else 1
         if self._events <= _EVENTS_PER_MINUTE:
-            device, total = self.device or None, sum(self.history.counts.values())
+            path, device = external or (root, self.device)
+            total = sum(history.counts.values())
             self._runtime.emit(
-                DiskErrorCounted(self._drive, str(root), device, kind, place or None, text, total)
+                DiskErrorCounted(
+                    self._drive, str(path), device or None, kind, place or None, text, total
+                )
             )
 
     def summarize(self) -> DiskErrors:
         """Returns the errors for the drive's status."""
         return self.history.summarize(self._runtime.wall_ms(), self.device)
+
+    def summarize_index(self) -> DiskErrors | None:
+        """Returns the errors that the drive has met on the disk of its external index, if it has one."""
+        return self.index_place and self.index_history.summarize(
+            self._runtime.wall_ms(), self.index_place[1]
+        )
 
 
 def classify_outage(reason: str, attempted: DiskErrorKind) -> DiskErrorKind:

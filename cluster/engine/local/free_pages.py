@@ -42,6 +42,7 @@ class FreePages:
     def __init__(self, index: Path, files: FileOps) -> None:
         self._files, self._fd = files, files.open_update(index)
         self.is_supported, self.residue = True, 0
+        self.file_bytes = 0  # the space that the index took at the last measurement
         self._cursor: _Cursor | None = None
         self._wanted = self._returned = self._trunks = 0  # of the current pass
 
@@ -52,7 +53,8 @@ class FreePages:
     def measure(self, free_list_bytes: int) -> int:
         """Returns how many bytes of the free list are reclaimable, because they are not holes yet."""
         stat = os.fstat(self._fd)
-        holes = max(0, stat.st_size - allocated_bytes(stat))
+        self.file_bytes = allocated_bytes(stat)
+        holes = max(0, stat.st_size - self.file_bytes)
         reclaimable = max(0, free_list_bytes - holes)
         self.residue = min(self.residue, reclaimable)
         return reclaimable

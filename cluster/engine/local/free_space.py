@@ -29,6 +29,13 @@ class FreeSpace:
         self._free_inodes, self._inode_reserve = 0, 0
         self.usage: DriveUsage | None = None
         self.counts_as_full = False  # fault injection: simulate a full drive
+        self.of_index = self  # the space of the file system that holds the index
+
+    def separate_index(self) -> None:
+        """Gives the index a space of its own, with the same reserve. The drive is as full as the fuller of the two."""
+        self.of_index = FreeSpace(
+            min_free_bytes=self._min_free_bytes, min_free_ratio=self._min_free_ratio
+        )
 
     def update(
         self,
@@ -70,6 +77,8 @@ class FreeSpace:
         A repair (`for_repair`) may use three quarters of the reserve. Records may have used half of the reserve on the
         other drives of a full set, and a replacement drive must hold as much as they do.
         """
+        if in_index and self.of_index is not self:
+            return self.of_index.reserve(size, in_index=True, for_repair=for_repair)
         if not in_index and self._free_inodes < self._inode_reserve // 4:
             return False
         if self.usage is None or not self.usage.total:
@@ -106,6 +115,13 @@ class FreeSpace:
         A drive becomes READONLY below its reserve and OUT_OF_SPACE below half of it. To avoid flapping, it leaves
         OUT_OF_SPACE only above the reserve, and returns to ACTIVE only above 1.5 times the reserve.
         """
+        own = self._decide_own_state(state)
+        if self.of_index is self or own is DriveState.OUT_OF_SPACE:
+            return own
+        other = self.of_index.decide_state(state)
+        return other if other in FULL else own
+
+    def _decide_own_state(self, state: DriveState) -> DriveState:
         if self.usage is None or (state is not DriveState.ACTIVE and state not in FULL):
             return state
         free, reserve = self.usage.free + self._spare_bytes, self._reserve(self.usage.total)
@@ -126,6 +142,8 @@ class FreeSpace:
         """Whether the drive is nearly full, meaning that free space or inodes are below twice their reserve."""
         if self.usage is None:
             return False
+        if self.of_index is not self and self.of_index.is_short:
+            return True
         if self._free_inodes < 2 * self._inode_reserve:
             return True
         return self.usage.free + self._spare_bytes < 2 * self._reserve(self.usage.total)

@@ -6,6 +6,7 @@ al., "Can Applications Recover from fsync Failures?", 2020).
 
 import math
 from collections.abc import Callable
+from pathlib import Path
 
 import msgspec
 import trio
@@ -75,11 +76,18 @@ class DriveHealth:
         """Takes the drive out of service. It acknowledges nothing afterwards, and all waiting callers get an error."""
         if self.state in _OUT:
             return
+        self._leave(state, reason)
+        device = self.errors.device or None
+        self._emit(DriveTakenOut(self._drive, str(self._root), state, reason, device))
+
+    def leave_for_move(self) -> None:
+        """Takes the drive out of service as `take_out` does, but reports no fault."""
+        self._leave(DriveState.MOVING, "its index is being moved; the drive returns by itself")
+
+    def _leave(self, state: DriveState, reason: str) -> None:
         self.set_state(state, reason)
         for call in self._when_out:
             call(reason)
-        device = self.errors.device or None
-        self._emit(DriveTakenOut(self._drive, str(self._root), state, reason, device))
         self.out_of_service.set()
 
     def fail(self, reason: str, kind: DiskErrorKind | None = None) -> None:
@@ -99,10 +107,17 @@ class DriveHealth:
         """
         self.errors.add(self._root, kind, place, error)
 
-    def set_fullness(self, state: DriveState, *, lacks_inodes: bool = False) -> None:
-        """Sets ACTIVE, READONLY or OUT_OF_SPACE with advice for the operator, and emits an event on a change."""
+    def set_fullness(
+        self, state: DriveState, *, lacks_inodes: bool = False, index: Path | None = None
+    ) -> None:
+        """Sets ACTIVE, READONLY or OUT_OF_SPACE with advice for the operator, and emits an event on a change.
+
+        `index` is the directory of an external index, if that is what is full.
+        """
         reason = ""
-        if state is DriveState.OUT_OF_SPACE:
+        if index is not None:
+            reason = f"{index}, which holds the index of {self._root}, is full: delete objects, or use `storectl drive move-index`"
+        elif state is DriveState.OUT_OF_SPACE:
             reason = f"{self._root} is nearly out of space even for metadata: delete objects or add drives"
         elif state in FULL:
             what = "has run out of inodes" if lacks_inodes else "is full"

@@ -10,6 +10,7 @@ from cluster.engine.local.format import COPIES
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, DirectFile
 
 _PROBE_FILE = "probe"
+OWNER_FILE = "owner.json"  # in the directory of an external index
 
 
 def is_medium_error(error: OSError) -> bool:
@@ -23,8 +24,8 @@ def is_bad_sector(error: OSError, root: Path, files: FileOps) -> bool:
 
 
 def can_read(root: Path, files: FileOps) -> bool:
-    """Returns whether a drive's disk still delivers some copy of format.json."""
-    for name in COPIES:
+    """Returns whether a disk still delivers some copy of format.json, or the owner of an external index."""
+    for name in (*COPIES, OWNER_FILE):
         with suppress(OSError):
             if not has_bad_sector(root / name, files):
                 return True

@@ -116,7 +116,7 @@ class LocalMedium:
 
     def _examine_replaceable_file(self, name: str, offset: int) -> _Finding:
         directory = self._directory
-        with closing(DirectFile(directory.root / name, self._files)) as file:
+        with closing(DirectFile(directory.index_root / name, self._files)) as file:
             if (start := file.find_data(offset)) is None:
                 return _Finding()
             piece = file.read(start)

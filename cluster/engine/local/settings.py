@@ -1,6 +1,7 @@
 """The settings of a local drive."""
 
 from collections.abc import Callable
+from pathlib import Path
 
 import attrs
 
@@ -31,6 +32,8 @@ class DriveSettings:
     ballast_bytes: int = 8 << 20  # size of the ballast file, capped at 1 % of the file system
     min_free_bytes: int = 1 << 30  # the reserve, capped at a tenth of the file system
     min_free_ratio: float = 0.02
+    index_directories: tuple[Path, ...] = ()  # where external indexes are looked for
+    index_wait_seconds: float = 600.0  # an external index that is away for this long counts as lost
     bad_shards_allowed: int = 3  # read errors in this many shards cause a test of the whole disk
     scrubber: Callable[[ScrubTarget], DriveScrubber] | None = None  # scrubber factory
     limits: Limits = attrs.field(factory=Limits)

@@ -49,12 +49,17 @@ def _compare(then: Whereabouts, now: Whereabouts, paths: Collection[str]) -> str
         return "this node is new, and has met only nodes whose drives were copied or moved"
     if now.path not in paths:  # drives may swap their mount points
         return f"the drive at {now.path} was at {then.path} before"
-    # Some network and FUSE file systems renumber their inodes at each mount, and chown changes the ctime.
-    if then.inode and then.inode != now.inode and then.changed_ns != now.changed_ns:
+    if is_copied(then, now):
         return f"the files at {now.path} are copies of those that were there before"
     if then.hardware and now.hardware and set(then.hardware).isdisjoint(now.hardware):
         return f"the drive at {now.path} was in a machine with other network adapters before"
     return ""
+
+
+def is_copied(then: Whereabouts, now: Whereabouts) -> bool:
+    """Returns whether the files are copies of those that were observed before."""
+    # Some network and FUSE file systems renumber their inodes at each mount, and chown changes the ctime.
+    return bool(then.inode) and then.inode != now.inode and then.changed_ns != now.changed_ns
 
 
 def observe_drive(root: Path, hardware: tuple[str, ...]) -> Whereabouts:

@@ -166,7 +166,8 @@ class Rebalancer:
         """Makes at most one change, so that each decision is based on the current layout."""
         states = {ref.drive: self._drives.drive(ref).state for ref in self.known_drives()}
         down = {drive for drive, state in states.items() if state not in ANSWERING}
-        absences = self._absences.update(layout, down, trio.current_time())
+        failing = {drive for drive in down if states[drive] is not DriveState.MOVING}
+        absences = self._absences.update(layout, failing, trio.current_time())
         if not self.is_acting:
             self._planned_for = self._refusal = None
             return

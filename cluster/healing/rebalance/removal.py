@@ -3,9 +3,12 @@
 from collections.abc import Collection
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from cluster.base.ids import DriveId
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.document import DriveEntry
+from cluster.topology.index_disks import becomes_dependent
 from cluster.topology.outcome import as_repaired, expect_layout, plan_final_spaces
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.forecast import shortage, usable_bytes
@@ -37,6 +40,20 @@ def find_shortage(
     with suppress(ShortageError):
         spaces = list(assign(rest, spaces))
     of_domains = shortage(rest, with_target_code(layout, spaces), 0, keep)
+    if of_domains is None and keep is not None and layout.index_disks:
+        staying = replace(
+            layout,
+            drives=tuple(
+                replace(one, state="retiring") if one.drive in leaving else one
+                for one in layout.drives
+            ),
+        )
+        if becomes_dependent(layout, expect_layout(staying, with_target_code(layout, spaces))):
+            return Shortage(
+                unit="drives",
+                missing=len(leaving),
+                purpose="survive the loss of a disk with indexes",
+            )
     return of_domains or shortage(rest, spaces, round(inventory.user_bytes / FULL_FRACTION), None)
 
 

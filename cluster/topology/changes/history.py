@@ -116,6 +116,8 @@ def _describe_drives(old: Layout, new: Layout) -> Iterator[str]:
             change = {"active": "returned to use", "retiring": "began to retire"}.get(
                 now.state, "failed"
             )
+        elif now.index_disk != before.index_disk:
+            change = "got another disk for the index"
         else:
             change = "changed in size" if now != before else ""
         changes.setdefault(change, []).append(drive.hex()[:8])

@@ -72,12 +72,18 @@ def choose_system_drives(
     chosen: list[DriveRef] = []
     machines, on_machine, in_zone = layout.machines, Counter[str](), Counter[str]()
     zones = layout.zones or machines
+    disks, on_disk = layout.index_disks, Counter[int | DriveId]()
     while len(chosen) < size:
         ref = min(
             (s for s in wanted if s not in chosen),
-            key=lambda s: (in_zone[zones[s.node]], on_machine[machines[s.node]]),
+            key=lambda s: (
+                in_zone[zones[s.node]],
+                on_machine[machines[s.node]],
+                on_disk[disks.get(s.drive, s.drive)],
+            ),
         )
         chosen.append(ref)
+        on_disk[disks.get(ref.drive, ref.drive)] += 1
         on_machine[machines[ref.node]] += 1
         in_zone[zones[ref.node]] += 1
     return tuple(chosen)

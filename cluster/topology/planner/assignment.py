@@ -5,7 +5,12 @@ from collections.abc import Iterator, Sequence
 
 import attrs
 
-from cluster.topology.planner.domains import Domains, too_few_drives
+from cluster.topology.planner.domains import (
+    Domains,
+    needs_index_domains,
+    too_few_drives,
+    with_index_domains,
+)
 from cluster.topology.planner.model import MAX_SET_PARTITIONS, Disk, KeySpace, ShortageError
 from cluster.topology.planner.placement import DiskGroup, DiskQuota, place
 from cluster.topology.planner.quotas import (
@@ -47,6 +52,8 @@ def assign(
     """
     if lack := too_few_drives(disks, spaces):
         raise ShortageError(lack.describe())
+    if needs_index_domains(disks, spaces):
+        disks, leaving = with_index_domains(disks), with_index_domains(leaving)
     domains = Domains(disks)
     groups = [[_group(domains, row) for row in space.partitions] for space in spaces]
     # Planning until nothing changes makes the function idempotent, also where it approximates.

@@ -74,6 +74,29 @@ class Domains:
         )
 
 
+def needs_index_domains(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> bool:
+    """Returns whether there are disks with indexes that the rule for their machines does not cover."""
+    if not any(disk.index_disk for disk in disks):
+        return False
+    domains = Domains(disks)
+    return all(domains.rule(space.k, space.m).per_machine == space.n for space in spaces)
+
+
+def with_index_domains(disks: Sequence[Disk]) -> list[Disk]:
+    """Shifts the tree down by one level: each disk with indexes counts as a machine, and each machine as a zone.
+
+    A store with too few machines for a rule has too few zones as well, so this gives up no rule.
+    """
+    return [
+        attrs.evolve(
+            one,
+            machine=b"index %d" % one.index_disk if one.index_disk else one.id,
+            zone=one.machine.hex(),
+        )
+        for one in disks
+    ]
+
+
 def too_few_drives(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> Shortage | None:
     """Returns the shortage if the widest code has more shards than there are disks."""
     k, m = max(((space.k, space.m) for space in spaces), key=sum)

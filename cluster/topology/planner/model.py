@@ -18,6 +18,7 @@ class Disk:
     machine: bytes
     zone: str  # empty if the machine has none
     capacity: int = attrs.field(validator=attrs.validators.gt(0))  # in bytes
+    index_disk: int = 0  # see DriveEntry
 
 
 @attrs.frozen

@@ -8,6 +8,7 @@ const OTHER_STATES = {
   rebuilding: { tone: "info", label: "Rebuilding" },
   readonly: { tone: "warning", label: "Full" },
   out_of_space: { tone: "warning", label: "Out of space" },
+  moving: { tone: "info", label: "Moving its index" },
   free: { tone: "neutral", label: "Unused" },
   coming: { tone: "info", label: "Taking over" },
   leaving: { tone: "info", label: "Handing over" },

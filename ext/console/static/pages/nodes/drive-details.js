@@ -47,6 +47,7 @@ function details(drive, status, dialog) {
       ["State", badge(tone, label)],
       isReachable && ["Path", h("span.mono", drive.path)],
       Boolean(drive.device) && ["Device", h("span.mono", drive.device)],
+      Boolean(drive.index) && ["Index", h("span.mono", drive.index.directory)],
       drive.has_fixed_position && [
         "Position",
         drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,

@@ -1,0 +1,57 @@
+"""Collects what the check "hardware" needs to know about the disks of this node."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from cli.serve.capacity import memory_bytes
+from cli.serve.diagnosis.hardware import DriveHardware, check_hardware
+from cli.serve.diagnosis.machine import inspect_drive_directory
+from cli.serve.diagnosis.mounts import Mount, check_mounts, find_mount, parse_mounts
+from cluster.admin.api.diagnosis import CheckResult
+from cluster.engine.local.block_devices import is_rotational
+from cluster.engine.local.drive import LocalDrive
+from cluster.healing.rebalance.inventory import Inventory, take_inventory
+from cluster.layout.document import DriveRef
+from cluster.node.running import Node
+
+_SECONDS = 1.5  # the node that was asked waits five seconds for all checks
+
+
+async def examine_disks(node: Node) -> list[CheckResult]:
+    """Returns the findings about the node's hardware, and about the file systems of its external indexes."""
+    core, drives = node.core, [one for one in node.drives if isinstance(one, LocalDrive)]
+    with trio.move_on_after(_SECONDS), suppress(OSError):  # the check "health" reports such a disk
+        inventory = await take_inventory(
+            core.table, core.layout_drives, [DriveRef(one.drive_id, core.me) for one in drives]
+        )
+        work = partial(_examine, drives, inventory, node.slots.settings.index_directories)
+        return await trio.to_thread.run_sync(work, abandon_on_cancel=True)
+    return [CheckResult("hardware", "ok", "it was not checked, because a disk is busy or fails")]
+
+
+def _examine(
+    drives: Sequence[LocalDrive], inventory: Inventory, directories: Sequence[Path]
+) -> list[CheckResult]:
+    mounts = parse_mounts(Path("/proc/self/mountinfo").read_text(errors="replace"))
+    described = [_describe(one, inventory, mounts) for one in drives]
+    findings = list(check_hardware(described, memory_bytes(), list(map(str, directories))))
+    for directory in sorted({one.index_directory for one in described} - {""}):
+        findings += check_mounts(mounts, [inspect_drive_directory(directory)])
+    return findings
+
+
+def _describe(drive: LocalDrive, inventory: Inventory, mounts: Sequence[Mount]) -> DriveHardware:
+    directory, report = drive.directory, inventory.reports.get(drive.drive_id)
+    mount = find_mount(mounts, directory.index_root.resolve())
+    return DriveHardware(
+        rows=report.versions if report else 0,
+        stored_bytes=inventory.stored_bytes(drive.drive_id),
+        file_system=mount.kind if mount else "",
+        is_rotational=is_rotational(directory.root),
+        is_index_rotational=is_rotational(directory.index_root),
+        index_directory=str(directory.index_root.parent) if directory.external else "",
+    )

@@ -1,0 +1,93 @@
+"""The figures about hardware, and the advice that follows from them for a node. This module performs no I/O.
+
+`make docs` puts the same figures into docs/reference/hardware.md. They were measured on models of hard disks.
+"""
+
+from collections.abc import Iterator, Sequence
+
+import attrs
+
+from cluster.admin.api.diagnosis import CheckResult
+
+CACHE_BYTES_PER_ROW = 10  # of page cache, for the inner pages of an index
+CACHE_SHARE = (
+    0.5  # of a node's memory; the rest is for its processes and the file systems' metadata
+)
+REBUILD_MB_PER_SECOND = {
+    "16 MiB": 41.0,
+    "1 MiB": 10.5,
+}  # of one hard disk, by the size of the objects
+SMALL_PUT_KIB = {
+    "xfs": 42,
+    "ext4": 44,
+    "btrfs": 148,
+}  # written to each index for a lone PUT of 4 KiB
+PUTS_PER_SECOND = 10  # the load for which wear is stated
+FILE_SYSTEM_ADVICE = (
+    f"Prefer XFS or ext4. For small objects, Btrfs writes {SMALL_PUT_KIB['btrfs'] / SMALL_PUT_KIB['xfs']:.1f} times as "
+    "much. ZFS has not been tested."
+)
+
+
+@attrs.frozen(kw_only=True)
+class DriveHardware:
+    """A drive in service. The file system is that of its index."""
+
+    rows: int
+    stored_bytes: int
+    file_system: str
+    is_rotational: bool
+    is_index_rotational: bool
+    index_directory: str = ""  # empty if the index is on the drive
+
+
+def describe_rebuild(size_bytes: float, objects: str) -> str:
+    """Returns how long the rebuild of a hard disk takes, for a key of REBUILD_MB_PER_SECOND."""
+    hours = size_bytes / (REBUILD_MB_PER_SECOND[objects] * 1e6) / 3600
+    return f"{hours:.1f} hours" if hours < 48 else f"{hours / 24:.1f} days"
+
+
+def estimate_wear(file_system: str, indexes: int = 1) -> float:
+    """Returns the TB that PUTS_PER_SECOND write to the disk of so many indexes in a year."""
+    return SMALL_PUT_KIB[file_system] * 1024 * PUTS_PER_SECOND * indexes * 365 * 86_400 / 1e12
+
+
+def check_hardware(
+    drives: Sequence[DriveHardware], memory_bytes: int, index_directories: Sequence[str]
+) -> Iterator[CheckResult]:
+    """Yields the warnings and the estimates for one node."""
+    rows = sum(one.rows for one in drives if one.is_index_rotational)
+    if (needed := rows * CACHE_BYTES_PER_ROW / CACHE_SHARE) > memory_bytes:
+        problem = (
+            f"the indexes on hard disks have {rows:,} rows, for which the node should have {needed / 1e9:.1f} GB of "
+            f"memory instead of {memory_bytes / 1e9:.1f}: add memory, or move them to SSDs"
+        )
+        yield CheckResult("hardware", "warning", problem)
+    if index_directories and (
+        count := sum(one.is_rotational and not one.index_directory for one in drives)
+    ):
+        problem = (
+            f"node.index_directories is set, but {count} of the node's hard disks hold their own index: run "
+            "`storectl drive move-index`"
+        )
+        yield CheckResult("hardware", "warning", problem)
+    for advice in _advise(drives):
+        yield CheckResult("hardware", "ok", advice)
+
+
+def _advise(drives: Sequence[DriveHardware]) -> Iterator[str]:
+    if kinds := sorted({one.file_system for one in drives} & {"btrfs", "zfs"}):
+        yield f"some indexes are on {' and '.join(kinds)}. {FILE_SYSTEM_ADVICE}"
+    if fullest := max((one.stored_bytes for one in drives if one.is_rotational), default=0):
+        times = (
+            f"{describe_rebuild(fullest, size)} with objects of {size}"
+            for size in REBUILD_MB_PER_SECOND
+        )
+        yield f"a rebuild of the fullest hard disk takes about {' or '.join(times)}, according to model disks"
+    for directory in sorted({one.index_directory for one in drives} - {""}):
+        kinds = [one.file_system for one in drives if one.index_directory == directory]
+        if kinds[0] in SMALL_PUT_KIB:
+            yield (
+                f"{PUTS_PER_SECOND} small PUTs a second write up to {estimate_wear(kinds[0], len(kinds)):.0f} TB a "
+                f"year to {directory}: compare that with the rated endurance of its SSD"
+            )

@@ -1,0 +1,234 @@
+"""Moves the indexes of a node's drives, one with each request. Each request plans anew, so there is no job to lose."""
+
+import os
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import trio
+from msgspec.structs import replace
+
+from cluster.admin.api import indexes as api
+from cluster.admin.index_plan import (
+    DEPENDENCE,
+    Targets,
+    choose_targets,
+    expect_index_disks,
+    is_in_place,
+    judge_targets,
+    label_disks,
+)
+from cluster.admin.known_drives import find_known_drive, known_drives
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.ids import DriveId
+from cluster.drives.drive import ANSWERING, DriveState, IndexStatus
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.drive import LocalDrive
+from cluster.engine.local.free_space import FreeSpace
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.layout.levels import THIRD_LEVEL, require_level
+from cluster.layout.names import name_of
+from cluster.node.running import Node
+from cluster.state.locations import only_directories
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.index_disks import depends_on_one, set_index_disks
+from cluster.topology.outcome import as_repaired
+from cluster.topology.stopping import describe_shortfall
+
+_Request = api.PlanIndexMoves | api.MoveIndexes
+_WAIT_SECONDS = 15.0  # for a move, before the request is answered
+_OUTAGE = (
+    "requests fail while an index is being copied, because the store cannot do without its drive"
+)
+
+
+async def _move(context: AdminContext, request: _Request) -> api.IndexMoves:
+    node = context.node
+    require_level(node.layout.feature_level, THIRD_LEVEL, "moving an index")
+    host, known = (
+        context.find_node(request.node),
+        await known_drives(node) if request.drives else [],
+    )
+    refs = [find_known_drive(known, name, host).ref for name in request.drives]
+    host, *others = {ref.node for ref in refs} or {host}
+    if others:
+        raise ConfigError(
+            "these drives belong to several nodes: move the indexes of one node at a time"
+        )
+    if host != node.core.me:
+        return await context.forward(
+            host, replace(request, node="", drives=tuple(ref.drive.hex() for ref in refs))
+        )
+    if request.is_change():
+        await _wait_for_copy(node)
+    if moving := _describe_moving(node):
+        return api.IndexMoves(
+            node_name=name_of(node.layout, host), moves=[], warnings=[], activity=moving
+        )
+    every = (one.drive_id for one in node.slots.drives if isinstance(one.root, Path))
+    return await _advance(node, request, [ref.drive for ref in refs] or list(every))
+
+
+async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> api.IndexMoves:
+    core = node.core
+    places = await core.runtime.offload(partial(_measure_places, node, request))
+    inventory = await core.rebalancer.take_inventory()
+    statuses, drives = (
+        inventory.statuses,
+        {one: _find_serving(node, inventory, one) for one in chosen},
+    )
+    targets = choose_targets(
+        [statuses[one] for one in node.slots.by_id if one in statuses], chosen, places
+    )
+    left = {drive: to for drive, to in targets.items() if not is_in_place(statuses[drive], to)}
+    _check_space(node, inventory, drives, left)
+    labels, risks, moved = label_disks(inventory, core.me, targets), [], 0
+    if left and not request.back:
+        is_dependent, moved = await core.runtime.offload(
+            partial(judge_targets, inventory, targets, labels)
+        )
+        risks += [DEPENDENCE] * is_dependent
+    repaired = as_repaired(inventory.layout)
+    risks += [_OUTAGE] * any(describe_shortfall(repaired, {drive}) for drive in left)
+    if risks and not request.force:
+        advice = "Use more disks for the indexes, or move fewer of them. " * (DEPENDENCE in risks)
+        raise ConfigError(f"{', and '.join(risks)}. {advice}To accept the risk, use --force")
+    activity = ""
+    if request.is_change():
+        # The planner learns of a disk before an index arrives there, and forgets it only after the index has left.
+        await _record(
+            node, {one: label for one, label in labels.items() if label or one not in left}
+        )
+        if left:
+            activity = await _begin_next(node, inventory, left, risks)
+    moves = [
+        api.IndexMove(
+            drive.hex(),
+            statuses[drive].path,
+            to.directory if to else None,
+            drives[drive].directory.free_pages.file_bytes,
+        )
+        for drive, to in left.items()
+    ]
+    return api.IndexMoves(
+        node_name=name_of(node.layout, core.me),
+        moves=moves,
+        moved_bytes=moved,
+        warnings=risks,
+        activity=activity,
+    )
+
+
+def _find_serving(node: Node, inventory: Inventory, drive: DriveId) -> LocalDrive:
+    found = node.slots.by_id.get(drive)
+    if not isinstance(found, LocalDrive) or found.state not in ANSWERING:
+        raise ConfigError(
+            f"drive {drive.hex()[:8]} is not a directory in service, so its index cannot be moved: see "
+            "`storectl drive list`, or name only the other drives"
+        )
+    if drive not in inventory.statuses:
+        raise UnavailableError(f"{found.root} has not answered in time: try again")
+    return found
+
+
+def _measure_places(node: Node, request: _Request) -> list[IndexStatus]:
+    """Returns the directories to which the indexes may go, or none for the way back. Blocking."""
+    directories, files = node.slots.settings.index_directories, node.slots.files
+    if request.back:
+        if request.to:
+            raise ConfigError("give either --to or --back")
+        return []
+    if not directories or (request.to and Path(request.to) not in directories):
+        raise ConfigError(
+            f"name {request.to or 'a directory on each SSD'} in node.index_directories, and restart the node"
+        )
+
+    def measure(path: Path) -> IndexStatus:
+        if any(map(path.is_relative_to, only_directories(node.plan.directories))):
+            raise ConfigError(f"{path} is within a drive: choose a separate directory")
+        with suppress(OSError):
+            if path.is_dir() and os.access(path, os.W_OK):
+                return IndexStatus(str(path), files.disk_id(path), *files.free_bytes(path))
+        raise ConfigError(f"{path} is not a writable directory: mount its disk, and create it")
+
+    wanted = [Path(request.to)] if request.to else directories
+    found = call_for_directories(measure, wanted)
+    for path in set(wanted) - found.keys():
+        raise UnavailableError(f"the disk of {path} does not answer")
+    return [found[path] for path in wanted]
+
+
+def _check_space(
+    node: Node, inventory: Inventory, drives: Mapping[DriveId, LocalDrive], left: Targets
+) -> None:
+    settings, needed = node.slots.settings, Counter[str]()
+    for drive, target in left.items():
+        path = target.directory if target else str(drives[drive].root)
+        needed[path] += drives[drive].directory.free_pages.file_bytes
+        space = FreeSpace(
+            min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio
+        )
+        if usage := target or inventory.usage.get(drive):
+            space.update(usage.total, usage.free, 0)
+        if not space.reserve(needed[path]):
+            raise ConfigError(
+                f"{path} has no space for {needed[path] / 1e6:,.1f} MB of indexes beside its reserve"
+            )
+
+
+async def _record(node: Node, labels: Mapping[DriveId, int]) -> None:
+    if any(label and drive not in node.layout.entries for drive, label in labels.items()):
+        await node.core.rebalancer.list_drives()
+    with suppress(WrongStepError):
+        set_index_disks(node.layout, labels)  # it raises if there is nothing to propose
+        await node.core.agreement.propose(node.table, partial(set_index_disks, labels=labels))
+
+
+async def _begin_next(
+    node: Node, inventory: Inventory, left: Targets, accepted: Sequence[str]
+) -> str:
+    """Begins the first move unless it has to wait, and returns what is going on."""
+    (drive, target), *_ = left.items()
+    if target and DEPENDENCE not in accepted:
+        now, then = (expect_index_disks(inventory, moves) for moves in ({}, {drive: target}))
+        layout = node.layout
+        if layout.has_moves or (depends_on_one(layout, then) and not depends_on_one(layout, now)):
+            with trio.move_on_after(_WAIT_SECONDS):
+                await node.core.agreement.wait_changed()
+            return "waiting until the planned moves of shards have ended (see `storectl cluster status`)"
+    obstacle = None if _OUTAGE in accepted else await node.core.stop_gate.check_drive(drive)
+    if obstacle is not None:
+        return f"waiting, because without drive {drive.hex()[:8]}, {obstacle.reason}"
+    if not _describe_moving(node):
+        serving = _find_serving(node, inventory, drive)
+        node.slots.keepers[drive].move_index(serving, Path(target.directory) if target else None)
+    return _describe_moving(node)
+
+
+def _describe_moving(node: Node) -> str:
+    for ref in node.core.rebalancer.known_drives():
+        if node.core.layout_drives.drive(ref).state is DriveState.MOVING:
+            return f"copying the index of drive {ref.drive.hex()[:8]}"
+    return ""
+
+
+async def _wait_for_copy(node: Node) -> None:
+    """Waits a while for a move on this node. Raises ConfigError, once, if the last one has failed."""
+    with trio.move_on_after(_WAIT_SECONDS):
+        while any(one.state is DriveState.MOVING for one in node.slots.drives):
+            await node.slots.wait_changed()
+    for keeper in node.slots.keepers.values():
+        if failure := keeper.move_failure:
+            keeper.move_failure = ""
+            raise ConfigError(
+                f"the last move of the index of {keeper.location} has failed: {failure}"
+            )
+
+
+INDEX_OPERATIONS = (
+    AdminOperation(api.PlanIndexMoves, _move),
+    AdminOperation(api.MoveIndexes, _move),
+)

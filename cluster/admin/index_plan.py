@@ -1,0 +1,107 @@
+"""Chooses the directories for the indexes of a node's drives, and judges the result (ADR 93). Pure."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import TypeAlias
+
+import crc32c
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId, NodeId
+from cluster.drives.drive import DriveStatus, IndexStatus
+from cluster.drives.shared_space import find_index_disks
+from cluster.healing.rebalance.inventory import Inventory
+from cluster.healing.rebalance.removal import FULL_FRACTION
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.index_disks import depends_on_one, set_index_disks
+from cluster.topology.outcome import expect_layout, plan_final_spaces
+from cluster.topology.planner import forecast
+from cluster.topology.planning import disks_of, key_spaces, with_target_code
+
+Targets: TypeAlias = Mapping[DriveId, IndexStatus | None]  # None stands for the drive itself
+DEPENDENCE = "the store would not survive the loss of one disk with indexes, although its shard files are on others"
+
+
+def choose_targets(
+    own: Sequence[DriveStatus], chosen: Sequence[DriveId], places: Sequence[IndexStatus]
+) -> Targets:
+    """Spreads the indexes of the `chosen` drives evenly over the disks of `places`. Those that are there stay."""
+    by_path = {one.directory: one for one in places}
+    targets = {
+        one.drive: by_path[one.index.directory]
+        for one in own
+        if one.index and one.index.directory in by_path
+    }
+
+    def find_emptiest() -> IndexStatus:
+        disks, directories = (
+            Counter(one.disk for one in targets.values()),
+            Counter(targets.values()),
+        )
+        return min(places, key=lambda one: (disks[one.disk], directories[one]))
+
+    for drive in chosen if places else ():
+        targets.setdefault(drive, find_emptiest())
+    return {drive: targets.get(drive) for drive in chosen}
+
+
+def is_in_place(status: DriveStatus, target: IndexStatus | None) -> bool:
+    """Returns whether a drive in service has its index where it is wanted."""
+    return (status.index and status.index.directory) == (target and target.directory)
+
+
+def label_disks(inventory: Inventory, me: NodeId, targets: Targets) -> dict[DriveId, int]:
+    """Returns `DriveEntry.index_disk` for these drives. The id of a disk cannot serve, since a reboot changes it."""
+    labels: dict[int, int] = {}
+    for entry in inventory.layout.drives:
+        status = inventory.statuses.get(entry.drive)
+        if (
+            status
+            and status.index
+            and entry.index_disk
+            and is_in_place(status, targets.get(entry.drive, status.index))
+        ):
+            labels.setdefault(status.index.disk, entry.index_disk)
+    for target in filter(None, targets.values()):
+        labels.setdefault(target.disk, 1 + crc32c.crc32c(f"{me} {target.directory}".encode()))
+    return {drive: labels[one.disk] if one else 0 for drive, one in targets.items()}
+
+
+def expect_index_disks(inventory: Inventory, targets: Targets) -> Mapping[DriveId, int]:
+    """Returns the result of `find_index_disks` after these moves. The layout speaks for the drives that are down."""
+    statuses = [
+        replace(one, index=targets.get(drive, one.index))
+        for drive, one in inventory.statuses.items()
+    ]
+    disks, labels = find_index_disks(statuses), inventory.layout.index_disks
+    known = {labels[drive]: disk for drive, disk in disks.items() if drive in labels}
+    return disks | {
+        drive: known.get(label, label)
+        for drive, label in labels.items()
+        if drive not in inventory.statuses
+    }
+
+
+def judge_targets(
+    inventory: Inventory, targets: Targets, labels: Mapping[DriveId, int]
+) -> tuple[bool, int]:
+    """Returns whether the store will depend on one disk with indexes, and how many bytes of shards the planner moves.
+
+    It takes seconds in a large store. Raises ConfigError if the data would not fit afterwards.
+    """
+    layout = inventory.with_new_drives()
+    with suppress(WrongStepError):
+        layout = set_index_disks(layout, labels)
+    before = with_target_code(layout, key_spaces(layout, inventory.set_bytes))
+    after = plan_final_spaces(layout, inventory.set_bytes)
+    moved = round(forecast.moved_share(before, after) * inventory.user_bytes)
+    needed = round(inventory.user_bytes / FULL_FRACTION)
+    if moved and (lack := forecast.shortage(disks_of(layout), after, needed, None)):
+        raise ConfigError(
+            f"drives whose indexes share a disk may hold only a part of each object. {lack.describe()}"
+        )
+    return depends_on_one(
+        expect_layout(layout, after), expect_index_disks(inventory, targets)
+    ), moved

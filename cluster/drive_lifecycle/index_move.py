@@ -1,0 +1,51 @@
+"""Moves the index of a drive between two of its openings (ADR 93)."""
+
+from pathlib import Path
+
+import msgspec
+
+from cluster.base.ids import DriveId
+from cluster.drives.drive import DriveError
+from cluster.engine.index.sqlite import CHECKSUM_VFS
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.external.move import move_index, remove_unused
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.settings import DriveSettings
+
+
+class IndexMoved(msgspec.Struct, frozen=True):
+    """Event: the index of a drive is in another directory now."""
+
+    path: str
+    directory: str
+
+
+class IndexNotMoved(msgspec.Struct, frozen=True):
+    """Event: the move of an index has failed. The drive is opened again."""
+
+    path: str
+    reason: str
+
+
+def recover_and_move(
+    root: Path,
+    drive: DriveId,
+    target: Path,
+    acknowledged: int,
+    settings: DriveSettings,
+    files: FileOps,
+) -> None:
+    """Checkpoints a closed drive's index, and moves it to `target`. It blocks, and raises as DriveDirectory does."""
+    directories = settings.index_directories
+    opened = DriveDirectory(
+        root, drive, files, CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged, knows_last_commit=True,
+        index_directories=directories,
+    )  # fmt: skip
+    try:
+        opened.close()
+        if opened.rollback:
+            raise DriveError(opened.rollback)
+        remove_unused(root, drive, directories, opened.index_root)
+        move_index(root, drive, opened.index_root, target, files)
+    finally:
+        opened.release()

@@ -1,0 +1,1 @@
+"""An index that is on another disk than its drive (ADR 93)."""

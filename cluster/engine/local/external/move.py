@@ -1,0 +1,121 @@
+"""Moves the index of a drive that is out of service. Everything here blocks, and raises OSError.
+
+The log is emptied, and the database is copied, synced and read back. One rename in the drive then decides which of the
+two is the index, so a crash at any step leaves a whole one. Only then is the old one deleted.
+"""
+
+import errno
+import os
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from itertools import groupby
+from pathlib import Path
+
+import crc32c
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
+from cluster.engine.index.wal_link import find_log
+from cluster.engine.local.ballast import BALLAST_FILE
+from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.directory_lock import DriveLock
+from cluster.engine.local.external.location import (
+    NEXT_INDEX,
+    is_owner,
+    prepare_link,
+    record_owner,
+    switch_index,
+)
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.opened_mark import mark_opened
+from cluster.engine.local.scrub.direct_file import PIECE_BYTES, DirectFile, Piece
+
+_SYNC_BYTES = 32 * PIECE_BYTES  # more dirty pages would hold up the other indexes on the disk
+_HOLE = bytes(PAGE_BYTES)
+
+
+def name_place(directory: Path, drive: DriveId, token: bytes) -> Path:
+    """Returns where in a directory a drive's index goes. The name is short, so that the link fits into its inode."""
+    return directory / f"{drive.hex()[:8]}-{token.hex()}"
+
+
+def move_index(root: Path, drive: DriveId, old: Path, new: Path, files: FileOps) -> None:
+    """Moves a closed index from the directory `old` to `new`. Either may be `root`, which the caller has locked."""
+    if find_log(old / INDEX_FILE) is not None:
+        raise OSError(errno.EIO, f"the log in {old} could not be checkpointed")
+    try:
+        if new == root:
+            _copy(old / INDEX_FILE, root / NEXT_INDEX, files)
+        else:
+            new.mkdir(0o700)
+            mark_opened(new, drive)
+            record_owner(root, new)
+            _copy(old / INDEX_FILE, new / INDEX_FILE, files)
+            files.sync_directory(new.parent)
+            prepare_link(root, new, files)
+    except OSError:
+        if new != root:
+            shutil.rmtree(new, ignore_errors=True)
+        files.unlink(root / NEXT_INDEX)
+        raise
+    switch_index(root, files)
+    if old != root:
+        shutil.rmtree(old, ignore_errors=True)
+    if root in {old, new}:  # the empty log, or the notes
+        for path in (*root.glob(f"{INDEX_FILE}-*"), root / BALLAST_FILE):
+            files.unlink(path)
+
+
+def remove_unused(root: Path, drive: DriveId, directories: Sequence[Path], used: Path) -> None:
+    """Deletes the external indexes of a locked drive other than `used`, as far as their disks allow it."""
+
+    def work(directory: Path) -> None:
+        with suppress(OSError, ConfigError):
+            for place in directory.glob(f"{name_place(directory, drive, b'').name}*"):
+                if place.name != used.name and is_owner(root, place):
+                    DriveLock(place).release()
+                    shutil.rmtree(place)
+
+    call_for_directories(work, directories)
+
+
+def _copy(source: Path, target: Path, files: FileOps) -> None:
+    fd, written, read_back = files.create(target), 0, 0
+    try:
+        os.ftruncate(fd, source.stat().st_size)
+        for piece in _read(source, files):
+            written = crc32c.crc32c(piece.data, written)
+            _write_sparsely(fd, piece, files)
+            if not piece.stop % _SYNC_BYTES:
+                files.sync_file(fd)
+        files.sync_file(fd)
+        files.drop_cache(fd)
+    finally:
+        files.close(fd)
+    for piece in _read(target, files):
+        read_back = crc32c.crc32c(piece.data, read_back)
+    if read_back != written:
+        raise OSError(errno.EIO, f"the disk of {target} returns other bytes than were written")
+    files.sync_directory(target.parent)
+
+
+def _read(path: Path, files: FileOps) -> Iterator[Piece]:
+    with closing(DirectFile(path, files)) as file:
+        for offset in range(0, path.stat().st_size, PIECE_BYTES):
+            if (piece := file.read(offset)).unreadable:
+                raise OSError(
+                    errno.EIO, f"{path} has a bad sector: run `storectl scrub start --wait` first"
+                )
+            yield piece
+
+
+def _write_sparsely(fd: int, piece: Piece, files: FileOps) -> None:
+    pages = range(0, len(piece.data), PAGE_BYTES)
+    for is_hole, run in groupby(pages, lambda at: piece.data.startswith(_HOLE, at)):
+        if not is_hole:
+            offsets = list(run)
+            files.append(
+                fd, piece.start + offsets[0], [piece.data[offsets[0] : offsets[-1] + PAGE_BYTES]]
+            )

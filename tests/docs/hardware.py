@@ -1,0 +1,57 @@
+"""The text of the guide to hardware, with the figures that `storectl doctor` uses."""
+
+from cli.serve.diagnosis import hardware as figures
+
+_ROWS = 10_000_000 * 12
+_CACHE_GB = _ROWS * figures.CACHE_BYTES_PER_ROW / 1e9
+_WEAR = "\n".join(
+    f"| {kind} | {kib} KiB | {figures.estimate_wear(kind):.0f} TB |"
+    for kind, kib in figures.SMALL_PUT_KIB.items()
+)
+_REBUILDS = "\n".join(
+    f"| {size} | {rate:g} MB/s | {figures.describe_rebuild(4e12, size)} | {figures.describe_rebuild(16e12, size)} |"
+    for size, rate in figures.REBUILD_MB_PER_SECOND.items()
+)
+
+GUIDE = f"""\
+**The disks behind these figures were [modelled](../performance.md#model-disks)**, with real but nearly empty file
+systems, six drives and the code 4+2. Use them to plan, and expect a full disk to be slower.
+[`storectl doctor`](../how-to/diagnose.md) applies them to your nodes.
+
+## Disks and file systems
+
+Give each drive a disk of its own, without RAID. Avoid shingled (SMR) disks, network file systems, and mount options that
+turn write barriers off.
+
+{figures.FILE_SYSTEM_ADVICE}
+
+## Memory
+
+A lookup on a hard disk is fast while the inner pages of the index stay in the page cache. They take
+**{figures.CACHE_BYTES_PER_ROW} MB for each million rows on each drive**. An object has a row on each of its k + m drives, so with 4+2 a million
+objects need {6 * figures.CACHE_BYTES_PER_ROW} MB in the whole store.
+
+These pages should take at most {figures.CACHE_SHARE:.0%} of a node's memory. Twelve drives with ten million rows each need {_CACHE_GB:g} GB for them,
+and so at least {_CACHE_GB / figures.CACHE_SHARE:g} GB of memory. [Indexes on SSDs](../how-to/index-on-ssd.md) do not count.
+
+## SSDs
+
+Every write waits for a flush, so choose SSDs with power-loss protection. An index also holds objects of up to 4 KiB, and
+shards of up to 16 KiB, or 64 KiB in a store of several nodes. A store of small objects is therefore mostly index.
+
+| File system | Written to each index for a PUT of 4 KiB | In a year, at {figures.PUTS_PER_SECOND} such PUTs a second |
+|---|---:|---:|
+{_WEAR}
+
+Multiply that by the indexes on an SSD, and compare it with the rated endurance (TBW). Concurrent PUTs share commits and
+write less. The SSD's own write amplification is not included. SSDs under the same load wear out together, so watch their
+SMART data.
+
+## Rebuild times
+
+| Size of the objects | Rate of one hard disk | 4 TB | 16 TB |
+|---|---:|---:|---:|
+{_REBUILDS}
+
+The times are extrapolated from short runs, and a heavy load makes them longer. The store has one parity shard less
+meanwhile, so use at least two with hard disks."""
