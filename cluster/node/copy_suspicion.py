@@ -55,7 +55,7 @@ class CopySuspicion:
         self._hardware = await self._core.runtime.offload(list_hardware_addresses)
         if not is_enabled:
             return
-        roots = self._slots.find_open_directories()
+        roots = self._slots.find_open_directories() + self._slots.find_without_index()
         found = await on_all_drives(
             roots, lambda root: (observe_drive(root, self._hardware), read_whereabouts(root))
         )

@@ -100,12 +100,7 @@ class DriveDirectory:
             self.checkpointer, self._checkpointing = Index(place, vfs=vfs), threading.Lock()
             on_error.callback(self.checkpointer.close, checkpoint=False)
             self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
-            self.free_pages = FreePages(place / INDEX_FILE, files)
-            on_error.callback(self.free_pages.close)
-            self.index_file = DirectFile(place / INDEX_FILE, files)  # must stay open (ADR 87)
-            on_error.callback(self.index_file.close)
-            self._log = files.open_read(place / f"{INDEX_FILE}-wal")
-            on_error.callback(files.close, self._log)
+            self._open_files(place, files, on_error)
             self._ballast = Ballast(place, files, ballast_bytes)
             files.sync_directory(place)
             self.repair = IndexRepair(self.writer, drive, vfs, self.index_file, self.frozen_log)
@@ -135,6 +130,14 @@ class DriveDirectory:
             self._ballast.restore()
             self._note_index()  # this also shows that the drive's own disk works
             on_error.pop_all()
+
+    def _open_files(self, place: Path, files: FileOps, on_error: ExitStack) -> None:
+        self.free_pages = FreePages(place / INDEX_FILE, files)
+        on_error.callback(self.free_pages.close)
+        self.index_file = DirectFile(place / INDEX_FILE, files)  # must stay open (ADR 87)
+        on_error.callback(self.index_file.close)
+        self._log = files.open_read(place / f"{INDEX_FILE}-wal")
+        on_error.callback(files.close, self._log)
 
     def _note_index(self) -> None:
         if self.external:
