@@ -105,6 +105,7 @@ async def plan_replacement(
         renews_index = await node.node_drives.check_directory(directory, failed.ref.drive)
         await _check_size(node, directory, drives, failed)
         if not force and not renews_index:
+            await node.node_drives.check_index_disks(directory)
             await node.node_drives.check_mount(directory)
     down = {one.ref.drive for one in drives if one.status.state not in ANSWERING}
     sets = {one.set_id for one in find_positions(node.layout, failed.ref.drive)} or changed.by_set

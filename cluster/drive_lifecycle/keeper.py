@@ -272,7 +272,7 @@ class SlotKeeper:
         self._owner.publish(self.describe())
 
     def _report_not_opened(self) -> None:
-        absent, device = self.describe(), self.errors.device or None
+        absent, device = self.describe(), self.errors.name_device(self._slot.reason)
         self._emit(DriveNotOpened(str(absent.root), absent.state, absent.reason, device))
 
     # -- in service

@@ -24,11 +24,11 @@ from cluster.drive_lifecycle.keeper import DriveNotOpened, SlotKeeper, describe_
 from cluster.drive_lifecycle.start_plan import Plan, Slot
 from cluster.drives.disk_errors import ErrorHistory
 from cluster.drives.drive import DriveState
-from cluster.engine.local.external.location import INDEX_UNAVAILABLE
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import store_fault
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.settings import DriveSettings
+from cluster.engine.os_errors import INDEX_UNAVAILABLE
 from cluster.engine.running_calls import InjectedDiskFault, inject_disk_fault
 from cluster.state.locations import DriveLocation, only_directories
 

@@ -10,6 +10,7 @@ import errno
 import apsw
 
 INDEX_DAMAGED = "the index is damaged"  # prefix of the reason given for a corrupt index
+INDEX_UNAVAILABLE = "its index is unavailable"  # the same for an external index that cannot be used
 
 
 _DAMAGED_READS = frozenset(

@@ -8,7 +8,7 @@ from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drives.drive import DriveState
-from cluster.engine.local.external.location import INDEX_UNAVAILABLE
+from cluster.engine.os_errors import INDEX_UNAVAILABLE
 from cluster.layout.document import Layout
 from cluster.node.initial_layout import read_noted_layouts
 from cluster.topology.changes.positions import find_positions

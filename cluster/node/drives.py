@@ -63,6 +63,18 @@ class NodeDrives:
                 "or pass --force to use the directory as it is"
             )
 
+    async def check_index_disks(self, path: Path) -> None:
+        """Raises ConfigError if a new drive would be on a disk with external indexes, which the planner cannot know."""
+        indexes = (
+            one.directory.external for one in self._slots.drives if isinstance(one, LocalDrive)
+        )
+        disks = {one.disk for one in indexes if one is not None}
+        if disks and await self._runtime.offload(partial(self._slots.files.disk_id, path)) in disks:
+            raise ConfigError(
+                f"{path} is on a disk with the indexes of other drives, so they would all fail together: choose another "
+                "disk, or pass --force"
+            )
+
     async def measure(self, path: Path) -> int:
         """Returns the size in bytes of the file system on which the directory exists or will be created."""
 

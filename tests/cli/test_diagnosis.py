@@ -6,6 +6,7 @@ from pathlib import Path, PurePath
 import pytest
 from msgspec.structs import replace
 
+from cli.serve.diagnosis.hardware import DriveHardware, check_hardware
 from cli.serve.diagnosis.machine import check_certificates, check_limits, describe_system
 from cli.serve.diagnosis.mounts import InspectedDrive, check_mounts, parse_mounts
 from cli.serve.diagnosis.operation import compare_systems
@@ -97,3 +98,21 @@ def test_different_versions(tmp_path):
     one = replace(describe_system("a", tmp_path), backup="current")
     other = replace(one, node_name="b", version="99")
     assert_found(compare_systems([one, other], []), ("warning", "b has 99"))
+
+
+def test_only_indexes_on_hard_disks_need_memory():
+    def warnings(*, on_ssd, memory):
+        drive = DriveHardware(
+            rows=50_000_000,
+            stored_bytes=16 * 10**12,
+            file_system="xfs",
+            is_rotational=True,
+            is_index_rotational=not on_ssd,
+        )
+        return [
+            one.message for one in check_hardware([drive] * 6, memory, ()) if one.severity != "ok"
+        ]
+
+    assert "should have 6.0 GB of memory instead of 4.0" in warnings(on_ssd=False, memory=4e9)[0]
+    assert not warnings(on_ssd=False, memory=8e9)
+    assert not warnings(on_ssd=True, memory=4e9)

@@ -100,6 +100,8 @@ def test_one_ssd_for_all_needs_force_and_can_be_left_when_it_is_full(tmp_path):
         node, ssd = store.nodes[0], store.ssds[0]
         assert "--force" in node.storectl("drive", "move-index", f"--to={ssd.path}", "--yes").stderr
         store.move_indexes(f"--to={ssd.path}", "--force")
+        (ssd.path / "drive").mkdir()
+        assert "fail together" in node.storectl("drive", "add", f"{ssd.path}/drive", "--yes").stderr
         findings = node.storectl("doctor", "--json").stdout
         assert "does not survive the loss of one disk with indexes" in findings
         assert f"TB a year to {ssd.path}" in findings

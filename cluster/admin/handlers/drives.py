@@ -156,6 +156,7 @@ async def _add(
         raise ConfigError(f"{request.directory!r} is not an absolute path")
     await node.node_drives.check_directory(directory)
     if not request.force:
+        await node.node_drives.check_index_disks(directory)
         await node.node_drives.check_mount(directory)
     new = api.NewDrive(
         node=target,

@@ -13,7 +13,7 @@ from cluster.base.runtime import Runtime
 from cluster.drives.disk_errors import DiskErrorKind, DiskErrors, ErrorHistory
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.ballast import BALLAST_FILE
-from cluster.engine.os_errors import INDEX_DAMAGED
+from cluster.engine.os_errors import INDEX_DAMAGED, INDEX_UNAVAILABLE
 from cluster.state.locations import DriveLocation
 
 _EVENTS_PER_MINUTE = 10  # a dying disk must not flood the log
@@ -51,8 +51,7 @@ class ErrorCounter:
         """See DriveHealth.report_error."""
         now_ms = self._runtime.wall_ms()
         text = (isinstance(error, OSError) and error.strerror) or str(error)
-        is_index = place.startswith((INDEX_FILE, BALLAST_FILE)) or text.startswith("the index ")
-        external = self.index_place if is_index else None
+        external = self._find_external(place or text)
         before = self.index_history if external else self.history
         history = before.add(kind, place, f"{place}: {text}" if place else text, now_ms)
         if external:
@@ -72,6 +71,21 @@ class ErrorCounter:
                     self._drive, str(path), device or None, kind, place or None, text, total
                 )
             )
+
+    def name_device(self, reason: str) -> str | None:
+        """Returns the device that the reason for an outage concerns, if it is known."""
+        external = self._find_external(reason)
+        if external is None and INDEX_UNAVAILABLE in reason:
+            return None
+        return (external[1] if external else self.device) or None
+
+    def _find_external(self, what: str) -> tuple[Path, str] | None:
+        """Returns `index_place` if a place or a reason concerns the index."""
+        return (
+            self.index_place
+            if what.startswith((INDEX_FILE, BALLAST_FILE, "the index ", INDEX_UNAVAILABLE))
+            else None
+        )
 
     def summarize(self) -> DiskErrors:
         """Returns the errors for the drive's status."""

@@ -77,7 +77,7 @@ class DriveHealth:
         if self.state in _OUT:
             return
         self._leave(state, reason)
-        device = self.errors.device or None
+        device = self.errors.name_device(reason)
         self._emit(DriveTakenOut(self._drive, str(self._root), state, reason, device))
 
     def leave_for_move(self) -> None:

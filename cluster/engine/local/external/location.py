@@ -16,11 +16,10 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.medium import OWNER_FILE, can_read
 from cluster.engine.local.opened_mark import OPENED_FILE
 from cluster.engine.local.whereabouts import Whereabouts, is_copied, observe_drive
-from cluster.engine.os_errors import ErrorClass, classify_error, is_shortage
+from cluster.engine.os_errors import INDEX_UNAVAILABLE, ErrorClass, classify_error, is_shortage
 from cluster.state.durable_files import write_private
 
 NEXT_INDEX = f"{INDEX_FILE}.new"  # the file or the link that is about to replace meta.db
-INDEX_UNAVAILABLE = "its index is unavailable"
 
 
 class IndexUnavailableError(DriveError):
