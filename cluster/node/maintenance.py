@@ -9,6 +9,7 @@ import math
 
 import trio
 
+from cluster.base.ids import DriveId
 from cluster.node.stop_gate import Obstacle, Outlooks, StopGate
 from cluster.objects.context import StoreContext
 from cluster.objects.stop_notices import NOTICE_SECONDS
@@ -29,6 +30,7 @@ class Maintenance:
         self._intent = StopIntent.WITHDRAW
         self._nodes = [context.node_id]  # as the gate takes them
         self._kept_until = 0.0  # Trio time
+        self._draining: tuple[DriveId | None, float] = None, 0.0  # and when its notice expires
         self._announced = trio.Event()
         self._attempt = trio.Lock()
         self._announcing = trio.StrictFIFOLock()  # a renewal must not overtake a withdrawal
@@ -76,6 +78,31 @@ class Maintenance:
         return await gate.find_exposure(nodes, outlooks) or gate.find_shortfall(
             nodes, await self._announce(intent)
         )
+
+    async def release_drive(self, drive: DriveId) -> Obstacle | None:
+        """Returns why one drive cannot leave service now, or None. Retry within a few seconds.
+
+        A running upload may already have lost another drive, such as the one that left before. So this waits for those
+        uploads, with a notice that names no node.
+        """
+        async with self._attempt:
+            if self._intent is not StopIntent.WITHDRAW:
+                return Obstacle("its node is in maintenance, or about to stop")
+            gate, (draining, until) = self._gate, self._draining
+            is_checked = draining == drive and trio.current_time() < until
+            if not is_checked and (obstacle := await gate.check_drive(drive)):
+                return obstacle
+            with trio.move_on_after(NOTICE_SECONDS) as waiting:
+                while True:
+                    self._draining = drive, trio.current_time() + NOTICE_SECONDS
+                    outlooks = await gate.announce((), StopIntent.PREPARE)
+                    if not any(one.uploads for one in outlooks.values()):
+                        break
+                    await trio.sleep(_POLL_SECONDS)
+            if waiting.cancelled_caught:
+                return Obstacle("uploads that may need it are still in flight")
+            self._draining = None, 0.0
+            return gate.find_shortfall((), await gate.announce((), StopIntent.WITHDRAW), {drive})
 
     async def leave(self) -> None:
         """Ends maintenance, or the preparation for it."""

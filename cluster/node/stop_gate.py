@@ -71,9 +71,7 @@ class StopGate:
         """Like `check`, but for one drive."""
         outlooks = await self.announce((), StopIntent.ASK)
         obstacle = self.find_shortfall((), outlooks, {drive})
-        obstacle = obstacle or await self.find_exposure((), outlooks, {drive})
-        # Another drive may have left service during the search.
-        return obstacle or self.find_shortfall((), await self.announce((), StopIntent.ASK), {drive})
+        return obstacle or await self.find_exposure((), outlooks, {drive})
 
     async def announce(self, nodes: Collection[NodeId], intent: StopIntent) -> Outlooks:
         """Announces the intent to this node and then to all peers that are up, and collects replies for up to 3 s."""

@@ -199,9 +199,9 @@ async def _begin_next(
             with trio.move_on_after(_WAIT_SECONDS):
                 await node.core.agreement.wait_changed()
             return "waiting until the planned moves of shards have ended (see `storectl cluster status`)"
-    obstacle = None if _OUTAGE in accepted else await node.core.stop_gate.check_drive(drive)
+    obstacle = None if _OUTAGE in accepted else await node.core.maintenance.release_drive(drive)
     if obstacle is not None:
-        return f"waiting, because without drive {drive.hex()[:8]}, {obstacle.reason}"
+        return f"drive {drive.hex()[:8]} cannot leave service yet: {obstacle.reason}"
     if not _describe_moving(node):
         serving = _find_serving(node, inventory, drive)
         node.slots.keepers[drive].move_index(serving, Path(target.directory) if target else None)
