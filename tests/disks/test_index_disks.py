@@ -8,12 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster.admin.api.drives import ListDrives
+from cluster.admin.api.indexes import MoveIndexes
 from cluster.admin.api.status import GetClusterStatus
 from cluster.state.directory import StateDirectory
-from tests.disks.bucket import hashed_keys
-from tests.disks.disk import KIB
+from tests.disks.bucket import BUCKET, hashed_keys
+from tests.disks.disk import KIB, MIB
 from tests.disks.store import Shape, running_store
 from tests.e2e.test_growing import said
+from tests.e2e.test_replacing import client_of
 from tests.waiting import block_until
 
 SIZES = 100, 30 * KIB, 600 * KIB  # inline, with shards in the index, and with files
@@ -37,7 +39,10 @@ def count_external(store):
 
 @pytest.mark.parametrize("shape", SHAPES, ids=str)
 def test_no_request_fails_while_the_indexes_move(tmp_path, shape):
-    with running_store(tmp_path, shape) as store, ThreadPoolExecutor() as pool:
+    patient = {
+        "STORECTL_NODE_PEER_TIMEOUT_SECONDS": "10"
+    }  # a node that seems down would be a second fault
+    with running_store(tmp_path, shape, settings=patient) as store, ThreadPoolExecutor() as pool:
         done = threading.Event()
 
         def work(size):
@@ -86,8 +91,21 @@ def test_the_drives_of_a_dead_ssd_are_refilled_and_keep_their_files(tmp_path, sh
         assert not any(one.disk_errors.last for one in store.admin(ListDrives()))
 
 
+def test_a_move_waits_for_a_running_upload(tmp_path):
+    with running_store(tmp_path, Shape(ssds=3)) as store, client_of(store.nodes[0]) as client:
+        body = bytes(13 * MIB)
+        upload = client.begin("PUT", f"/{BUCKET}/slow", body, 12 * MIB)
+        block_until(lambda: identify_files(store))
+        assert "uploads" in store.admin(MoveIndexes(back=True)).activity
+        upload.send(body[12 * MIB :])
+        assert upload.getresponse().status == 200
+        block_until(lambda: "copying" in store.admin(MoveIndexes(back=True)).activity)
+
+
 def test_shards_are_spread_over_the_ssds_before_the_indexes_move(tmp_path):
-    with running_store(tmp_path, Shape(drives=9, ssds=3)) as store:
+    with running_store(
+        tmp_path, Shape(drives=9, ssds=3), settings={"STORECTL_NODE_ERASURE": "4+2"}
+    ) as store:
         fill(store)
         store.ssds[1].control.is_off = True
         store.bucket.put_all(hashed_keys(20), 100)
