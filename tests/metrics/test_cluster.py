@@ -129,6 +129,7 @@ def fill_and_scrub_drives(nodes, metrics):
     metrics.has("drive_capacity_bytes", size, path=path)
     metrics.has("cluster_raw_capacity_bytes", 6 * size)
     metrics.has("drive_reclaimable_bytes", pytest.approx(0, abs=4 << 20), path=path)
+    metrics.has("drive_index_free_bytes", None, path=path)  # the index is on the drive
     drives = {one["path"]: one["drive"] for one in node.status()["drives"]}
     everywhere = [(one.state, drives[str(one.drive(number))]) for one in nodes for number in (1, 2)]
     with metrics.expecting(
