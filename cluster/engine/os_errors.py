@@ -78,7 +78,10 @@ def describe_index_error(error: Exception, doing: str) -> str:
         return f"{INDEX_DAMAGED}: {error}"
     if getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_DATA:
         return f"{INDEX_DAMAGED}: a page fails its checksum"
-    is_damaged = isinstance(error, apsw.CorruptError | apsw.NotADBError)
+    if getattr(error, "result", 0) in {apsw.SQLITE_CORRUPT, apsw.SQLITE_NOTADB}:
+        # SQLite calls the database "malformed" in both cases.
+        return f"{INDEX_DAMAGED}: the disk has returned an I/O error or wrong bytes for one of its pages"
+    is_damaged = isinstance(error, apsw.CorruptError)
     what = INDEX_DAMAGED if is_damaged else f"the index cannot be {doing}"
     return f"{what}: {type(error).__name__}: {error}"
 

@@ -232,6 +232,7 @@ async def damage_beside_a_dead_drive(rng, trace):
         damaged, dead = world.drives_at(0, 1)
         del damaged.disk.shards[version.parts[0].data_id, 0]
         dead.fail("it has died")
+        dead.faults.reads_fail = True  # otherwise it would still serve its files
 
         async def set_state(state):
             change = partial(set_drive_state, drives=[dead.drive_id], state=state)
