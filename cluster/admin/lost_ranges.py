@@ -60,7 +60,9 @@ def _describe_range(
         for name, first in firsts.items()
         if start < end_of(first) and first < stop
     ]
-    return found or [LostKeys(drive, "system" if start < AFTER_SYSTEM else "other")]
+    if not any(first <= start and stop <= end_of(first) for first in firsts.values()):
+        found.append(LostKeys(drive, "system" if start < AFTER_SYSTEM else "other"))
+    return found
 
 
 async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:

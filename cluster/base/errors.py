@@ -4,6 +4,7 @@ ClusterError
   UnavailableError        a retry may succeed; the request is never partially visible
     QuorumError           too few drives responded
       CorruptRowError     too many copies of a row are corrupt or lost
+    LostDocumentError     no reachable drive has the content of a system document
     OutcomeUnknownError   the write may or may not have taken effect
     MovedError            the version is in, or is moving to, another register
     SupersededError       the version was replaced or deleted while it was being read
@@ -48,6 +49,14 @@ class CorruptRowError(QuorumError):
 
     def __init__(self) -> None:
         UnavailableError.__init__(self, "some metadata is corrupt: see `storectl heal status`")
+
+
+class LostDocumentError(UnavailableError):
+    """The register of a system document can be read, but its content cannot."""
+
+    def __init__(self, name: bytes) -> None:
+        label = name.decode(errors="replace")
+        super().__init__(f"no reachable drive has the content of the document {label}")
 
 
 class OutcomeUnknownError(UnavailableError):

@@ -20,10 +20,10 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock
 from cluster.base.errors import (
     CorruptError,
+    LostDocumentError,
     OutcomeUnknownError,
     PreconditionError,
     StaleBucketError,
-    UnavailableError,
 )
 from cluster.base.ids import OpId, RowKey
 from cluster.base.meters import HistogramMeter
@@ -520,10 +520,7 @@ class Table:
             if data is not None:
                 return data, live
             if live.body == unreadable:  # otherwise a write may just have replaced it
-                label = name.decode(errors="replace")
-                raise UnavailableError(
-                    f"no reachable drive has the content of the document {label}"
-                )
+                raise LostDocumentError(name)
             unreadable = live.body
 
     async def write_document(

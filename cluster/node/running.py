@@ -11,11 +11,18 @@ from cluster.access.directory import Directory
 from cluster.access.key_server import KeyServerError
 from cluster.access.keyring import ClusterKeys
 from cluster.access.master_key import RetiredKeyError
-from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
+from cluster.base.errors import (
+    ConfigError,
+    CorruptRowError,
+    LostDocumentError,
+    QuorumError,
+    SealedError,
+    UnavailableError,
+)
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.drive import Drive
-from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout
+from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, SYSTEM, Layout
 from cluster.node.copy_suspicion import CopySuspicion
 from cluster.node.core import Core
 from cluster.node.drive_return import is_needed
@@ -31,6 +38,10 @@ from cluster.state.secrets import KeyPair
 
 RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
 _SHARES_RETRY_SECONDS = 60.0
+_SALVAGE = (
+    "the only copy of records that the store needs to start is lost: "
+    "stop the node, and save the objects with `storectl salvage`"
+)
 
 
 class NodeWaits(msgspec.Struct, frozen=True):
@@ -154,6 +165,10 @@ class Node:
                 what, error = "the operator: this node was excluded", ConfigError(EXCLUDED)
             case _ if self.is_removed:
                 what, error = "the operator: this node was removed", ConfigError(REMOVED)
+            case CorruptRowError() | LostDocumentError():
+                what = "drives: too few have intact records of the layout and the keys"
+                if len(self.core.table.members_of(SYSTEM).readers) == 1:
+                    what, error = "the operator: the index is damaged", ConfigError(_SALVAGE)
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"
             case KeyServerError():

@@ -10,7 +10,7 @@ from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.status import GetClusterStatus
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from tests.disks.index_pages import leaf_with_keys
+from tests.disks.index_pages import leaf_with_keys, settle_index
 from tests.e2e.client import Client
 from tests.e2e.node import lose_directory, running_node
 from tests.tier.processes import run
@@ -33,9 +33,12 @@ def fill_and_stop(node):
 
 
 def damage_leaf(drive, fraction=0.5, prefix="data/"):
-    leaf = leaf_with_keys(drive, prefix, fraction)
+    damage_page(drive, leaf_with_keys(drive, prefix, fraction))
+
+
+def damage_page(drive, page):
     with (drive / INDEX_FILE).open("r+b") as file:
-        file.seek(leaf.offset)
+        file.seek(page.offset)
         file.write(b"\xa5" * PAGE_BYTES)
 
 
@@ -95,6 +98,33 @@ def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_
         assert list_keys(node) == [*before, lost[0], *behind]
         count = len(KEYS) - len(lost) + 1
         block_until(lambda: send_request(node.state, ListBucketUsage())[0].objects == count)
+
+
+@pytest.mark.long
+def test_a_range_that_goes_beyond_the_keys_of_a_bucket_says_so(tmp_path):
+    with running_node(tmp_path, drives=1) as node:
+        fill_and_stop(node)
+        damage_leaf(node.drive(1), 0.999)
+        node.start()
+        assert KEYS[-1] in find_unreadable(node)
+        lost = send_request(node.state, GetRepairStatus()).lost_keys
+        assert [one.kind for one in lost] == ["objects", "other"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("tree", ["head", "body"])
+def test_a_store_of_one_drive_without_its_system_registers_points_to_the_salvage(tmp_path, tree):
+    with running_node(tmp_path, drives=1) as node:
+        fill_and_stop(node)
+        pages = settle_index(node.drive(1))
+        first = next(one for one in pages if (one.tree, one.role) == (tree, "leaf"))
+        damage_page(node.drive(1), first)
+        node.start(wait=False)
+        node.wait_logged("IndexPageLost")
+        block_until(lambda: "NOT READY" in node.storectl("cluster", "status").stdout)
+        status = node.storectl("cluster", "status").stdout
+        assert "the index is damaged" in status
+        assert "storectl salvage" in status
 
 
 @pytest.mark.long
