@@ -116,6 +116,7 @@ class LocalDrive(IndexedDrive):
             directory, self._rows, threads, self.health, self._throttle, opening.runtime.emit,
             self._restore_table,
         )  # fmt: skip
+        self._registers.rows.on_bad_body = self._recovery.report_bad_body
         directory.repair.on_cut = partial(
             loop_calls().soon, self._run_callback, self._recovery.report
         )

@@ -56,6 +56,12 @@ class IndexRecovery:
             self._on_loss(table)
             self._has_cuts.set()
 
+    def report_bad_body(self) -> None:
+        """Counts a corrupt body, unless a cut explains it. Zeros in its last page pass the checksum of that page."""
+        if not self._directory.repair.cuts:
+            place = f"{INDEX_FILE} table body"
+            self._health.report_error(DiskErrorKind.CHECKSUM, place, "a row fails its checksum")
+
     async def run(self) -> None:
         """Waits for a cut. Then it has the bad sector overwritten, and corrects the totals."""
         directory = self._directory

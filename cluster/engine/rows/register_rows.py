@@ -76,6 +76,7 @@ class RegisterRows:
         self._not_kept: set[RowKey] = set()  # rows being read that are to be evicted after use
         self._gaps = KnownGaps(commits, reads)
         self.ceiling_seq = 0  # the batch that makes the acceptor's ceiling durable
+        self.on_bad_body: Callable[[], None] = lambda: None
         self.missing = KnownMissingRows()
         self.undecided = UndecidedRows()
         self.outbox = Outbox(acceptor, commits, reads, is_empty=not has_changes)
@@ -213,6 +214,7 @@ class RegisterRows:
             bodies = [body for body, known in row.body_rowids.items() if known == rowid]
             if row.register is None or not bodies:
                 return  # the row has changed meanwhile
+            self.on_bad_body()
             for body in bodies:
                 del row.body_rowids[body]
                 row.body_data.pop(body, None)
