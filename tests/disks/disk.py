@@ -71,7 +71,8 @@ class Disk:
         self._stack = contextlib.ExitStack()
         self._stack.callback(os.close, self._image)
         self._stack.callback(os.close, self._shared)
-        self.device = self._stack.enter_context(model_device(self._image, self._shared))
+        file = path.with_name(f".{path.name}.model")
+        self.device = self._stack.enter_context(model_device(file, self._image, self._shared))
 
     def close(self) -> None:
         """Releases the device and the image, as soon as no process has a file open."""
@@ -85,7 +86,11 @@ class Disk:
         program = require(f"mkfs.{self.file_system}")
         with self.unmounted():
             self._load({})
-            subprocess.run([program, *_MKFS_OPTIONS[self.file_system], self.device], check=True)
+            subprocess.run(
+                [program, *_MKFS_OPTIONS[self.file_system], self.device],
+                check=True,
+                stdout=subprocess.DEVNULL,
+            )
 
     @contextlib.contextmanager
     def unmounted(self) -> Iterator[None]:

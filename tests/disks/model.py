@@ -11,7 +11,6 @@ import os
 import re
 import struct
 import subprocess
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
@@ -62,29 +61,23 @@ class Control(ctypes.Structure):
 
 
 @contextlib.contextmanager
-def model_device(image: int, control: int) -> Iterator[Path]:
-    """Yields a block device that serves an image. The arguments are file descriptors."""
+def model_device(path: Path, image: int, control: int) -> Iterator[Path]:
+    """Yields a block device that serves an image through the new file `path`. The other arguments are file descriptors."""
     # Inside the namespace, the model would keep alive the mounts whose end it waits for.
     command = ["nsenter", f"--mount={enter_mount_namespace()}", _compile()]
     with contextlib.ExitStack() as stack:
-        with tempfile.NamedTemporaryFile() as placeholder:
-            path = Path(placeholder.name)
-            with Path("/dev/fuse").open("r+b", 0) as fuse:
-                files = fuse.fileno(), image, control
-                mount(
-                    "model",
-                    path,
-                    "fuse",
-                    f"fd={files[0]},rootmode=100000,user_id=0,group_id=0,allow_other",
-                )
-                model = subprocess.Popen(
-                    [*command, *map(str, files)], pass_fds=files, start_new_session=True
-                )
-            stack.callback(model.wait, 120)
-            try:
-                device = Path(stack.enter_context(_open_loop_device(path)).name)
-            finally:
-                unmount(path, lazily=True)
+        path.touch()
+        stack.callback(path.unlink)
+        with Path("/dev/fuse").open("r+b", 0) as fuse:
+            files = fuse.fileno(), image, control
+            options = f"fd={fuse.fileno()},rootmode=100000,user_id=0,group_id=0,allow_other"
+            mount("model", path, "fuse", options)
+            model = subprocess.Popen(
+                [*command, *map(str, files)], pass_fds=files, start_new_session=True
+            )
+        stack.callback(model.wait, 120)
+        stack.callback(unmount, path, lazily=True)
+        device = Path(stack.enter_context(_open_loop_device(path)).name)
         for name, value in _HARD_DISK_QUEUE.items():
             setting = Path("/sys/block", device.name, "queue", name)
             stack.callback(setting.write_text, re.sub(r".*\[|\].*", "", setting.read_text()))

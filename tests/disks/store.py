@@ -18,9 +18,9 @@ from tests.disks.bucket import BUCKET, Bucket, content_of
 from tests.disks.disk import GIB, Disk, FileSystem, mounted_disk
 from tests.e2e.cluster import ClusterOfProcesses, Place, running_cluster
 from tests.e2e.node import NodeProcess
-from tests.waiting import block_until
 
 _R = TypeVar("_R")
+_PATIENCE_SECONDS = 120
 
 
 @attrs.frozen
@@ -132,19 +132,24 @@ class Store:
             found.append(f"{status.catching_up} writes have not reached all drives")
         return found
 
-    def wait_healthy(self, seconds: float = 120) -> None:
+    def wait_healthy(self, seconds: float = _PATIENCE_SECONDS) -> None:
         """Waits until all drives are in service, and none is known to lack anything."""
         deadline = time.monotonic() + seconds
         while problems := self.problems():
             assert time.monotonic() < deadline, problems
             time.sleep(0.2)
 
-    def scrub(self, seconds: float = 120) -> int:
-        """Scrubs all drives, and returns the number of corruptions that were found."""
-        begun_ms = self.admin(GetScrubStatus()).now_ms
-        self.admin(StartScrub())
-        block_until(lambda: (self.admin(GetScrubStatus()).checked_ms or 0) >= begun_ms, seconds)
-        return self.admin(GetScrubStatus()).corruptions
+    def scrub(self, disk: Disk | None = None) -> int:
+        """Scrubs all drives or one of the first node, and returns the number of corruptions that were found."""
+        path, begun_ms = str(disk.path) if disk else "", self.admin(GetScrubStatus()).now_ms
+        deadline = time.monotonic() + _PATIENCE_SECONDS
+        self.admin(StartScrub(drive=path))
+        while True:
+            drives = [one for one in self.admin(GetScrubStatus()).drives if path in ("", one.path)]
+            if drives and all((one.checked_ms or 0) >= begun_ms for one in drives):
+                return sum(one.corruptions or 0 for one in drives)
+            assert time.monotonic() < deadline, f"the scrub does not end: {drives}"
+            time.sleep(0.2)
 
 
 @contextlib.contextmanager

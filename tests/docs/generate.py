@@ -1,4 +1,4 @@
-"""Generates the reference pages for commands, hardware, settings and metrics from the code. `make docs` runs it."""
+"""Generates the reference pages that are derived from the code. `make docs` runs it."""
 
 import inspect
 import json
@@ -14,6 +14,7 @@ from cli.main import main
 from cluster.base.meters import METERS
 from cluster.state.config import Config, accepted_values
 from ext.loading import load_extensions
+from tests.disks.sweep.page import render_disk_faults
 from tests.docs.hardware import GUIDE
 
 load_extensions((), {})  # registers the meters of the built-in extensions
@@ -61,6 +62,7 @@ def render_pages() -> dict[Path, str]:
         REFERENCE / "commands.md": "\n\n".join(_render_commands()) + "\n",
         REFERENCE
         / "hardware.md": f"# Hardware\n\n{_NOTICE.format('tests/docs/hardware.py')}\n\n{GUIDE}\n",
+        REFERENCE / "disk-faults.md": render_disk_faults(),
         REFERENCE / "metrics.md": "\n\n".join(_render_metrics()) + "\n",
         REFERENCE / "settings.md": "\n\n".join(_render_settings()) + "\n",
     }
