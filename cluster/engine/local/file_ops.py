@@ -4,6 +4,7 @@ import ctypes
 import errno
 import fcntl
 import functools
+import mmap
 import os
 import stat
 import uuid
@@ -192,6 +193,14 @@ def make_private(path: Path) -> None:
         mode = path.stat().st_mode
         if mode & (stat.S_IRWXG | stat.S_IRWXO):
             path.chmod(mode & stat.S_IRWXU)
+
+
+def make_direct_buffer(size: int) -> memoryview:
+    """Returns a page-aligned buffer for direct reads.
+
+    Its pages are allocated at once, because btrfs silently reads from the page cache into memory that is not resident.
+    """
+    return memoryview(mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE))
 
 
 def _skip_written(

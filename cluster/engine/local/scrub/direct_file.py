@@ -1,14 +1,13 @@
 """Reads a file with direct I/O, and narrows read errors down to pages. Everything here blocks."""
 
 import errno
-import mmap
 import os
 from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from cluster.engine.index.sqlite import PAGE_BYTES
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_ops import FileOps, make_direct_buffer
 from cluster.engine.os_errors import ErrorClass, classify_error
 
 PIECE_BYTES = 1 << 20  # bytes per read, which bounds the delay for clients
@@ -88,7 +87,7 @@ class DirectFile:
             os.posix_fadvise(self._cached, piece, _ADVISED_BYTES, os.POSIX_FADV_WILLNEED)
 
     def _try_read(self, start: int, length: int) -> bytes | OSError:
-        aligned = memoryview(mmap.mmap(-1, length))
+        aligned = make_direct_buffer(length)
         try:
             return bytes(aligned[: self._files.read(self._direct, [aligned], start)])
         except OSError as error:

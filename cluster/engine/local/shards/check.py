@@ -1,6 +1,5 @@
 """Verifies a whole shard file with direct I/O. This blocks and must run in a worker thread."""
 
-import mmap
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,7 +10,7 @@ from msgspec.structs import replace
 from cluster.base.ids import ClusterId
 from cluster.drives.drive import ShardCorruptError, ShardMissingError
 from cluster.engine.index.rows import ShardRow
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_ops import FileOps, make_direct_buffer
 from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.shard_format import (
     CRC_BYTES,
@@ -111,4 +110,4 @@ class _Pieces:
 
 def make_check_buffer(size: int = _PIECE_BYTES) -> memoryview:
     """Returns a page-aligned buffer for `size` bytes that may begin in the middle of a page."""
-    return memoryview(mmap.mmap(-1, (size // _PAGE_BYTES + 2) * _PAGE_BYTES))
+    return make_direct_buffer((size // _PAGE_BYTES + 2) * _PAGE_BYTES)

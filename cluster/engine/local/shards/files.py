@@ -7,7 +7,6 @@ A shard is stored once its file and directory entry are durable. Its index row i
 The subdirectory is chosen by the timestamp bits of the data id, so that concurrent PUTs sync the same directory.
 """
 
-import mmap
 import os
 import time
 from collections.abc import Iterator, Sequence
@@ -18,7 +17,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DataId
 from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_ops import FileOps, make_direct_buffer
 from cluster.engine.local.medium import is_bad_sector, is_medium_error
 from cluster.engine.local.shards.direct_io import DISK_PAGE, WholePages
 from cluster.erasure.shard_format import (
@@ -241,7 +240,7 @@ def read_blocks(
         if len(lengths) > 1 or not is_medium_error(error):
             raise
         # The page cache fails a whole folio for one bad sector, which may belong to another block.
-        buffer = memoryview(mmap.mmap(-1, direct_io_buffer_size(lengths)))
+        buffer = make_direct_buffer(direct_io_buffer_size(lengths))
         return read_direct(root, header, first, lengths, buffer, files)
     return blocks
 
