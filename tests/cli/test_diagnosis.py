@@ -113,6 +113,6 @@ def test_only_indexes_on_hard_disks_need_memory():
             one.message for one in check_hardware([drive] * 6, memory, ()) if one.severity != "ok"
         ]
 
-    assert "should have 6.0 GB of memory instead of 4.0" in warnings(on_ssd=False, memory=4e9)[0]
-    assert not warnings(on_ssd=False, memory=8e9)
+    assert "should have 18.0 GB of memory instead of 4.0" in warnings(on_ssd=False, memory=4e9)[0]
+    assert not warnings(on_ssd=False, memory=20e9)
     assert not warnings(on_ssd=True, memory=4e9)

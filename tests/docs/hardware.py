@@ -27,7 +27,7 @@ turn write barriers off.
 
 ## Memory
 
-A lookup on a hard disk is fast while the inner pages of the index stay in the page cache. They take
+A lookup on a hard disk takes two reads while the upper levels of the index stay in the page cache. That needs
 **{figures.CACHE_BYTES_PER_ROW} MB for each million rows on each drive**. An object has a row on each of its k + m drives, so with 4+2 a million
 objects need {6 * figures.CACHE_BYTES_PER_ROW} MB in the whole store.
 

@@ -9,10 +9,8 @@ import attrs
 
 from cluster.admin.api.diagnosis import CheckResult
 
-CACHE_BYTES_PER_ROW = 10  # of page cache, for the inner pages of an index
-CACHE_SHARE = (
-    0.5  # of a node's memory; the rest is for its processes and the file systems' metadata
-)
+CACHE_BYTES_PER_ROW = 30  # of page cache, with which a lookup takes two reads (ADR 92)
+CACHE_SHARE = 0.5  # of a node's memory; the rest is for processes and file systems
 REBUILD_MB_PER_SECOND = {
     "16 MiB": 41.0,
     "1 MiB": 10.5,
