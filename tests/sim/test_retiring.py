@@ -80,6 +80,7 @@ async def stop_a_retirement(rng, trace):
             positions = list_positions(world.newest_layout)
             return [one for _, one in positions if one.node == THIRD]
 
+        kept = {one.drive for one in own_positions()}
         await world.propose(upgraded)
         world.start(GUEST)
         await world.propose(lambda now: add_node(now, GUEST_ENTRY))
@@ -93,13 +94,12 @@ async def stop_a_retirement(rng, trace):
         await core.agreement.propose(
             core.table, partial(set_node_state, node=THIRD, state="active")
         )
-        kept = {one.drive for one in own_positions()}
+        assert own_positions()
         with trio.fail_after(300):
             while not world.newest_layout.masks or not is_at_rest(world.newest_layout):
                 await trio.sleep(0.5)
                 for drive in world.hosted:  # moves wait for their cleanup
                     await drive.collect()
-        assert kept
         assert {one.drive for one in own_positions()} == kept
 
 
