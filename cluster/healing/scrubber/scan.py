@@ -66,6 +66,7 @@ class Scrubber:
             ScrubCheckpoint() if drive.saved is None else _decoder.decode(drive.saved)
         )
         self._saved_at = trio.current_time()
+        self._loss_ms = 0  # the hybrid time of the last cut, which may have taken new shards too
 
     def status(self) -> ScrubStatus:
         """See DriveScrubber."""
@@ -79,6 +80,7 @@ class Scrubber:
 
     def check_rows_again(self) -> None:
         """See DriveScrubber."""
+        self._loss_ms = self._registers.clock.hybrid_ms()
         if self._checkpoint.file_cursor:  # this scan has yet to reach them
             self._checkpoint.is_urgent = True
             self._switch.wake()
@@ -142,7 +144,7 @@ class Scrubber:
     async def _check_rows(self, start: RowKey) -> None:
         """Verifies a page of registers."""
         begun, holdings = trio.current_time(), self._acceptor.holdings
-        old_ms = self._registers.clock.hybrid_ms() - _LATE_SHARD_MS
+        old_ms = max(self._registers.clock.hybrid_ms() - _LATE_SHARD_MS, self._loss_ms)
         page = await self._read(
             lambda index: index.check_heads(start, _ROWS_AT_A_TIME, holdings, old_ms)
         )
