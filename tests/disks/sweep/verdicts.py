@@ -37,11 +37,17 @@ DEVIATIONS = (
         "keeps and serves its shard files.",
     ),
     Deviation(
-        "index/header index/head-leaf index/body-leaf index/free-trunk log/header log/frame shard/header shard/footer",
+        "index/header index/head-leaf index/body-leaf index/free-trunk log/header log/frame",
         WRITE_FAULTS,
         Finding.DRIVE_OUT,
         "After a failed sync, the page cache no longer says what is on the disk. The drive leaves service, is "
         "verified, and returns by itself when writes succeed again.",
+    ),
+    Deviation(
+        "shard/header shard/footer",
+        (Fault.WRITE_ERROR,),
+        Finding.DRIVE_OUT,
+        "A failed write of a shard file is treated in the same way. A lack of space only makes the drive `readonly`.",
     ),
     Deviation(
         "log/last-frame",
