@@ -94,4 +94,4 @@ def restore_drives(world):
         drive.faults.hung = False
 
 
-TINY = LeaseSettings(lease=0.5, outage=3.0, max_known=4, max_absent=4)
+TINY = LeaseSettings(lease=0.5, outage=6.0, max_known=4, max_absent=4)

@@ -7,6 +7,7 @@ detached pages are never used again, because a damaged page may have been the on
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import NamedTuple, TypeAlias
 
 from cluster.base.ids import RowKey
@@ -116,6 +117,9 @@ def _bound_loss(
     first, last = known[lost[0]].key, known[lost[-1]].key
     smaller = [one.key + b"\0" for one in known[: lost[0]] if one.key]
     following = [*known[lost[-1] + 1 :], *(_read_row(read, cell) for cell in behind)]
+    _, node, at = path[-1]
+    for child in node.children[at + 1 : at + 2]:  # it is nearer if the divider before it is lost
+        following += islice(_list_subtree(read, child), 1)
     larger = [one.key for one in following if one.key]
     start = first or max(smaller, default=FIRST_ROW)
     return RowKey(start), RowKey(last + b"\0" if last else min(larger, default=AFTER_ALL))
