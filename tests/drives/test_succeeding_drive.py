@@ -21,8 +21,11 @@ async def test_shards_that_are_not_there_yet_come_from_the_drive_before():
         assert await new.stat_shard(header(2).data_id, 0) == 6
         assert await former.stat_shard(header(2).data_id, 0) is None
         former.fail("EIO")
+        assert list(await drive.read_blocks(header(1), 0, [3, 3])) == BLOCKS
+        former.faults.reads_fail = True
         with pytest.raises(ShardMissingError):
             await drive.read_blocks(header(1), 0, [3, 3])
         new.fail("EIO")
+        new.faults.reads_fail = True
         with pytest.raises(DriveError):
             await drive.read_blocks(header(2), 0, [3, 3])

@@ -104,5 +104,5 @@ def test_the_peer_timeout_scales_both_intervals_of_a_ping():
     default, longer = (
         core_settings(one, None).peers for one in (Config(), Config(peer_timeout_seconds=10))
     )
-    assert default == PeerSettings()
+    assert default == PeerSettings(call_seconds=2 * Config().drive_timeout_seconds)
     assert (longer.ping_seconds, longer.ping_timeout_seconds) == (3.75, 6.25)

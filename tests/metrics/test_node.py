@@ -108,6 +108,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
         )
         for step in (
             serve_requests,
+            keep_busy,
             fill_buckets,
             serve_a_logged_website,
             deduplicate,
@@ -191,6 +192,16 @@ def serve_requests(node, metrics):
     ask(node, "PUT", "/photos", public, "policy", status=204)
     with metrics.expecting(rises("s3_anonymous_requests_total", 1)):
         assert fetch(node.endpoint, "/photos")[0] == 200
+
+
+def keep_busy(node, metrics):
+    def check():
+        for _ in range(20):
+            ask(node, "GET", "/")
+        assert metrics.value("background_waiting_requests") > 0
+
+    eventually(check)
+    metrics.checked.add("background_waiting_requests")
 
 
 def fill_buckets(node, metrics):

@@ -89,7 +89,8 @@ SAMPLES = {  # arguments for the reads of an index, by their type
 
 async def test_every_read_of_the_index_gives_the_same_as_in_sqlite(bench, tmp_path):
     """A new read is covered by itself, and fails here if PostgreSQL does not accept its SQL."""
-    names = {name for name in vars(IndexReads) if not name.startswith("_")} - {"spare_bytes"}
+    names = {name for name in vars(IndexReads) if not name.startswith("_")}
+    names -= {"spare_bytes", "losses", "begin_slice", "has_time"}  # the last three are no queries
     rng, rowids = random.Random(2), itertools.count(1)
     async with bench.open() as drive:
         with (

@@ -11,6 +11,7 @@ from pathlib import Path
 import apsw
 
 from cluster.engine.index.check import TREES, IndexCheck, TreeKey
+from cluster.engine.index.sqlite import PAGE_BYTES
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.index_repair import IndexRepair
 from cluster.engine.local.medium import is_medium_error
@@ -39,10 +40,11 @@ def _read_back(index: Path, files: FileOps) -> OSError | None:
     files.evict(index)
     fd, buffer, offset = files.open_read(index), bytearray(_READ_BYTES), 0
     try:
+        offset = files.read(fd, [bytearray(PAGE_BYTES)], 0)
         while count := files.read(fd, [buffer], offset):
             offset += count
     except OSError as error:
-        if not is_medium_error(error):
+        if not offset or not is_medium_error(error):  # nothing can be repaired without page 1
             raise
         return error
     finally:

@@ -11,6 +11,8 @@ import trio
 from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import COMMIT_SEQ, MAX_BATCH_OPERATIONS, GroupCommit
 from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.losses import NO_LOSSES
+from cluster.engine.index.queries import SqlIndex
 from cluster.engine.index.threads import ReaderThread, WriterThread
 from cluster.engine.running_calls import RunningCalls
 from tests.waiting import until
@@ -236,6 +238,8 @@ async def test_the_queue_is_bounded(commits):
 
 class Rows:
     """An index that counts its questions."""
+
+    losses, run = NO_LOSSES, SqlIndex.run
 
     def __init__(self):
         self.asked = []
