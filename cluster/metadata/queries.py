@@ -12,7 +12,7 @@ from cluster.drives.distance import SmoothedLatency, order_by_distance, order_by
 from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
-from cluster.register.acceptor import ROW_CORRUPT
+from cluster.register.acceptor import ROW_DAMAGED
 from cluster.register.messages import (
     Body,
     Query,
@@ -43,7 +43,7 @@ class Refusals:
     def add(self, reply: Reply) -> None:
         """Takes note of a reply that is no answer."""
         self.is_fenced |= isinstance(reply, StaleBucket)
-        self.is_corrupt |= reply == ROW_CORRUPT
+        self.is_corrupt |= reply == ROW_DAMAGED
         if isinstance(reply, StaleEpoch):
             if reply.epoch > self.epoch:
                 self.newer_epoch = max(self.newer_epoch, reply.epoch)

@@ -56,7 +56,7 @@ class RawPages:
         path, offset = self._logged.get(page) or (self._index, offset_of(page))
         return read_from_disk(path, offset, PAGE_BYTES, self._files).ljust(PAGE_BYTES, b"\0")
 
-    def parse(self, page: int) -> btree.Node | None:
+    def parse(self, page: int) -> btree.TreePage | None:
         """Returns a page of a B-tree, or None if it is destroyed or something else."""
         with suppress(ValueError):
             return btree.parse_node(self.read(page))

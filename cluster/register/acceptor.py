@@ -62,7 +62,7 @@ PROMISED_BYTES = 8 << 20
 # Number of corrupt rows whose ballot bound is remembered. The others are bounded by the current ceiling.
 CORRUPT_KEPT = 1024
 REBUILDING = NotVoting("the drive is rebuilding")
-ROW_CORRUPT = NotVoting("the row is corrupt")  # or it may have been lost (I36)
+ROW_DAMAGED = NotVoting("the row is corrupt")  # or it may have been lost (I36)
 _NOT_HELD = NotVoting("the drive does not hold the partition")
 _FORMER_CODE = NotVoting("the state refers to a body with a former erasure code")
 _NOTHING: frozenset[BodyId] = frozenset()
@@ -205,7 +205,7 @@ class Acceptor:
         if refusal is not None:
             return refusal
         if not isinstance(held, Register):
-            return ROW_CORRUPT
+            return ROW_DAMAGED
         low = self.low(message.row, held)
         if message.ballot <= low:
             return Nack(low)
@@ -269,7 +269,7 @@ class Acceptor:
         if not isinstance(held, Register):
             # A corrupt row is repaired by a full state above every ballot that it can have held.
             if ballot <= max(fenced, self.corrupt_bound(message.row)):
-                return ROW_CORRUPT
+                return ROW_DAMAGED
             held, is_repair = Register(), True
         promised = self._promises.get(message.row, self._promise_floor)
         if ballot < promised or ballot < held.ballot or ballot <= fenced:
@@ -343,7 +343,7 @@ class Acceptor:
         if holding is None:
             return _NOT_HELD
         if not isinstance(held, Register):
-            return ROW_CORRUPT
+            return ROW_DAMAGED
         if changed:
             return RowChanged()
         ballot, state = message.ballot, message.state

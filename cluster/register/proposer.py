@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import OpId, RowKey
 from cluster.layout.quorum import Electorate
-from cluster.register.acceptor import ROW_CORRUPT
+from cluster.register.acceptor import ROW_DAMAGED
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.changes import Announcement, add_change
 from cluster.register.eras import any_revision, refuses_only_revision
@@ -229,7 +229,7 @@ class Proposer:
             self._low = max(self._low, reply.low)
         if isinstance(reply, StaleEpoch) and reply.epoch < self._epoch:
             self._is_too_early = True
-        self.has_met_corruption |= reply == ROW_CORRUPT
+        self.has_met_corruption |= reply == ROW_DAMAGED
         self._refused |= 1 << index
         return True
 

@@ -10,7 +10,7 @@ import trio
 from cluster.base.supervision import Emit
 from cluster.state.durable_files import is_disk_error
 
-RETRY_SECONDS = 5.0
+WRITE_RETRY_SECONDS = 5.0
 _T = TypeVar("_T")
 
 
@@ -39,4 +39,4 @@ async def write_eventually(
                 is_reported = True
                 emit(StateFileNotStored(str(path), str(error.strerror)))
                 on_delay()
-        await trio.sleep(RETRY_SECONDS)
+        await trio.sleep(WRITE_RETRY_SECONDS)

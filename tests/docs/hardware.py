@@ -9,7 +9,7 @@ _WEAR = "\n".join(
     for kind, kib in figures.SMALL_PUT_KIB.items()
 )
 _REBUILDS = "\n".join(
-    f"| {size} | {rate:g} MB/s | {figures.describe_rebuild(4e12, size)} | {figures.describe_rebuild(16e12, size)} |"
+    f"| {size} | {rate:g} MB/s | {figures.estimate_rebuild(4e12, size)} | {figures.estimate_rebuild(16e12, size)} |"
     for size, rate in figures.REBUILD_MB_PER_SECOND.items()
 )
 

@@ -39,7 +39,7 @@ class DriveHardware:
     index_directory: str = ""  # empty if the index is on the drive
 
 
-def describe_rebuild(size_bytes: float, objects: str) -> str:
+def estimate_rebuild(size_bytes: float, objects: str) -> str:
     """Returns how long the rebuild of a hard disk takes, for a key of REBUILD_MB_PER_SECOND."""
     hours = size_bytes / (REBUILD_MB_PER_SECOND[objects] * 1e6) / 3600
     return f"{hours:.1f} hours" if hours < 48 else f"{hours / 24:.1f} days"
@@ -78,7 +78,7 @@ def _advise(drives: Sequence[DriveHardware]) -> Iterator[str]:
         yield f"some indexes are on {' and '.join(kinds)}. {FILE_SYSTEM_ADVICE}"
     if fullest := max((one.stored_bytes for one in drives if one.is_rotational), default=0):
         times = (
-            f"{describe_rebuild(fullest, size)} with objects of {size}"
+            f"{estimate_rebuild(fullest, size)} with objects of {size}"
             for size in REBUILD_MB_PER_SECOND
         )
         yield f"a rebuild of the fullest hard disk takes about {' or '.join(times)}, according to model disks"

@@ -26,7 +26,7 @@ _SUMMED = (
 _SECTOR_BYTES = 512  # the most that every disk writes atomically
 
 
-class Frame(NamedTuple):
+class LogFrame(NamedTuple):
     """What a frame says about itself."""
 
     number: int  # from 0
@@ -55,7 +55,7 @@ def is_valid_header(header: bytes) -> bool:
     return magic in {_LITTLE_ENDIAN, _BIG_ENDIAN} and computed == two << 32 | one
 
 
-def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[Frame]:
+def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[LogFrame]:
     """Yields the frames that have the header's salt. The others are damaged, or left from an earlier use of the file.
 
     `data` begins at frame `first`. Unless that is 0, it cannot be valid, because the checksum before it is unknown.
@@ -75,10 +75,10 @@ def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[Frame]:
             is_valid = bool(page) and computed[at] == stored[at + 1]
             # A crash can leave an old size before a new salt, if a sector ends between them.
             may_be_torn = (offset_of_frame(first + at) + 8) % _SECTOR_BYTES == 0
-            yield Frame(first + at, page, bool(size) and (is_valid or not may_be_torn), is_valid)
+            yield LogFrame(first + at, page, bool(size) and (is_valid or not may_be_torn), is_valid)
 
 
-def find_end(frames: Iterable[Frame]) -> LogEnd:
+def find_end(frames: Iterable[LogFrame]) -> LogEnd:
     """Judges all frames of a log, in order.
 
     Earlier crashes may have left frames behind the end. None of them continues the checksum of a commit there, because

@@ -18,7 +18,7 @@ from cluster.engine.index.rows import IndexReads
 from cluster.engine.index.threads import ReaderThread
 
 _T = TypeVar("_T")
-THREADS = 7  # at most; each is started when it is first needed
+PREFETCH_THREADS = 7  # at most; each is started when it is first needed
 _SEEK_SECONDS = (
     0.002  # for each page; an SSD is so much faster that more threads would only cost CPU time
 )
@@ -52,7 +52,7 @@ class PrefetchThreads:
         if self._is_stopped or len(self._waiting) >= _MAX_WAITING:
             return
         self._waiting[row] = with_body
-        if not self._idle and len(self._threads) < THREADS:
+        if not self._idle and len(self._threads) < PREFETCH_THREADS:
             with suppress(RuntimeError, MemoryError):  # the lookup does not depend on a new thread
                 self._threads.append(self._start_thread())
                 self._idle.append(self._threads[-1])

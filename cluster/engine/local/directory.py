@@ -27,7 +27,7 @@ from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
 from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
-from cluster.engine.local.index_verification import read_from_disk, verify_pages
+from cluster.engine.local.index_verification import reloaded_from_disk, verify_pages
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
 from cluster.engine.local.log_check import are_frames_intact, recover_index
 from cluster.engine.local.opened_mark import was_opened
@@ -93,7 +93,7 @@ class DriveDirectory:
                 acknowledged = max(acknowledged, self.external.acknowledged)
             _evict_log(place, files)
             if check_index:
-                verifying.enter_context(read_from_disk(place / INDEX_FILE, files))
+                verifying.enter_context(reloaded_from_disk(place / INDEX_FILE, files))
             self.writer = recover_index(place, vfs, files, knows_last_commit=knows_last_commit)
             on_error.callback(self.writer.close, checkpoint=False)
             self.writer.limit_log(int(files.free_bytes(place)[0] * _MAX_LOG_SHARE))

@@ -14,7 +14,7 @@ from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.os_errors import DamagedIndexError
 
 
-class IndexPages:
+class LivePages:
     """The pages as of the last commit, and `planned` ones in place of some. An error of the log raises OSError."""
 
     def __init__(

@@ -25,7 +25,7 @@ from cluster.engine.index.losses import LOSSES, NO_LOSSES, decode_losses
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import PAGE_BYTES, Index
 from cluster.engine.index.writes import transaction
-from cluster.engine.local.index_pages import IndexPages
+from cluster.engine.local.index_pages import LivePages
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.os_errors import DamagedIndexError, is_damaged_page
 from cluster.engine.rows.layout_copy import read_layout
@@ -136,7 +136,7 @@ class IndexRepair:
         self.check_free_list()
         with self._without_writes(), self._open() as access:
             access.prepare()  # this also writes page 1 again
-            pages = IndexPages(access, self._file)
+            pages = LivePages(access, self._file)
             found = {one: pages.read_cached(one) for one in numbers if not pages.is_logged(one)}
             if are_unused and not self.losses.ranges:
                 found = {one: content or _ZEROS for one, content in found.items()}
@@ -147,7 +147,7 @@ class IndexRepair:
         """Reads the whole free list. Returns whether it was damaged, and has been dropped."""
         with self._without_writes(), self._open() as access:
             return self._drop_damaged_free_list(
-                access, IndexPages(access, self._file), range(1 << 32)
+                access, LivePages(access, self._file), range(1 << 32)
             )
 
     # -- cutting
@@ -170,7 +170,7 @@ class IndexRepair:
 
     def _extend_plan(self, access: PageAccess, among: Collection[int], plan: "_Plan") -> bool:
         """Adds the cut of a damaged page among the given ones, and returns whether another attempt may succeed."""
-        pages = IndexPages(access, self._file, {cut.page: cut.content for _, cut in plan.cuts})
+        pages = LivePages(access, self._file, {cut.page: cut.content for _, cut in plan.cuts})
         if self._drop_damaged_free_list(access, pages, among):
             return True
         for name, root in access.list_trees().items():
@@ -183,7 +183,7 @@ class IndexRepair:
         return False
 
     def _check_repairable(
-        self, access: PageAccess, pages: IndexPages, damage: BadPageError, name: str
+        self, access: PageAccess, pages: LivePages, damage: BadPageError, name: str
     ) -> None:
         if name != FREE_LIST or damage.error:  # an intact page of the log may end that list
             pages.confirm(damage)
@@ -214,7 +214,7 @@ class IndexRepair:
         self._report(plan.pages)
 
     def _drop_damaged_free_list(
-        self, access: PageAccess, pages: IndexPages, among: Container[int]
+        self, access: PageAccess, pages: LivePages, among: Container[int]
     ) -> bool:
         """Returns whether one of the given pages was a damaged trunk. No row is lost, only the use of free pages."""
         first = pages.read(1)
@@ -249,12 +249,12 @@ class _Plan(NamedTuple):
 
 
 def _choose_cut(
-    pages: IndexPages, damage: BadPageError, name: str, root: int, path: Sequence[Step]
+    pages: LivePages, damage: BadPageError, name: str, root: int, path: Sequence[Step]
 ) -> Cut:
     cut = None if name in tables.SQL_INDEXES else plan_cut(pages.read, path)
     if cut is None and name in tables.LARGE:
         raise _unbounded(damage, f"it is at the root of the table `{name}`")
-    return cut or Cut(root, btree.Node(btree.INDEX_LEAF).pack())
+    return cut or Cut(root, btree.TreePage(btree.INDEX_LEAF).pack())
 
 
 def _unbounded(damage: BadPageError, why: str) -> DamagedIndexError:

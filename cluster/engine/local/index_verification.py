@@ -21,7 +21,7 @@ _READ_BYTES = 1 << 20
 
 
 @contextmanager
-def read_from_disk(index: Path, files: FileOps) -> Iterator[None]:
+def reloaded_from_disk(index: Path, files: FileOps) -> Iterator[None]:
     """Evicts the file of a closed database from the page cache, and reads it back before the block. Raises OSError.
 
     SQLite reports an unreadable page as corruption, although the fault may pass. So if the block fails in that way

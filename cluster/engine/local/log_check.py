@@ -15,7 +15,7 @@ from cluster.engine.index.group_commit import COMMIT_SEQ
 from cluster.engine.index.log_frames import (
     FRAME_BYTES,
     HEADER_BYTES,
-    Frame,
+    LogFrame,
     find_end,
     is_valid_header,
     offset_of_frame,
@@ -130,7 +130,7 @@ def are_frames_intact(fd: int, frames: range, files: FileOps) -> bool:
 
 def _read_frames(
     read: Callable[[int, int], bytes], header: bytes, frames: range
-) -> Iterator[Frame]:
+) -> Iterator[LogFrame]:
     for start in frames[::_FRAMES_AT_A_TIME]:
         first, stop = max(start - 1, 0), min(start + _FRAMES_AT_A_TIME, frames.stop)
         data = read(offset_of_frame(first), offset_of_frame(stop))

@@ -45,7 +45,7 @@ class _Finding(NamedTuple):
 
 @attrs.frozen
 class LocalMedium:
-    """The Medium of a LocalDrive."""
+    """The ScrubMedium of a LocalDrive."""
 
     _directory: DriveDirectory
     _cluster: ClusterId
@@ -55,7 +55,7 @@ class LocalMedium:
     _trees: IndexTrees
 
     async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
-        """See Medium."""
+        """See ScrubMedium."""
         name, offset = cursor if cursor[0] in _ORDER else (_ORDER[0], 0)
         found = await self._read(partial(self._examine, name, offset))
         for place, damage in found.damage.items():
@@ -69,12 +69,12 @@ class LocalMedium:
         return CheckedPiece(found.size, passed, len(found.damage), (name, found.following))
 
     async def locate(self, rows: Sequence[ShardRow]) -> list[int]:
-        """See Medium."""
+        """See ScrubMedium."""
         paths = (shard_path(self._directory.root, row.data_id, row.position) for row in rows)
         return await self._read(lambda: [locate_file(path, self._files) for path in paths])
 
     async def find_suspects(self, rows: Sequence[ShardRow]) -> list[ShardRow]:
-        """See Medium."""
+        """See ScrubMedium."""
         buffer = make_check_buffer()
         return await self._read(lambda: [row for row in rows if not self._is_intact(row, buffer)])
 

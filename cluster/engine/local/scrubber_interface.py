@@ -32,7 +32,7 @@ class CheckedPiece(NamedTuple):
     next: FileCursor | None  # None after the last file
 
 
-class Medium(Protocol):
+class ScrubMedium(Protocol):
     """The disk below a drive. The methods raise DriveError, OSError or apsw.Error."""
 
     async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
@@ -58,7 +58,7 @@ class ScrubTarget:
     registers: RegisterRows
     rows: ShardRows
     begin_check: Callable[[ShardRow], ShardCheck]
-    medium: Medium | None  # None if another server stores the data
+    medium: ScrubMedium | None  # None if another server stores the data
     commits: GroupCommit
     threads: FileThreads
     throttle: Throttle

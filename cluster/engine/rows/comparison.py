@@ -25,7 +25,7 @@ from cluster.layout.document import set_of
 from cluster.register.acceptor import (
     CORRUPT,
     REBUILDING,
-    ROW_CORRUPT,
+    ROW_DAMAGED,
     Acceptor,
     MarkChosen,
     WriteRow,
@@ -405,7 +405,7 @@ class RowComparison:
                 return
             rows, following = result
             if following == request.start:
-                reply(ROW_CORRUPT)
+                reply(ROW_DAMAGED)
                 return
             for row in rows:
                 if row.ballot is None:

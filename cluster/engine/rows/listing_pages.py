@@ -13,7 +13,7 @@ from cluster.engine.index.sets import find_voted_rows, sets_of_rows
 from cluster.engine.rows.common_prefixes import ScanPage, roll_up
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.layout.document import SYSTEM, set_of
-from cluster.register.acceptor import REBUILDING, ROW_CORRUPT, Acceptor
+from cluster.register.acceptor import REBUILDING, ROW_DAMAGED, Acceptor
 from cluster.register.counts import DriveCounts, ReadCounts
 from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import AFTER_SYSTEM, end_of, object_row
@@ -96,7 +96,7 @@ class ListingPages:
             if result is None:
                 reply(Failed(error))
             elif result[1] == request.start:
-                reply(ROW_CORRUPT)
+                reply(ROW_DAMAGED)
             else:
                 rows = [
                     row if row.flags & CHOSEN else self._with_newest_flag(row) for row in result[0]
@@ -124,7 +124,7 @@ class ListingPages:
         def work(index: IndexReads) -> Reply:
             lost = index.losses.find_first(request.start, stop)
             if lost == request.start:
-                return ROW_CORRUPT
+                return ROW_DAMAGED
             rows = index.uploads(request.start, lost or stop, request.limit)
             found: list[ScanRow] = []
             for at in range(0, len(rows), _UPLOADS_AT_A_TIME):

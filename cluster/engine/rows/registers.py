@@ -29,7 +29,7 @@ from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
 from cluster.register.acceptor import (
     CORRUPT,
     REBUILDING,
-    ROW_CORRUPT,
+    ROW_DAMAGED,
     Acceptor,
     GivePromise,
     MarkChosen,
@@ -222,7 +222,7 @@ class Registers:
             return
         register = row.register
         if register is None:
-            reply(ROW_CORRUPT)
+            reply(ROW_DAMAGED)
             return
         self._cache.note_use(request.row)
         if not register.chosen:

@@ -22,7 +22,7 @@ from cluster.engine.index.check import SqlChecks
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_threads import low_priority
 from cluster.engine.local.kinds.storage import SCRUB
-from cluster.engine.local.scrubber_interface import FIRST_FILE, FileCursor, Medium, ScrubTarget
+from cluster.engine.local.scrubber_interface import FIRST_FILE, FileCursor, ScrubMedium, ScrubTarget
 from cluster.healing.scrubber.progress import (
     EARLY_SHARDS,
     LATE_SHARDS,
@@ -131,7 +131,7 @@ class Scrubber:
 
     # -- the parts of a scan
 
-    async def _check_piece(self, medium: Medium, cursor: FileCursor) -> None:
+    async def _check_piece(self, medium: ScrubMedium, cursor: FileCursor) -> None:
         """Verifies a piece of the index, or of another file that is not a shard."""
         begun, checkpoint = trio.current_time(), self._checkpoint
         piece = await medium.check_piece(cursor)

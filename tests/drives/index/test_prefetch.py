@@ -8,14 +8,14 @@ import pytest
 
 from cluster.base.threads import loop_calls
 from cluster.engine.index.group_read import GroupRead
-from cluster.engine.index.prefetch import THREADS, PrefetchThreads
+from cluster.engine.index.prefetch import PREFETCH_THREADS, PrefetchThreads
 from cluster.engine.index.sqlite import Index
 from cluster.engine.index.threads import ReaderThread
 from cluster.engine.running_calls import RunningCalls
 from tests.waiting import until
 
 
-@pytest.mark.parametrize(("is_cold", "at_once"), [(True, THREADS + 1), (False, 1)])
+@pytest.mark.parametrize(("is_cold", "at_once"), [(True, PREFETCH_THREADS + 1), (False, 1)])
 async def test_lookups_run_together_only_while_the_index_is_cold(tmp_path, is_cold, at_once):
     threads, may_end, answered, errors = set(), threading.Event(), [], []
 

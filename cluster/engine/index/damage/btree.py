@@ -35,7 +35,7 @@ class Cell(NamedTuple):
     overflow: int = 0  # the first page with the rest
 
 
-class Node(NamedTuple):
+class TreePage(NamedTuple):
     """A page of a B-tree."""
 
     kind: int
@@ -47,11 +47,11 @@ class Node(NamedTuple):
         """The pages below this one, in order. Cell i lies between the children i and i + 1."""
         return [*(one.child for one in self.cells), self.last_child] if self.last_child else []
 
-    def without(self, at: int) -> "Node":
+    def without(self, at: int) -> "TreePage":
         """Returns the node without a cell and the child before it. The last child takes the last cell with it."""
         if at == len(self.cells):
-            return Node(self.kind, self.cells[:-1], self.cells[-1].child)
-        return Node(self.kind, [*self.cells[:at], *self.cells[at + 1 :]], self.last_child)
+            return TreePage(self.kind, self.cells[:-1], self.cells[-1].child)
+        return TreePage(self.kind, [*self.cells[:at], *self.cells[at + 1 :]], self.last_child)
 
     def pack(self) -> bytes:
         """Returns the page, without its checksum."""
@@ -67,7 +67,7 @@ class Node(NamedTuple):
         return bytes(page)
 
 
-def parse_node(page: bytes) -> Node:
+def parse_node(page: bytes) -> TreePage:
     """Parses any page of a B-tree except page 1. Raises ValueError if it is none."""
     kind, count, _ = _HEADER.unpack_from(page)
     if kind not in {INDEX_INNER, TABLE_INNER, INDEX_LEAF, TABLE_LEAF}:
@@ -75,7 +75,7 @@ def parse_node(page: bytes) -> Node:
     last_child = read_number(page, _HEADER.size) if kind in {INDEX_INNER, TABLE_INNER} else 0
     try:
         offsets = struct.unpack_from(f">{count}H", page, _HEADER.size + 4 * bool(last_child))
-        return Node(kind, [_parse_cell(page, kind, at) for at in offsets], last_child)
+        return TreePage(kind, [_parse_cell(page, kind, at) for at in offsets], last_child)
     except (struct.error, IndexError) as error:
         raise ValueError("a cell lies outside of the page") from error
 

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeAlias
 
 from cluster.base.ids import RowKey
 from cluster.engine.index.damage import btree
-from cluster.engine.index.damage.btree import Cell, Column, Node
+from cluster.engine.index.damage.btree import Cell, Column, TreePage
 from cluster.engine.os_errors import DamagedIndexError
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_ALL
@@ -49,7 +49,7 @@ class Step(NamedTuple):
     """An intact page on the way to a damaged one, and the index of the child or the cell at which the way goes on."""
 
     page: int
-    node: Node
+    node: TreePage
     at: int
 
 
@@ -125,7 +125,7 @@ def _bound_loss(
     return RowKey(start), RowKey(last + b"\0" if last else min(larger, default=AFTER_ALL))
 
 
-def _list_detached(read: ReadPage, node: Node, at: int) -> Iterator[_Detached]:
+def _list_detached(read: ReadPage, node: TreePage, at: int) -> Iterator[_Detached]:
     """Yields, in the order of keys, what `node.without(at)` lacks."""
     if at < len(node.cells):
         yield from _list_subtree(read, node.cells[at].child)
@@ -159,7 +159,7 @@ def _read_row(read: ReadPage, cell: Cell) -> _Detached:
     return _Detached(key, row if len(payload) == cell.size else None, cell.size)
 
 
-def _read_node(read: ReadPage, page: int) -> Node:
+def _read_node(read: ReadPage, page: int) -> TreePage:
     try:
         return btree.parse_node(read(page))
     except ValueError as error:  # a page of zeros has a valid checksum

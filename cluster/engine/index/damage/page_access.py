@@ -122,7 +122,7 @@ def _make_carrier(page: int) -> bytes:
     header = bytes([header_bytes]) + _pack_varint(2 * (size - header_bytes) + 12)
     local = header.ljust(btree.MIN_LOCAL_BYTES, b"\0")
     cell = _pack_varint(size) + b"\1" + local + struct.pack(">I", page)
-    return btree.Node(btree.TABLE_LEAF, [btree.Cell(cell)]).pack()
+    return btree.TreePage(btree.TABLE_LEAF, [btree.Cell(cell)]).pack()
 
 
 def _pack_varint(value: int) -> bytes:

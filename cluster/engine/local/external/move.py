@@ -30,7 +30,7 @@ from cluster.engine.local.external.location import (
 )
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.opened_mark import mark_opened
-from cluster.engine.local.scrub.direct_file import PIECE_BYTES, DirectFile, Piece
+from cluster.engine.local.scrub.direct_file import PIECE_BYTES, DirectFile, FilePiece
 
 _SYNC_BYTES = 32 * PIECE_BYTES  # more dirty pages would hold up the other indexes on the disk
 _HOLE = bytes(PAGE_BYTES)
@@ -101,7 +101,7 @@ def _copy(source: Path, target: Path, files: FileOps) -> None:
     files.sync_directory(target.parent)
 
 
-def _read(path: Path, files: FileOps) -> Iterator[Piece]:
+def _read(path: Path, files: FileOps) -> Iterator[FilePiece]:
     with closing(DirectFile(path, files)) as file:
         for offset in range(0, path.stat().st_size, PIECE_BYTES):
             if (piece := file.read(offset)).unreadable:
@@ -111,7 +111,7 @@ def _read(path: Path, files: FileOps) -> Iterator[Piece]:
             yield piece
 
 
-def _write_sparsely(fd: int, piece: Piece, files: FileOps) -> None:
+def _write_sparsely(fd: int, piece: FilePiece, files: FileOps) -> None:
     pages = range(0, len(piece.data), PAGE_BYTES)
     for is_hole, run in groupby(pages, lambda at: piece.data.startswith(_HOLE, at)):
         if not is_hole:

@@ -45,7 +45,7 @@ from cluster.engine.local.kinds.storage import (
     DriveOpening,
     DriveStorage,
 )
-from cluster.engine.local.scrubber_interface import Medium, ScrubTarget, ShardCheck
+from cluster.engine.local.scrubber_interface import ScrubMedium, ScrubTarget, ShardCheck
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,
@@ -164,7 +164,7 @@ class IndexedDrive(ABC):
     ) -> Stage:
         """Returns the stage of a shard that has been admitted. It may continue while the drive is in `states`."""
 
-    def _make_medium(self) -> Medium | None:
+    def _make_medium(self) -> ScrubMedium | None:
         """Returns the scrubber's access to the disk, if this kind of drive has one. The constructor calls it."""
         return None
 

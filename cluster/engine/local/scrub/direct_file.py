@@ -19,7 +19,7 @@ Damage: TypeAlias = OSError | str  # a failed read, or what is wrong with the by
 DIFFERS = "the disk returns other bytes than were written"
 
 
-class Piece(NamedTuple):
+class FilePiece(NamedTuple):
     """Consecutive bytes of a file, in which zeros stand for the unreadable pages."""
 
     start: int
@@ -54,11 +54,11 @@ class DirectFile:
                 raise
             return None
 
-    def read(self, start: int, length: int = PIECE_BYTES) -> Piece:
+    def read(self, start: int, length: int = PIECE_BYTES) -> FilePiece:
         """Reads from the disk. The piece is shorter at the end of the file, and after many errors."""
         data = self._try_read(start, length)
         if not isinstance(data, OSError):
-            return Piece(start, data, {})
+            return FilePiece(start, data, {})
         pages, unreadable = [], {}
         for offset in range(start, min(start + length, os.fstat(self._direct).st_size), PAGE_BYTES):
             page = self._try_read(offset, PAGE_BYTES)
@@ -67,7 +67,7 @@ class DirectFile:
             pages.append(page)
             if len(unreadable) == _MAX_ERRORS or len(page) < PAGE_BYTES:
                 break
-        return Piece(start, b"".join(pages), unreadable)
+        return FilePiece(start, b"".join(pages), unreadable)
 
     def read_cached(self, start: int, length: int) -> bytes | None:
         """Returns what an ordinary read gets, or None if the disk fails it."""

@@ -8,13 +8,13 @@ from contextlib import AbstractContextManager
 
 from cluster.engine.index.page_checksums import find_mismatches
 from cluster.engine.index.sqlite import PAGE_BYTES
-from cluster.engine.local.scrub.direct_file import DIFFERS, Damage, DirectFile, Piece
+from cluster.engine.local.scrub.direct_file import DIFFERS, Damage, DirectFile, FilePiece
 
 _ZEROS = bytes(PAGE_BYTES)
 
 
 def find_bad_pages(
-    file: DirectFile, piece: Piece, frozen: AbstractContextManager[object]
+    file: DirectFile, piece: FilePiece, frozen: AbstractContextManager[object]
 ) -> dict[int, Damage]:
     """Returns the damaged pages of the database by their numbers, which start at 1.
 
@@ -29,7 +29,7 @@ def find_bad_pages(
     return {offset // PAGE_BYTES + 1: found[offset] for offset in sorted(found)}
 
 
-def _find_wrong_pages(file: DirectFile, piece: Piece) -> dict[int, str]:
+def _find_wrong_pages(file: DirectFile, piece: FilePiece) -> dict[int, str]:
     wrong = {piece.start + at: "it fails its checksum" for at in find_mismatches(piece.data)}
     # Zeros have a valid checksum, and are right for a free page. Only the cache can show that they are not.
     data_from = 0
@@ -45,7 +45,7 @@ def _find_wrong_pages(file: DirectFile, piece: Piece) -> dict[int, str]:
 
 
 def find_log_damage(
-    file: DirectFile, piece: Piece, frozen: AbstractContextManager[object]
+    file: DirectFile, piece: FilePiece, frozen: AbstractContextManager[object]
 ) -> Damage | None:
     """Returns why the log would not be the same after a restart, or None. `frozen` must hold back all its writers."""
     if not piece.unreadable and file.read_cached(piece.start, len(piece.data)) != piece.data:
