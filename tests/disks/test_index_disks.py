@@ -138,9 +138,10 @@ def test_copies_are_forked_and_salvaged_with_copies_of_their_indexes(tmp_path):
         fill(store)
         store.stop()
         node, copy = store.nodes[0], tmp_path / "copy"
-        shutil.copytree(
-            node.root, copy, symlinks=True, ignore=shutil.ignore_patterns("ballast", "*.sock")
-        )
+        ignored = shutil.ignore_patterns(
+            "ballast", "*.sock", ".*"
+        )  # the hidden ones are whole disks
+        shutil.copytree(node.root, copy, symlinks=True, ignore=ignored)
         drives, indexes = (
             f"--drives={copy}/drive{{1...6}}",
             f"--index-directories={copy}/ssd{{1...3}}",
