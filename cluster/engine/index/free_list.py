@@ -1,8 +1,8 @@
 """Parses the free list of an SQLite database, for which SQLite has no interface. Pure.
 
 The list is a chain of *trunk* pages, each of which holds the numbers of about a thousand *leaf* pages. SQLite never
-reads a leaf, and takes and adds pages only at the head of the chain. Sources: section 1.5 of
-https://sqlite.org/fileformat2.html, and `cksmCompute` in SQLite's cksumvfs.c.
+reads a leaf, and takes and adds pages only at the head of the chain. Source: section 1.5 of
+https://sqlite.org/fileformat2.html.
 """
 
 import struct
@@ -11,12 +11,13 @@ from typing import NamedTuple
 
 import apsw
 
+from cluster.engine.index.page_checksums import find_mismatches
 from cluster.engine.index.sqlite import PAGE_BYTES
 
 _FIRST_TRUNK = struct.Struct(">32xI")  # in page 1
 _FREE_PAGES = slice(36, 40)  # there, too
 _TRUNK_HEADER = struct.Struct(">II")  # the next trunk, and the number of leaves
-_WORDS = struct.Struct("<II")  # the checksum, and each step of computing it
+_WORDS = struct.Struct("<II")  # the checksum
 _MAX_LEAVES = (PAGE_BYTES - _TRUNK_HEADER.size - _WORDS.size) // 4
 
 
@@ -69,9 +70,5 @@ def parse_trunk(page: bytes) -> Trunk:
 def _verify(page: bytes) -> None:
     if len(page) != PAGE_BYTES:
         raise apsw.CorruptError("the free list leads beyond the end of the file")
-    one = two = 0
-    for first, second in _WORDS.iter_unpack(page[: -_WORDS.size]):
-        one = (one + first + two) & 0xFFFFFFFF
-        two = (two + second + one) & 0xFFFFFFFF
-    if (one, two) != _WORDS.unpack(page[-_WORDS.size :]):
+    if find_mismatches(page):
         raise apsw.CorruptError("a page of the free list fails its checksum")
