@@ -17,6 +17,7 @@ import trio
 
 from cluster.base.errors import OverloadedError
 from cluster.base.runtime import lacks_thread_or_memory
+from cluster.base.thread_pool import ThreadPool
 
 _T = TypeVar("_T")
 _THREADS = 8  # mostly for CPU-bound work; drives have their own threads
@@ -159,7 +160,7 @@ class Machine:
         """`boot_ns` is the origin of the steady clock. It defaults to `boot_time_ns()`."""
         self.rng: random.Random = BufferedRandom()
         self._listener = listener
-        self._threads = trio.CapacityLimiter(_THREADS)
+        self._threads = ThreadPool(_THREADS)
         self._boot_ns = boot_time_ns() if boot_ns is None else boot_ns
         self.clock_error_ms = 0  # `storectl chaos` adds this to the wall clock
 
@@ -174,7 +175,7 @@ class Machine:
     async def offload(self, work: Callable[[], _T]) -> _T:
         """See Runtime."""
         try:
-            return await trio.to_thread.run_sync(work, limiter=self._threads)
+            return await self._threads.run(work)
         except (RuntimeError, MemoryError) as error:
             if lacks_thread_or_memory(error):
                 raise OverloadedError(f"the machine is at its limits: {error!r}") from error

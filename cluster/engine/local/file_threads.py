@@ -11,9 +11,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
-import trio
-
 from cluster.base.runtime import lacks_thread_or_memory
+from cluster.base.thread_pool import ThreadPool
 from cluster.drives.drive import DriveError
 from cluster.engine.running_calls import DiskFaultInjector, RunningCalls
 
@@ -23,16 +22,16 @@ _IOPRIO_SET = {"x86_64": 251, "aarch64": 30}.get(platform.machine())  # see iopr
 _THIS_THREAD = (1, 0)
 _LOWEST = 2 << 13 | 7  # best-effort class, since the idle class could starve on a busy disk
 _USUAL = 0
+_CLOSED = "the drive is closed"
 _libc = ctypes.CDLL(None)
 
 
 class FileThreads:
     """The worker threads of one drive. A cancelled `run` returns at once and leaves its thread to finish."""
 
-    def __init__(self, injector: DiskFaultInjector | None = None) -> None:
-        self._limiter = trio.CapacityLimiter(THREADS)
+    def __init__(self, injector: DiskFaultInjector | None = None, limit: int = THREADS) -> None:
+        self._pool = ThreadPool(limit)
         self.running = RunningCalls(injector)
-        self._waiting: set[trio.CancelScope] = set()
         self._failed = ""
         self._jobs: set[threading.Lock] = set()  # each is held while its job runs
         self._is_joined = False
@@ -56,32 +55,24 @@ class FileThreads:
                 self._jobs.add(running)
                 try:
                     if self._is_joined:
-                        raise DriveError("the drive is closed")
+                        raise DriveError(_CLOSED)
                     return work() if may_take_long else watched()
                 finally:
                     self._jobs.discard(running)
 
-        with trio.CancelScope() as scope:
-            if self._failed:
-                raise DriveError(self._failed)
-            self._waiting.add(scope)
-            try:
-                return await trio.to_thread.run_sync(
-                    job, limiter=self._limiter, abandon_on_cancel=True
-                )
-            except (RuntimeError, MemoryError) as error:
-                if lacks_thread_or_memory(error):
-                    raise DriveError(f"no thread is available for the drive: {error!r}") from error
-                raise
-            finally:
-                self._waiting.discard(scope)
-        raise DriveError(self._failed)
+        if self._failed:
+            raise DriveError(self._failed)
+        try:
+            return await self._pool.run(job, abandon_on_cancel=True)
+        except (RuntimeError, MemoryError) as error:
+            if lacks_thread_or_memory(error):
+                raise DriveError(f"no thread is available for the drive: {error!r}") from error
+            raise
 
     def fail(self, reason: str) -> None:
         """Makes all current and future calls of `run` raise DriveError."""
         self._failed = self._failed or reason
-        for scope in tuple(self._waiting):
-            scope.cancel()
+        self._pool.interrupt(lambda: DriveError(self._failed))
 
     def join(self) -> None:
         """Waits for all jobs to end and rejects new ones. This can hang, so call it from a worker thread."""
@@ -92,8 +83,8 @@ class FileThreads:
 
     async def wait_idle(self) -> None:
         """Waits until no thread is running, including abandoned ones. No work can be run afterwards."""
-        for _ in range(THREADS):
-            await self._limiter.acquire_on_behalf_of(object())
+        self._failed = self._failed or _CLOSED
+        await self._pool.wait_idle()
 
 
 @contextmanager

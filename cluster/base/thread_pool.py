@@ -1,0 +1,112 @@
+"""Runs blocking work in a limited number of threads, for the paths on which `trio.to_thread` costs too much.
+
+A thread takes the next job without a round trip to the event loop, and results that arrive together wake the loop once.
+Unlike with `trio.to_thread`, the work gets no context variables, and cannot use `trio.from_thread`.
+"""
+
+import threading
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import TypeVar
+
+import attrs
+import outcome
+import trio
+
+from cluster.base.threads import LoopCalls, loop_calls
+
+_T = TypeVar("_T")
+
+
+@attrs.define(eq=False)
+class _Job:
+    task: trio.lowlevel.Task | None  # None once it has stopped waiting
+    loop: LoopCalls
+
+
+class ThreadPool:
+    """Up to `limit` threads from Trio's cache, which take jobs in the order of their arrival."""
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._unfinished: set[_Job] = set()
+        self._idle = trio.lowlevel.ParkingLot()
+        self._lock = threading.Lock()  # for the next two; never held during a job
+        self._queue = OrderedDict[_Job, Callable[[], object]]()
+        self._threads = 0
+
+    async def run(self, work: Callable[[], _T], *, abandon_on_cancel: bool = False) -> _T:
+        """Returns the result of `work`, or raises its error. A cancellation withdraws work that has not begun.
+
+        Raises RuntimeError or MemoryError if no thread can be started.
+        """
+        await trio.lowlevel.checkpoint_if_cancelled()
+        job = _Job(trio.lowlevel.current_task(), loop_calls())
+        self._submit(job, work)
+
+        def abort(_: object) -> trio.lowlevel.Abort:
+            if not self._withdraw(job) and not abandon_on_cancel:
+                return trio.lowlevel.Abort.FAILED
+            job.task = None
+            return trio.lowlevel.Abort.SUCCEEDED
+
+        result: _T = await trio.lowlevel.wait_task_rescheduled(abort)
+        return result
+
+    def interrupt(self, make_error: Callable[[], Exception]) -> None:
+        """Makes all current calls of `run` raise an error. Work that has begun is left to finish."""
+        for job in tuple(self._unfinished):
+            self._withdraw(job)
+            _wake(job, outcome.Error(make_error()))
+
+    async def wait_idle(self) -> None:
+        """Waits until all work has ended, including abandoned work."""
+        while self._unfinished:
+            await self._idle.park()
+
+    def _submit(self, job: _Job, work: Callable[[], object]) -> None:
+        self._unfinished.add(job)
+        with self._lock:
+            self._queue[job] = work
+            if self._threads == self._limit:
+                return
+            self._threads += 1
+        try:
+            trio.lowlevel.start_thread_soon(self._work, lambda ended: ended.unwrap())
+        except (RuntimeError, MemoryError):
+            with self._lock:
+                self._threads -= 1
+            if self._withdraw(job):
+                raise
+
+    def _withdraw(self, job: _Job) -> bool:
+        """Removes a job unless a thread has taken it, and returns whether it did."""
+        with self._lock:
+            if self._queue.pop(job, None) is None:
+                return False
+        self._forget(job)
+        return True
+
+    def _work(self) -> None:
+        while True:
+            with self._lock:
+                if not self._queue:
+                    self._threads -= 1
+                    return
+                job, work = self._queue.popitem(last=False)
+            job.loop.soon(self._finish, job, outcome.capture(work))
+
+    def _finish(self, job: _Job, result: outcome.Outcome[object]) -> None:
+        self._forget(job)
+        _wake(job, result)
+
+    def _forget(self, job: _Job) -> None:
+        self._unfinished.remove(job)
+        if not self._unfinished and self._idle:
+            self._idle.unpark_all()
+
+
+def _wake(job: _Job, result: outcome.Outcome[object]) -> None:
+    if job.task is not None:
+        task, job.task = job.task, None
+        trio.lowlevel.reschedule(task, result)
