@@ -114,10 +114,7 @@ class Disk:
         subprocess.run(["sync", "--file-system", self.path], check=True)
 
     def snapshot(self) -> Snapshot:
-        """Returns the content of the disk, for `restore`.
-
-        It affects only requests whose data contains `pattern`. That selects a file which has no address yet.
-        """
+        """Returns the content of the disk, for `restore`."""
         parts, end = {}, 0
         with self.unmounted(), _until_error(errno.ENXIO):
             while True:
@@ -169,7 +166,10 @@ class Disk:
     def add_defect(
         self, kind: DefectKind, address: int, length: int = SECTOR_BYTES, pattern: bytes = b""
     ) -> Defect:
-        """Returns a new defect, whose fields the model keeps up to date until `format` or `restore`."""
+        """Returns a new defect, whose fields the model keeps up to date until `format` or `restore`.
+
+        It affects only requests whose data contains `pattern`. That selects a file which has no address yet.
+        """
         number = self.control.defect_count
         self.control.defects[number] = Defect(
             address, address + length, kind, 0, len(pattern), tuple(pattern)

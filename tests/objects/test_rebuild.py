@@ -48,7 +48,7 @@ async def test_any_positions_are_rebuilt(tmp_path, size):
 async def test_files_of_this_node_are_read_without_the_drives_threads(tmp_path):
     async with open_cached(tmp_path, stall_seconds=60.0) as cached:
         await lose_and_rebuild(cached, *await put(cached, 3 * MI + 1), [0])
-        assert [drive.reads for drive in cached.drives] == [1, 0, 0, 0, 0, 0]  # it is read back
+        assert [drive.reads for drive in cached.drives] == [0] * 6
 
 
 @pytest.mark.parametrize("is_cut", [False, True])

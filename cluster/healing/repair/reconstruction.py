@@ -39,7 +39,6 @@ from cluster.register.records import Part
 _CHUNKS_AT_ONCE = 4  # of one body
 _CODERS = 2  # more threads would only compete with clients for the interpreter
 _LOCATE_SECONDS = 5.0  # enough for a hard disk to read the inodes of a page of the repair queue
-_READ_BACK = 64  # blocks at a time
 _KEPT_BYTES = 256 * 1024  # a last chunk up to this size is sent with `close`, saving a call
 # The blocks of each lost shard, and the digests of the part.
 _Rebuilt: TypeAlias = tuple[list[list[Blob]], bytes]
@@ -52,7 +51,6 @@ class _LostShard:
     drive: Drive
     header: ShardHeader
     stage: Stage
-    lengths: list[int] = attrs.field(factory=list)
     last: Sequence[Blob] = ()  # blocks that are written when the stage is closed
     error: DriveError | None = None
 
@@ -80,7 +78,7 @@ class Rebuilder:
         self._context, self._switch = context, switch
         # These are separate from the threads of the drives, so that clients do not queue behind repairs.
         self._readers = defaultdict[DriveId, FileThreads](FileThreads)
-        self._coders, self._coding = FileThreads(), Window(lambda: _CODERS)
+        self._coders = FileThreads(limit=_CODERS)
         self._admissions = defaultdict[Throttle, trio.StrictFIFOLock](trio.StrictFIFOLock)
         self._memory = Window(lambda: context.settings.buffer_budget // 2)
 
@@ -198,10 +196,9 @@ class Rebuilder:
             with trio.move_on_after(context.settings.stall_seconds):
                 await run_together(*(partial(read, *one) for one in enumerate(shards)))
             if len(got) == part.k:
-                async with self._coding.hold(1):
-                    rebuilt = await self._coders.run(
-                        partial(_verify_and_code, piece, got, body.positions, body.digests)
-                    )
+                rebuilt = await self._coders.run(
+                    partial(_verify_and_code, piece, got, body.positions, body.digests)
+                )
                 context.buffers.recycle(buffer)  # not after a timeout: a thread may still write
                 return rebuilt
         return None
@@ -357,7 +354,6 @@ def _code(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]
 
 
 async def _write(shard: _LostShard, blocks: Sequence[Blob], *, is_last: bool) -> None:
-    shard.lengths += map(len, blocks)
     if is_last and sum(map(len, blocks)) <= _KEPT_BYTES:
         shard.last = blocks
     elif shard.error is None:
@@ -368,13 +364,8 @@ async def _write(shard: _LostShard, blocks: Sequence[Blob], *, is_last: bool) ->
 
 
 async def _close(shard: _LostShard, digests: bytes) -> None:
-    """Makes the shard durable, and reads it back if it is local. A bad block puts it in the repair queue again."""
     if shard.error is None:
         try:
             await shard.stage.close(digests, shard.last)
-            if not shard.drive.cost:  # a remote read would cost as much as the repair
-                for first in range(0, len(shard.lengths), _READ_BACK):
-                    lengths = shard.lengths[first : first + _READ_BACK]
-                    await shard.drive.read_blocks(shard.header, first, lengths)
         except DriveError as error:
             shard.error = error
