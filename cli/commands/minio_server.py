@@ -1,8 +1,14 @@
 """The command `server`, which starts a node from MinIO's command line and environment. See ext.minio.launch."""
 
+import os
+
 import click
 
+from cli import exits
+from cli.serve.standard_streams import reserve_standard_streams
 from cli.target import refuse_remote
+from ext.minio.launch.addresses import open_port_early
+from ext.minio.launch.command_line import UsageError, parse_command_line
 from storectl import __version__
 
 _UNPARSED = {"ignore_unknown_options": True}
@@ -29,8 +35,14 @@ def minio(arguments: tuple[str, ...]) -> None:
 
 
 def _run(arguments: tuple[str, ...]) -> None:
-    # The help of the program imports every command, and need not wait until a whole node is loaded.
+    refuse_remote("it starts a node on this machine")
+    try:
+        line = parse_command_line(arguments)
+    except UsageError as error:
+        exits.fail(str(error), exits.USAGE)
+    reserve_standard_streams()
+    s3_sockets = open_port_early(line, os.environ)
+    # Neither the port nor the help of the program, which imports every command, waits until a whole node is loaded.
     from cli.serve.minio_start import start_as_minio  # noqa: PLC0415
 
-    refuse_remote("it starts a node on this machine")
-    start_as_minio(arguments)
+    start_as_minio(line, s3_sockets)

@@ -33,6 +33,9 @@ class Launch:
         events: What the command wants to have logged.
         adopts_root: Whether a single node stores a root key pair that has changed, instead of refusing it.
         greets: Whether the node prints its addresses to standard output.
+        prints_api_line: Whether a node that greets also prints `API: URL` to standard error, for programs that wait
+            for this line of MinIO's.
+        s3_sockets: The sockets of `node.listen`, if the command has opened them already.
     """
 
     directories: Sequence[Path] = ()
@@ -42,6 +45,8 @@ class Launch:
     events: Sequence[object] = ()
     adopts_root: bool = False
     greets: bool = False
+    prints_api_line: bool = False
+    s3_sockets: Sequence[socket.socket] = ()
 
 
 PLAIN_LAUNCH = Launch()

@@ -76,17 +76,6 @@ def tune_garbage_collector() -> None:
     gc.set_threshold(10_000, 5, 20)
 
 
-def reserve_standard_streams() -> None:
-    """Opens /dev/null in place of closed standard streams.
-
-    Otherwise the next files opened would get their descriptors, and a library that prints could corrupt a drive's
-    index.
-    """
-    while (fd := os.open(os.devnull, os.O_RDWR)) <= 2:
-        pass
-    os.close(fd)
-
-
 @contextmanager
 def deadline(seconds: float, before_exit: Callable[[], None]) -> Iterator[None]:
     """Exits with status 1 if the block takes longer than `seconds`, for example because a thread hangs in the kernel.

@@ -1,6 +1,7 @@
 """Implements `storectl server`: starts the node into which ext.minio.launch translates MinIO's command line."""
 
 import os
+import socket
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -15,20 +16,18 @@ from cli.declared.planning import plan_declaration
 from cli.declared.steps import PlanStep
 from cli.serve.directories import launch_in
 from cli.serve.launch import Planner
+from cli.serve.minio_directories import NewDirectories
 from cli.serve.minio_removals import plan_removals
 from cli.serve.start import start_node
 from cluster.base.errors import ConfigError
-from ext.minio.launch.command_line import UsageError, parse_command_line
+from ext.api import Extension
+from ext.minio.launch.command_line import CommandLine
 from ext.minio.launch.declarations import Provision
 from ext.minio.launch.translation import translate_server
 
 
-def start_as_minio(arguments: Sequence[str]) -> None:
-    """Runs a node until it is stopped. `arguments` are those of the program `minio`."""
-    try:
-        line = parse_command_line(arguments)
-    except UsageError as error:
-        exits.fail(str(error), exits.USAGE)
+def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> None:
+    """Runs a node until it is stopped. See Launch for `s3_sockets`."""
     with exits.exit_on_error():
         server = translate_server(line, os.environ)
         os.environ.clear()
@@ -37,14 +36,17 @@ def start_as_minio(arguments: Sequence[str]) -> None:
     planners: dict[str, Planner] = {one.name: partial(_plan, one) for one in server.provisions}
     subjects = {one.subject for one in server.provisions if one.subject}
     planners["MINIO_* (unset)"] = partial(plan_removals, subjects)
+    directories = Extension(task=NewDirectories(plain.directories[0], server.entries).follow)
     launch = attrs.evolve(
         plain,
         adjust=lambda config: attrs.evolve(plain.adjust(config), **server.settings),
-        extensions={"minio-console": server.console},
+        extensions={"minio-console": server.console, "minio-directories": directories},
         planners=planners,
         events=server.events,
         adopts_root=True,  # MinIO stores no root password, so its users change it in the environment
         greets=not (line.quiet or line.json),
+        prints_api_line=True,
+        s3_sockets=s3_sockets,
     )
     start_node(
         None, {}, bootstrap=None, seeds=server.seeds, token_file=None, secret_file=None, launch=launch

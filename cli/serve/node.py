@@ -38,7 +38,7 @@ from cluster.admin.handlers.settings import settings_operation
 from cluster.admin.index_renewal import IndexRenewal
 from cluster.admin.redundancy import LowRedundancy, warn_of_redundancy
 from cluster.admin.service import AdminService
-from cluster.base.listening import bound_port, listener_url, open_listeners
+from cluster.base.listening import adopt_listeners, bound_port, listener_url, open_listeners
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import DriveStatus
 from cluster.node.health import NodeHealth
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
     from cli.serve.web.site import AdminListener
 
 _GREETING_SECONDS = 2.0  # the greeting waits this long for the status of the drives
-_STDOUT = 1
+_STDOUT, _STDERR = 1, 2
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _MAX_ADMIN_CONNECTIONS = 16  # concurrent connections to the admin socket
 _DRIVES_SECONDS = 20.0  # time to close the drives after the last request
@@ -224,7 +224,8 @@ class _Running:
 
     async def _serve(self, node: Node) -> None:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
-        listeners = await _open_port(self._config.address, "node.listen")
+        early = adopt_listeners(self._launch.s3_sockets)
+        listeners = early or await _open_port(self._config.address, "node.listen")
         self._s3_url = _url(self._config, self._config.address, listeners)
         service = AdminService(node, self._operations, self._emit)
         front_end = self._front_end = self._make_front_end(node, service)
@@ -274,6 +275,8 @@ class _Running:
         warning = warn_of_redundancy(node.layout, drives)
         if self._launch.greets:
             _print_in_background(describe_node(self._s3_url, admin_url, self._state, warning))
+            if self._launch.prints_api_line:
+                _print_in_background(f"API: {self._s3_url}\n", _STDERR)
         elif warning:
             self._emit(LowRedundancy(warning))
 
@@ -412,12 +415,12 @@ async def _open_port(address: tuple[str, int], setting: str) -> Sequence[trio.So
         ) from error
 
 
-def _print_in_background(text: str) -> None:
-    """Prints to standard output, whose reader may be stalled or gone."""
+def _print_in_background(text: str, descriptor: int = _STDOUT) -> None:
+    """Prints to a standard stream, whose reader may be stalled or gone."""
 
     def write() -> None:
         with suppress(OSError):
-            os.write(_STDOUT, os.fsencode(text))
+            os.write(descriptor, os.fsencode(text))
 
     threading.Thread(target=write, daemon=True).start()
 

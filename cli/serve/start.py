@@ -22,7 +22,6 @@ from cli.serve.launch import PLAIN_LAUNCH, Launch
 from cli.serve.log import open_log
 from cli.serve.machine import (
     raise_open_file_limit,
-    reserve_standard_streams,
     system_ms,
     tune_malloc,
     use_batch_scheduling,
@@ -32,6 +31,7 @@ from cli.serve.permissions import become_owner, check_user, protect_secrets
 from cli.serve.records.targets import check_audit_settings
 from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
+from cli.serve.standard_streams import reserve_standard_streams
 from cli.serve.supervisor import describe_exit, supervise
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.spare_record import SpareRecord
@@ -148,7 +148,7 @@ def _run_with_gateways(
             run_gateway(settings.current, shared, extensions, number, sockets)
 
     gc.freeze()  # keeps the program's pages shared after the fork
-    status = supervise(storage, gateway)
+    status = supervise(storage, gateway, launch.s3_sockets)
     if status < 0:
         with open_log(as_json=settings.current.log_format == "json", requests="none") as log:
             log.line("storage_process_ended", reason=describe_exit(status))

@@ -13,7 +13,7 @@ import signal
 import socket
 import struct
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -44,12 +44,14 @@ def describe_exit(status: int) -> str:
 def supervise(
     run_storage: Callable[[socket.socket], None],
     run_gateway: Callable[[int, list[socket.socket]], None],
+    handed_over: Sequence[socket.socket] = (),
 ) -> int:
     """Runs a node until its storage process and all its gateways have ended.
 
     Args:
         run_storage: Runs in the storage process, with the socket for START_GATEWAY and GATEWAY_EXIT messages.
         run_gateway: Runs in each gateway, with its number and the sockets that the storage process has sent.
+        handed_over: Sockets that only the storage process keeps, so that their port closes when it closes them.
 
     Returns:
         The exit status of the storage process, or the negated number of the signal that has killed it.
@@ -57,6 +59,8 @@ def supervise(
     signals, (ours, theirs) = _catch_signals(), socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
         storage = _fork(STORAGE_NAME, partial(run_storage, theirs))
+    for sock in handed_over:
+        sock.close()
     gateways: dict[int, int] = {}  # the number of each, by process id
     with selectors.PollSelector() as selector:
         for source in (signals, ours):

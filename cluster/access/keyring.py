@@ -35,7 +35,7 @@ class RootKeyPairReplaced(msgspec.Struct, frozen=True):
 
 
 class RootSecretWellKnown(msgspec.Struct, frozen=True):
-    """The event that the node runs with a well-known root secret key, because a setting allows that."""
+    """The event that the node runs with a well-known root secret key."""
 
     advice: str = (
         "anyone who reaches this node can read and delete everything: use it only for development"
@@ -71,6 +71,11 @@ class ClusterKeys:
             self.directory, self._table, self._vault, self._runtime, self._shares, self._members_secret,
             self._ask_peers, self._key_server,
         )  # fmt: skip
+
+    @property
+    def is_root_guessable(self) -> bool:
+        """Whether the current root secret key is one that an attacker would try."""
+        return self._saved is not None and self._saved.is_guessable
 
     async def recall(self) -> None:
         """Loads the keys of the state directory, which authenticate requests for the status until a quorum answers."""
@@ -176,14 +181,13 @@ class ClusterKeys:
             await self._save(None)
 
     def _check_well_known(self, pair: KeyPair) -> None:
-        if not pair.is_well_known:
-            return
-        if not self._allows_well_known:
+        if pair.is_well_known and not self._allows_well_known:
             raise ConfigError(
                 f"the root secret key of this store is a well-known default: start it with {ALLOW_WELL_KNOWN}, "
                 "and replace the key with `storectl key rotate --root`"
             )
-        self._runtime.emit(RootSecretWellKnown())
+        if pair.is_guessable:
+            self._runtime.emit(RootSecretWellKnown())
 
     async def _make(self) -> tuple[MasterKeys, KeyPair]:
         key = await self.master_key.make()

@@ -104,6 +104,12 @@ def _warn_of_background_work(node: Node, drives: Sequence[DriveStatus]) -> list[
 
 
 def _warn_of_secrets(node: Node) -> Iterator[str]:
+    if node.keyring.is_root_guessable:
+        yield (
+            "the root password is a well-known one, so anyone who reaches this node can read and delete everything: "
+            "change MINIO_ROOT_PASSWORD if a single node has it from there, or else run `storectl key rotate --root` "
+            "and update the variables that give it"
+        )
     if node.waits is None and (problem := node.keyring.master_key.server_problem):
         yield f"the key server fails, so do not restart this node: {problem}"
     record = node.rotation.record if node.rotation.has_read else None

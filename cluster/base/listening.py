@@ -1,16 +1,12 @@
 """Opens TCP listeners for a HOST:PORT setting, over IPv4 and IPv6 at once."""
 
-import errno
 import socket
 from collections.abc import Sequence
-from contextlib import ExitStack
 from ipaddress import IPv6Address, ip_address
 
 import trio
 
-_BACKLOG = 1024  # connections that may wait to be accepted
-_PORT_TRIES = 20  # attempts to find an ephemeral port that is free on every address
-_NO_SUCH_FAMILY = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL})
+from cluster.base.binding import bind_listeners, passive_query
 
 
 async def open_listeners(host: str, port: int) -> list[trio.SocketListener]:
@@ -27,17 +23,13 @@ async def open_listeners(host: str, port: int) -> list[trio.SocketListener]:
     Raises:
         OSError: The port is in use, or none of the addresses can be used.
     """
-    found = await trio.socket.getaddrinfo(
-        None if host in {"", "::"} else host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-    )
-    addresses = list(dict.fromkeys(_numeric_host(sockaddr) for *_, sockaddr in found))
-    for _ in range(0 if port else _PORT_TRIES):
-        try:
-            return await _open_each(addresses, port)
-        except OSError as error:
-            if error.errno != errno.EADDRINUSE:
-                raise
-    return await _open_each(addresses, port)
+    found = await trio.socket.getaddrinfo(*passive_query(host))
+    return adopt_listeners(bind_listeners(found, port))
+
+
+def adopt_listeners(sockets: Sequence[socket.socket]) -> list[trio.SocketListener]:
+    """Returns listeners that own these listening sockets."""
+    return [trio.SocketListener(trio.socket.from_stdlib_socket(one)) for one in sockets]
 
 
 def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
@@ -72,30 +64,3 @@ def address_group(address: str) -> str:
     except ValueError:
         return address
     return str(parsed.ipv4_mapped or f"{IPv6Address(int(parsed) >> 64 << 64)}/64")
-
-
-def _numeric_host(sockaddr: tuple[str | int | bytes, ...]) -> str:
-    """Returns the address of a getaddrinfo result. A link-local IPv6 address keeps its zone (RFC 4007, 11)."""
-    zone = sockaddr[3] if len(sockaddr) == 4 else 0
-    return f"{sockaddr[0]!s}%{zone!s}" if zone else str(sockaddr[0])
-
-
-async def _open_each(addresses: Sequence[str], port: int) -> list[trio.SocketListener]:
-    listeners: list[trio.SocketListener] = []
-    lacking: list[OSError] = []
-    with ExitStack() as on_error:
-        for address in addresses:
-            try:
-                (listener,) = await trio.open_tcp_listeners(port, host=address, backlog=_BACKLOG)
-            except OSError as error:
-                if error.errno not in _NO_SUCH_FAMILY:
-                    raise
-                lacking.append(error)
-            else:
-                on_error.callback(listener.socket.close)
-                listeners.append(listener)
-                port = bound_port(listeners)
-        if not listeners:
-            raise lacking[0]
-        on_error.pop_all()
-    return listeners

@@ -24,6 +24,11 @@ _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _SECRET_ALPHABET = string.ascii_letters + string.digits
 SEALED_PREFIX = b'{"access_key": '  # how every document from `seal` begins
 _WELL_KNOWN = frozenset({"minioadmin", "admin", "password", "secret", "changeme", "storectl"})
+# These are in tutorials and published compose files. Released versions accept them, so they only cause a warning.
+_PUBLISHED = re.compile(
+    r"(minio|admin|root|test|my|super)*(admin|password|pass|secret|secretkey|changeme|storage)?(1|123|1234|12345|123456)?"
+    r"|123456789?0?|.*examplekey"
+)
 ALLOW_WELL_KNOWN = "STORECTL_ACCESS_ALLOW_WELL_KNOWN_KEYS=true"
 
 
@@ -38,6 +43,12 @@ class KeyPair:
     def is_well_known(self) -> bool:
         """Whether the secret is one that every attacker tries first."""
         return self.secret_key.lower() in _WELL_KNOWN
+
+    @property
+    def is_guessable(self) -> bool:
+        """Whether the secret is well-known, is a common example, or equals the access key, which is not secret."""
+        is_example = _PUBLISHED.fullmatch(re.sub("[-_@!]", "", self.secret_key.lower()))
+        return self.is_well_known or bool(is_example) or self.secret_key == self.access_key
 
 
 def draw_key_pair(rng: Random) -> KeyPair:

@@ -6,8 +6,8 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from cluster.state.secrets import read_root_key_pair
+from ext.minio.launch.variables import ROOT_NAMES
 
-ROOT_NAMES = ("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD")
 _OUR_NAMES = ("STORECTL_ROOT_ACCESS_KEY", "STORECTL_ROOT_SECRET_KEY")
 
 

@@ -33,7 +33,7 @@ def test_a_stop_in_time_is_left_alone():
 def test_no_file_takes_the_number_of_a_standard_stream_that_was_closed(tmp_path):
     """Otherwise the output of a library would get into the file."""
     program = (
-        "import os; from cli.serve.machine import reserve_standard_streams\n"
+        "import os; from cli.serve.standard_streams import reserve_standard_streams\n"
         "reserve_standard_streams()\n"
         f"os._exit(os.open({str(tmp_path / 'index')!r}, os.O_RDWR | os.O_CREAT))"
     )

@@ -4,6 +4,9 @@ import contextlib
 import json
 import os
 import shutil
+import socket
+import subprocess
+import sys
 
 import httpx2
 import pytest
@@ -14,9 +17,11 @@ from tests.admin.conftest import certificates  # noqa: F401
 from tests.e2e.client import Client, trusting_context
 from tests.e2e.cluster import free_port
 from tests.e2e.forking import run_forked
+from tests.e2e.node import NO_RESERVE
 from tests.e2e.short_start import running_in
 from tests.identity.provider import running_provider
 from tests.notifications.receivers import Receiver, rules_xml
+from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 ROOT = {"MINIO_ROOT_USER": "the-root", "MINIO_ROOT_PASSWORD": "the-root-password"}
@@ -126,8 +131,91 @@ def test_a_volume_of_minio_is_never_touched(tmp_path, command):
     assert [path.name for path in tmp_path.rglob("*")] == ["data2", ".minio.sys"]
 
 
+@pytest.mark.parametrize(
+    "password", ["minioadmin", pytest.param("minio123", marks=pytest.mark.long)]
+)
+def test_a_well_known_password_that_is_given_is_a_warning_until_it_is_replaced(tmp_path, password):
+    data, keys = tmp_path / "data", ROOT | {"MINIO_ROOT_PASSWORD": password}
+    with (
+        running_in(data, ("server", str(data), *ANY_PORTS), keys) as node,
+        connect(node, keys) as s3,
+    ):
+        assert s3.ask("GET", "/")[0] == 200
+        assert "well-known" in node.storectl("cluster", "status", "--json").stdout
+        node.storectl("key", "rotate", "--root").check_returncode()
+        assert "well-known" not in node.storectl("cluster", "status", "--json").stdout
+        block_until(lambda: f"API: {node.endpoint}\n" in node.output())
+    assert "RootSecretWellKnown" in node.output()
+    assert password not in node.output()
+
+
+# Runs storectl, but stops before it loads Trio until its input ends.
+PAUSED = """
+import sys
+sys.addaudithook(lambda event, about: event == "import" and about[0] == "trio" and (print(flush=True), sys.stdin.read()))
+from storectl.__main__ import main
+main()
+"""
+
+
+def test_the_port_opens_before_the_node_is_loaded_and_closes_before_it_ends(tmp_path):
+    address = ("127.0.0.1", free_port())
+    command = [
+        sys.executable,
+        "-c",
+        PAUSED,
+        "server",
+        tmp_path,
+        f"--address=127.0.0.1:{address[1]}",
+    ]
+    settings = {
+        "MINIO_BROWSER": "off",
+        "MINIO_DEFAULT_BUCKETS": "inbox:upload",
+        "STORECTL_NODE_WORKERS": "2",
+    }
+    environment = os.environ | ROOT | NO_RESERVE | settings
+
+    def is_refused():
+        with socket.socket() as probe:
+            return probe.connect_ex(address) != 0
+
+    with subprocess.Popen(
+        command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as node:
+        try:
+            node.stdout.readline()
+            with socket.create_connection(address, 120) as early:
+                early.sendall(
+                    b"PUT /inbox/a HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\nexpect: 100-continue\r\n\r\n"
+                )
+                node.stdin.close()
+                assert early.recv(1000).startswith(b"HTTP/1.1 100")
+                block_until((tmp_path / "storectl-state/endpoint.json").exists)
+                node.terminate()
+                block_until(is_refused)
+                early.sendall(b"x")
+                assert early.recv(1000).startswith(b"HTTP/1.1 200")
+            assert node.wait(120) == 0
+        finally:
+            node.kill()
+
+
+def test_a_directory_that_is_made_after_the_start_becomes_a_bucket_once(tmp_path):
+    data = tmp_path / "data"
+    (data / "before").mkdir(parents=True)
+    with running_in(data, ("server", str(data), *ANY_PORTS), ROOT) as node, connect(node) as s3:
+        (data / "a-file").touch()
+        (data / "No_Bucket").mkdir()
+        for deleted, made in (("before", "first"), ("first", "second")):
+            assert s3.ask("DELETE", f"/{deleted}")[0] == 204
+            (data / made).mkdir()
+            block_until(lambda made=made: s3.ask("HEAD", f"/{made}")[0] == 200)
+        assert s3.ask("GET", "/")[2].count(b"<Name>") == 1
+    assert "DeclarationRefused" not in node.output()
+
+
 @pytest.mark.long
-def test_a_well_known_secret_works_only_while_the_setting_allows_it(tmp_path):
+def test_a_well_known_secret_that_is_not_given_works_only_while_the_setting_allows_it(tmp_path):
     data, defaults = tmp_path / "data", dict.fromkeys(ROOT, "minioadmin")
     line = ("server", str(data), *ANY_PORTS)
     with running_in(data, line, {}) as node, connect(node, defaults) as s3:

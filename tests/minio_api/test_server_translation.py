@@ -91,10 +91,12 @@ def test_the_root_user_by_old_and_new_names_and_from_files(tmp_path):
         translate(MINIO_ROOT_USER="ann", MINIO_ROOT_PASSWORD_FILE="absent")
 
 
-def test_well_known_credentials_need_one_setting():
+def test_well_known_credentials_are_allowed_if_they_are_given():
     defaults = {"MINIO_ACCESS_KEY": "minioadmin", "MINIO_SECRET_KEY": "minioadmin"}
     with pytest.raises(ConfigError, match=f"MINIO_SECRET_KEY must not .* {next(iter(ALLOW))}=true"):
-        translate(**defaults)
+        translate(**defaults, **dict.fromkeys(ALLOW, "false"))
+    assert ALLOW.items() <= translate(**defaults).environment.items()
+    assert not ALLOW.keys() & translate(**ROOT).environment.keys()
     assert (
         root_of(translate(**defaults, **ALLOW)) == root_of(translate(**ALLOW)) == ["minioadmin"] * 2
     )

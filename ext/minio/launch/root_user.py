@@ -6,13 +6,14 @@ from pathlib import Path
 import msgspec
 
 from cluster.state.secrets import ALLOW_WELL_KNOWN, read_root_key_pair
-from ext.minio.environment import ROOT_NAMES, root_key_variables
-from ext.minio.launch.variables import Variables
+from ext.minio.environment import root_key_variables
+from ext.minio.launch.variables import ROOT_NAMES, Variables
 
 _OLD_NAMES = ("MINIO_ACCESS_KEY", "MINIO_SECRET_KEY")
 _SECRETS = Path("/run/secrets")  # where relative file names begin
 _DEFAULT_FILES = ("access_key", "secret_key")
 _DEFAULT = "minioadmin"
+_ALLOW = ALLOW_WELL_KNOWN.partition("=")[0]
 
 
 class MinioRootMissing(msgspec.Struct, frozen=True):
@@ -27,6 +28,7 @@ class MinioRootMissing(msgspec.Struct, frozen=True):
 def translate_root(variables: Variables, *, allow_well_known: bool) -> dict[str, str]:
     """Returns the environment with the pair under our names, if there is one, and no longer under MinIO's.
 
+    A well-known secret that is given is allowed, unless the setting forbids it explicitly (ADR 96).
     Files are read now, because the node may not be able to after it has changed its user. Raises ConfigError.
     """
     environment = {
@@ -42,10 +44,13 @@ def translate_root(variables: Variables, *, allow_well_known: bool) -> dict[str,
     ):
         given = dict.fromkeys(names, _DEFAULT)
     own = {name: value for name, value in environment.items() if name.startswith("STORECTL_")}
-    translated = root_key_variables(own | given, names, allow_well_known=allow_well_known)
+    is_allowed = allow_well_known or _ALLOW not in environment
+    translated = root_key_variables(own | given, names, allow_well_known=is_allowed)
     if pair := read_root_key_pair(translated, allow_well_known=True):
         environment["STORECTL_ROOT_ACCESS_KEY"] = pair.access_key
         environment["STORECTL_ROOT_SECRET_KEY"] = pair.secret_key
+    if (pair := read_root_key_pair(environment, allow_well_known=True)) and pair.is_well_known:
+        environment.setdefault(_ALLOW, "true")
     return environment
 
 

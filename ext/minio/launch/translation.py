@@ -12,6 +12,7 @@ from cluster.base.errors import ConfigError
 from cluster.state.config import Config, load_config
 from cluster.state.secrets import read_root_key_pair
 from ext.api import Extension
+from ext.minio.launch.addresses import find_console_address, find_s3_address
 from ext.minio.launch.certificates import read_certs_dir, trust_also
 from ext.minio.launch.command_line import CommandLine
 from ext.minio.launch.console import CALLBACK_PATH, console_extension
@@ -25,9 +26,9 @@ from ext.minio.launch.ldap import provide_ldap
 from ext.minio.launch.restrictions import refuse_restrictions
 from ext.minio.launch.root_user import MinioRootMissing, translate_root
 from ext.minio.launch.variables import CORS_VARIABLE, MinioSettingUnused, Variables
-from ext.minio.launch.volumes import PEER_PORT, find_bucket_directories, place_node
+from ext.minio.launch.volumes import PEER_PORT, find_bucket_directories, list_volume, place_node
 
-_S3_PORT, _CONSOLE_PORT = 9000, 9001
+_CONSOLE_PORT = 9001
 
 
 @attrs.frozen(kw_only=True)
@@ -42,6 +43,7 @@ class MinioServer:
         console: An extension that leads browsers to the console.
         provisions: What the node declares at every start.
         events: What it logs first.
+        entries: The names in the first volume, as they were before the provisions were made.
     """
 
     volumes: Sequence[str]
@@ -51,6 +53,7 @@ class MinioServer:
     console: Extension
     provisions: Sequence[Provision]
     events: Sequence[object]
+    entries: frozenset[str]
 
 
 def translate_server(line: CommandLine, environment: Mapping[str, str]) -> MinioServer:
@@ -82,6 +85,7 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
         settings |= {"peer_listen": f":{PEER_PORT}", "peer_address": placement.peer_address}
     providers = provide_providers(variables)
     console = _translate_console(variables, list(providers), settings)
+    entries = list_volume(Path(placement.volumes[0]))
     directories, not_served = find_bucket_directories(Path(placement.volumes[0]))
     buckets = provide_buckets(variables, directories)
     provisions = [*filter(None, [buckets]), *provide_webhooks(variables), *providers.values()]
@@ -97,7 +101,7 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
         events.append(MinioRootMissing())
     return MinioServer(
         volumes=placement.volumes, seeds=placement.seeds, environment=translated, settings=settings,
-        console=console, provisions=provisions, events=events,
+        console=console, provisions=provisions, events=events, entries=entries,
     )  # fmt: skip
 
 
@@ -119,12 +123,8 @@ def _find_volumes(line: CommandLine, variables: Variables) -> Sequence[str]:
 
 
 def _translate_settings(line: CommandLine, variables: Variables, config: Config) -> dict[str, Any]:
-    listen = line.address or _take_address(variables, "MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")
-    listen = listen or variables.environment.get("STORECTL_NODE_LISTEN") or f":{_S3_PORT}"
+    listen, console = find_s3_address(line, variables), find_console_address(line, variables)
     host, _, port = listen.rpartition(":")
-    console = line.console_address or _take_address(
-        variables, "MINIO_CONSOLE_ADDRESS", "MINIO_CONSOLE_PORT_NUMBER"
-    )
     if not console:
         console_port = (config.admin_address or ("", _CONSOLE_PORT))[1]
         console_host = config.admin_listen.rpartition(":")[0] or host
@@ -149,11 +149,6 @@ def _translate_settings(line: CommandLine, variables: Variables, config: Config)
     if not variables.is_on("MINIO_BROWSER", default=True):
         settings["admin_listen"] = ""
     return settings
-
-
-def _take_address(variables: Variables, address: str, port: str) -> str:
-    value = variables.take(address, port)
-    return f":{value}" if value.isdecimal() else value
 
 
 def _translate_console(

@@ -114,15 +114,33 @@ def find_bucket_directories(volume: Path) -> tuple[list[str], list[MinioFilesNot
     return call_for_directories(_list_directories, [volume]).get(volume, ([], []))
 
 
-def _list_directories(volume: Path) -> tuple[list[str], list[MinioFilesNotServed]]:
+def list_volume(volume: Path) -> frozenset[str]:
+    """Returns the names in a volume, or none if it cannot be read."""
+    found = call_for_directories(_list_entries, [volume]).get(volume, [])
+    return frozenset(entry.name for entry in found)
+
+
+def inspect_bucket_directories(
+    entries: Sequence[Path],
+) -> tuple[list[str], list[MinioFilesNotServed]]:
+    """Like `find_bucket_directories`, for some entries of a volume."""
     names, events = [], []
-    with suppress(OSError):  # the node reports a volume that it cannot use
-        for entry in sorted(volume.iterdir()):
-            if entry.name in SYSTEM_ENTRIES or entry.name.startswith(_OWN_PREFIX):
-                continue
-            with suppress(S3Error, OSError):
-                check_bucket_name(entry.name)
-                has_files = any(not one.name.startswith(".") for one in entry.iterdir())
-                names.append(entry.name)
-                events += [MinioFilesNotServed(str(entry))] if has_files else []
+    for entry in entries:
+        if entry.name in SYSTEM_ENTRIES or entry.name.startswith(_OWN_PREFIX):
+            continue
+        with suppress(S3Error, OSError):
+            check_bucket_name(entry.name)
+            has_files = any(not one.name.startswith(".") for one in entry.iterdir())
+            names.append(entry.name)
+            events += [MinioFilesNotServed(str(entry))] if has_files else []
     return names, events
+
+
+def _list_directories(volume: Path) -> tuple[list[str], list[MinioFilesNotServed]]:
+    return inspect_bucket_directories(_list_entries(volume))
+
+
+def _list_entries(volume: Path) -> list[Path]:
+    with suppress(OSError):  # the node reports a volume that it cannot use
+        return sorted(volume.iterdir())
+    return []
