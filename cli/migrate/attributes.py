@@ -1,51 +1,19 @@
-"""Reads the metadata, tags, retention and legal hold of a version, and carries them over."""
+"""Carries the metadata, tags, retention and legal hold of a version over."""
 
 from collections.abc import Mapping
 
 from cli.migrate.context import BucketMigration
-from ext.remotes.attributes import (
-    VersionAttributes,
-    date_ms,
-    lock_of_response,
-    read_subresource,
-    shows_tags,
-    tags_of_tagging,
-)
+from ext.remotes.attributes import VersionAttributes
 from ext.remotes.listing import ListedVersion
 from s3.encryption.kms import kms_key_name
 from s3.objects.imports import IMPORTED_ETAG, IMPORTED_TIME
-from s3.objects.lock import Lock, date_text, lock_headers
+from s3.objects.lock import date_text, lock_headers
 from s3.objects.metadata import STANDARD, STORAGE_CLASSES
 from s3.objects.tags import tagging_header
-from s3.remote import RemoteRequest
 
 _ENCRYPTION = "x-amz-server-side-encryption"
 _KEY_ID = "x-amz-server-side-encryption-aws-kms-key-id"
 _STORAGE_CLASS = "x-amz-storage-class"
-
-
-async def source_attributes(
-    bucket: BucketMigration, key: str, version: ListedVersion, headers: Mapping[str, str]
-) -> VersionAttributes:
-    """Completes the headers of a GET or HEAD from the source. Raises RemoteError.
-
-    A server omits the headers about tags and locks if the caller may not read them. Where they are absent, they are
-    therefore requested explicitly, so that a missing permission is an error instead of a silent loss.
-    """
-    source, request = bucket.run.source, RemoteRequest("GET", bucket.name, key, version.query)
-    tags: Mapping[str, str] = {}
-    if shows_tags(headers) or not bucket.counts_tags:
-        tags = tags_of_tagging(await read_subresource(source, request, "tagging"))
-        bucket.counts_tags = shows_tags(headers) == bool(tags)
-    lock = lock_of_response(headers)
-    if bucket.has_lock and not lock.mode:
-        retention = await read_subresource(source, request, "retention")
-        if until := retention.get("RetainUntilDate"):
-            lock = Lock(retention.get("Mode") or "", date_ms(until), lock.hold)
-    if bucket.has_lock and "x-amz-object-lock-legal-hold" not in headers:
-        hold = await read_subresource(source, request, "legal-hold")
-        lock = Lock(lock.mode, lock.until_ms, hold.get("Status") == "ON")
-    return VersionAttributes(headers, tags, lock if lock.mode else Lock(hold=lock.hold))
 
 
 def import_headers(version: ListedVersion, attributes: VersionAttributes) -> dict[str, str]:
@@ -74,7 +42,7 @@ def report_dropped(
     bucket: BucketMigration, key: str, version: ListedVersion, headers: Mapping[str, str]
 ) -> None:
     """Reports the attributes of a version that `import_headers` leaves out."""
-    if not version.keeps_etag:
+    if version.etag and not version.keeps_etag:
         bucket.report("The ETag has an unusual form, so the copy has a new one.", key, version)
     if "x-amz-missing-meta" in headers:
         bucket.report("The source cannot send some of the metadata in headers.", key, version)

@@ -2,34 +2,36 @@
 
 from collections.abc import Sequence
 
+import attrs
 import trio
 
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.keys import migrate_key
 from cli.migrate.report import Finding
 from cli.migrate.settings import copy_settings, prepare_bucket
+from cli.migrate.source import MigrationSource, SourceListing
 from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion, list_key
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
 _KEYS_AHEAD = 1000  # so that the tasks have work while the next page is listed
 
 
-async def list_bucket_names(server: RemoteS3) -> list[str]:
-    """Returns the names of all buckets. Raises RemoteError."""
-    listing = await server.document(RemoteRequest("GET"), "ListAllMyBucketsResult")
-    return [bucket.get("Name") or "" for bucket in listing.child("Buckets").all("Bucket")]
-
-
 async def migrate_bucket(run: Migration, name: str) -> None:
     """Migrates a bucket, and reports what fails. Raises RemoteError if a server cannot be reached."""
+    bucket = BucketMigration(run=run, name=name)
+
+    def report(finding: Finding) -> None:
+        bucket.has_gaps |= finding.is_loss
+        run.report.add(finding)
+
     try:
-        originals = KeyListing(run.source, name)
+        originals = await run.source.listing(name, report)
         first = await originals.next()  # fails for a missing bucket, before anything is created
-        bucket = await prepare_bucket(run, name)
+        await prepare_bucket(bucket)
         await _migrate_keys(bucket, first, originals)
-        await copy_settings(run, name)
+        await copy_settings(attrs.evolve(run, deletes=False) if bucket.has_gaps else run, name)
     except RemoteError as error:
         if not error.status:
             raise
@@ -40,7 +42,7 @@ async def migrate_bucket(run: Migration, name: str) -> None:
 
 
 async def _migrate_keys(
-    bucket: BucketMigration, first: ListedKey | None, originals: KeyListing
+    bucket: BucketMigration, first: ListedKey | None, originals: SourceListing
 ) -> None:
     jobs, pending = trio.open_memory_channel[_Job](_KEYS_AHEAD)
 
@@ -58,7 +60,7 @@ async def _migrate_keys(
 async def _merge_listings(
     bucket: BucketMigration,
     original: ListedKey | None,
-    originals: KeyListing,
+    originals: SourceListing,
     jobs: trio.MemorySendChannel[_Job],
 ) -> None:
     """Sends a job for each key that either side has.
@@ -90,9 +92,9 @@ async def _merge_listings(
         original = await originals.next()
 
 
-async def count_keys(server: RemoteS3, name: str) -> int:
+async def count_keys(source: MigrationSource, name: str) -> int:
     """Returns the number of keys in a bucket, including deleted ones that have versions. Raises RemoteError."""
-    listing, count = KeyListing(server, name), 0
+    listing, count = await source.listing(name, lambda _: None), 0
     while await listing.next() is not None:
         count += 1
     return count

@@ -25,8 +25,9 @@ _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
     "--source-access-key",
     envvar="STORECTL_SOURCE_ACCESS_KEY",
     metavar="ID",
-    required=True,
-    help="An access key that may read everything in SOURCE (or STORECTL_SOURCE_ACCESS_KEY).",
+    default="",
+    help="An access key that may read everything in SOURCE (or STORECTL_SOURCE_ACCESS_KEY). For "
+    "directories, the name of MinIO's root user, if it has service accounts.",
 )
 @click.option(
     "--source-secret-file",
@@ -116,29 +117,44 @@ def migrate_command(
     get new ids, unless SOURCE is another storectl cluster. All data is verified before it becomes visible. SOURCE is
     only read.
 
+    SOURCE can also be the directories of a stopped MinIO, such as /data or '/mnt/a{1...4},/mnt/b{1...4}'. Without
+    BUCKET, their users, keys, groups, policies and quotas are carried over, too, which needs --state, --endpoint or
+    --profile for TARGET.
+
     Run the command again to resume it, or to catch up with SOURCE. It ends with a report, and exits with status 1 if
     something was not carried over.
     """
     # Other commands, and the help, need not wait for Trio.
+    from cli.migrate import run  # noqa: PLC0415
     from cli.migrate.context import Migration  # noqa: PLC0415
     from cli.migrate.report import MigrationReport  # noqa: PLC0415
-    from cli.migrate.run import open_export, open_server, run_migration  # noqa: PLC0415
+    from cli.migrate.server import ServerSource  # noqa: PLC0415
+    from cli.migrate.volume.source import VolumeSource  # noqa: PLC0415
 
-    source, target = _url(source), _url(target)
-    if source == target:
-        fail("SOURCE and TARGET are the same server", exits.USAGE)
-    source_secret = _secret(
-        source_secret_file, "--source-secret-file", "STORECTL_SOURCE_SECRET_KEY"
-    )
+    target, report, volume = _url(target), MigrationReport(findings, version_ids), None
+    store: ServerSource | VolumeSource
+    if "://" not in source and (
+        "/" in source or "{" in source or Path(source.split(",", maxsplit=1)[0]).is_dir()
+    ):
+        volume = run.open_minio_volume(source)
+        store = VolumeSource(volume, source_access_key)
+    else:
+        if _url(source) == target:
+            fail("SOURCE and TARGET are the same server", exits.USAGE)
+        if not source_access_key:
+            fail(
+                "give the access key by --source-access-key or STORECTL_SOURCE_ACCESS_KEY",
+                exits.USAGE,
+            )
+        secret = _secret(source_secret_file, "--source-secret-file", "STORECTL_SOURCE_SECRET_KEY")
+        store = ServerSource(run.open_server(_url(source), source_access_key, secret, trust))
     secret = _secret(secret_file, "--secret-file", "STORECTL_SECRET_KEY")
-    run = Migration(
-        source=open_server(source, source_access_key, source_secret, trust),
-        target=open_server(target, access_key, secret, trust),
-        report=MigrationReport(findings, version_ids),
-        **options,
-    )
-    minio = open_export(iam_export, state) if iam_export else None
-    run_migration(run, buckets, minio, as_json=as_json)
+    server = run.open_server(target, access_key, secret, trust)
+    minio = run.open_export(iam_export, state) if iam_export else None
+    if volume is not None and minio is None and not buckets:
+        minio = run.open_identities(volume, report, state)
+    migration = Migration(source=store, target=server, report=report, **options)
+    run.run_migration(migration, buckets, minio, as_json=as_json)
 
 
 def _url(text: str) -> str:

@@ -4,13 +4,14 @@ import attrs
 import trio
 
 from cli.migrate.report import Finding, MigrationReport
+from cli.migrate.source import MigrationSource
 from ext.remotes.listing import ListedVersion
 from s3.remote import RemoteS3
 
 
 @attrs.frozen(kw_only=True)
 class Migration:
-    """The two servers, the options and the report of one run.
+    """The two stores, the options and the report of one run.
 
     Attributes:
         parallel: How many keys are handled at once, and how many bodies are in transit at once.
@@ -21,7 +22,7 @@ class Migration:
         is_from_minio: The source is MinIO, where ACLs have no effect and policies have another meaning.
     """
 
-    source: RemoteS3
+    source: MigrationSource
     target: RemoteS3
     report: MigrationReport
     parallel: int = 16
@@ -44,15 +45,15 @@ class BucketMigration:
         is_versioned: The target bucket keeps versions.
         has_lock: The source bucket has Object Lock.
         has_order_keys: The source is a storectl cluster, so its version ids can be kept.
-        counts_tags: The source is known to allow reading tags, and to announce them in x-amz-tagging-count.
+        has_gaps: The listing of the source has left something out, so what only the target has may be its copy.
     """
 
     run: Migration
     name: str
-    is_versioned: bool
-    has_lock: bool
+    is_versioned: bool = False
+    has_lock: bool = False
     has_order_keys: bool = False
-    counts_tags: bool = False
+    has_gaps: bool = False
 
     def report(
         self, reason: str, key: str, version: ListedVersion | None = None, *, is_loss: bool = True

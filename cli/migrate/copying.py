@@ -10,22 +10,23 @@ import base64
 import hashlib
 import re
 from collections.abc import AsyncIterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from itertools import accumulate, pairwise
 
 import attrs
 import trio
 
-from cli.migrate.attributes import import_headers, report_dropped, source_attributes
+from cli.migrate.attributes import import_headers, report_dropped
 from cli.migrate.context import BucketMigration
+from cli.migrate.source import OriginalVersion
 from cluster.base.supervision import run_for_each
 from ext.remotes.listing import ListedVersion
 from ext.remotes.steps import with_retries
 from s3.bodies.decoding import MAX_PUT_BYTES
 from s3.ops.objects import MAX_PARTS
 from s3.protocol.checksums import ALGORITHMS
-from s3.remote import RemoteError, RemoteRequest, RemoteS3, completion_document
+from s3.remote import RemoteError, RemoteRequest, RemoteResponse, completion_document
 
 _MD5_ETAG = re.compile(r"[0-9a-f]{32}(?:-([1-9][0-9]{0,4}))?")
 _RANGE_BYTES = 64 << 20  # of a part, if the original parts are unknown
@@ -45,6 +46,7 @@ class VersionCopy:
     bucket: BucketMigration
     key: str
     version: ListedVersion
+    original: OriginalVersion
     conditions: Mapping[str, str]
     identity: Mapping[str, str]
 
@@ -56,13 +58,14 @@ class VersionCopy:
         if etag is not None:
             with suppress(_ETagMismatchError):
                 return await transfer(trusts_etag=True)
+        await self.original.verify()
         return await transfer(trusts_etag=False)
 
     async def _put(self, *, trusts_etag: bool) -> str:
-        run, read = self.bucket.run, self._read("GET")
+        run, read = self.bucket.run, self.original.open
         async with run.transfers:
-            md5 = self.version.etag if trusts_etag else await digest_of(run.source, read, "md5")
-            async with run.source.open(read) as original:
+            md5 = self.version.etag if trusts_etag else await digest_of(read(), "md5")
+            async with read() as original:
                 self._require_size(original.headers)
                 headers = {**await self._describe(original.headers), **self.conditions}
                 headers |= _body_headers(original.headers, md5)
@@ -85,9 +88,10 @@ class VersionCopy:
 
     async def _upload(self, *, trusts_etag: bool) -> str:
         run = self.bucket.run
-        original, _ = await run.source.call(self._read("HEAD"))
+        original = await self.original.head()
         self._require_size(original)
-        sizes = await self._part_sizes()
+        etag = _MD5_ETAG.fullmatch(self.version.etag)
+        sizes = await self.original.part_sizes(int(etag[1])) if etag and etag[1] else ()
         if trusts_etag and not sizes:
             raise _ETagMismatchError
         headers = await self._describe(original)
@@ -111,36 +115,14 @@ class VersionCopy:
         self._report(original, matches_etag=matches_etag or not sizes)
         return version_id
 
-    async def _part_sizes(self) -> list[int]:
-        """Returns the sizes of the original's parts, or none if the source does not tell them."""
-        etag = _MD5_ETAG.fullmatch(self.version.etag)
-        count = int(etag[1]) if etag and etag[1] else 0
-        sizes: list[int] = []
-        try:
-            for number in range(count):
-                read = self._read("HEAD", partNumber=str(number + 1))
-                headers, _ = await self.bucket.run.source.call(read)
-                sizes.append(int(headers.get("content-length", "0")))
-                if sum(sizes) > self.version.size:  # the server ignores the parameter
-                    break
-        except RemoteError as error:
-            # MinIO refuses if the numbers of the parts have gaps, or a part is empty.
-            if error.is_transient:
-                raise
-        is_whole = len(sizes) == count and sum(sizes) == self.version.size
-        return sizes if is_whole and all(sizes) else []
-
-    def _ranges(self, sizes: Sequence[int]) -> list[RemoteRequest]:
-        """Returns a request for each part of these sizes, or for equal parts if there are none."""
-        size, whole = self.version.size, self._read("GET")
+    def _ranges(self, sizes: Sequence[int]) -> list[range | None]:
+        """Returns the bytes of each part of these sizes, or of equal parts if there are none. None means all."""
+        size = self.version.size
         if len(sizes) == 1 or not size:
-            return [whole]
+            return [None]
         step = max(_RANGE_BYTES, -(-size // MAX_PARTS))
         stops = list(accumulate(sizes)) or [*range(step, size, step), size]
-        return [
-            attrs.evolve(whole, headers={**whole.headers, "range": f"bytes={start}-{stop - 1}"})
-            for start, stop in pairwise([0, *stops])
-        ]
+        return [range(start, stop) for start, stop in pairwise([0, *stops])]
 
     async def _abort_earlier_uploads(self) -> None:
         """Frees the space of what an interrupted migration has left of this key."""
@@ -151,14 +133,14 @@ class VersionCopy:
                 await target.call(self._write("DELETE", {"uploadId": upload.get("UploadId") or ""}))
 
     async def _send_parts(
-        self, upload: Mapping[str, str], reads: Sequence[RemoteRequest], *, trusts_etag: bool
+        self, upload: Mapping[str, str], spans: Sequence[range | None], *, trusts_etag: bool
     ) -> list["_SentPart"]:
         run = self.bucket.run
         sent: dict[int, _SentPart] = {}
 
-        async def send(number: int, read: RemoteRequest) -> None:
-            md5 = "" if trusts_etag else await digest_of(run.source, read, "md5")
-            async with run.source.open(read) as part:
+        async def send(number: int, span: range | None) -> None:
+            md5 = "" if trusts_etag else await digest_of(self.original.open(span), "md5")
+            async with self.original.open(span) as part:
                 query = {"partNumber": str(number), **upload}
                 headers = _body_headers(part.headers, md5)
                 stored, _ = await run.target.call(self._write("PUT", query, headers, part.body))
@@ -168,9 +150,9 @@ class VersionCopy:
 
         async def keep_sending(index: int) -> None:
             async with run.transfers:
-                await with_retries(partial(send, index + 1, reads[index]))
+                await with_retries(partial(send, index + 1, spans[index]))
 
-        await run_for_each(range(len(reads)), keep_sending, _PARTS_AT_ONCE)
+        await run_for_each(range(len(spans)), keep_sending, _PARTS_AT_ONCE)
         return [sent[number] for number in sorted(sent)]
 
     async def _complete(self, upload: Mapping[str, str], parts: Sequence["_SentPart"]) -> str:
@@ -184,13 +166,13 @@ class VersionCopy:
         return stored.get("x-amz-version-id", "")
 
     async def _describe(self, headers: Mapping[str, str]) -> dict[str, str]:
-        attributes = await source_attributes(self.bucket, self.key, self.version, headers)
+        attributes = await self.original.attributes(headers, has_lock=self.bucket.has_lock)
         return {**import_headers(self.version, attributes), **self.identity}
 
     def _require_size(self, headers: Mapping[str, str]) -> None:
         if headers.get("content-length") != str(self.version.size):
             message = "the object does not have the size that its listing shows"
-            raise RemoteError(self.bucket.run.source.url, 200, "SizeMismatch", message)
+            raise RemoteError("the source", 200, "SizeMismatch", message)
 
     def _report(self, headers: Mapping[str, str], *, matches_etag: bool) -> None:
         report_dropped(self.bucket, self.key, self.version, headers)
@@ -201,14 +183,6 @@ class VersionCopy:
                 "source does not use MD5 for ETags, or the object is corrupt there."
             )
             self.bucket.report(reason, self.key, self.version, is_loss=False)
-
-    def _read(self, method: str, **query: str) -> RemoteRequest:
-        headers = {"x-amz-checksum-mode": "ENABLED"}
-        if self.version.etag:  # the null version can be replaced at any time
-            headers["if-match"] = f'"{self.version.etag}"'
-        return RemoteRequest(
-            method, self.bucket.name, self.key, self.version.query | query, headers
-        )
 
     def _write(
         self,
@@ -227,10 +201,10 @@ class _SentPart:
     md5: str
 
 
-async def digest_of(server: RemoteS3, read: RemoteRequest, algorithm: str) -> str:
+async def digest_of(read: AbstractAsyncContextManager[RemoteResponse], algorithm: str) -> str:
     """Returns the hexadecimal digest of a response body. Raises RemoteError."""
     digest = hashlib.new(algorithm, usedforsecurity=False)
-    async with server.open(read) as response:
+    async with read as response:
         async for piece in response.body:
             digest.update(piece)
     return digest.hexdigest()

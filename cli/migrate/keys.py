@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from cli.migrate.attributes import source_attributes
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
 from cli.migrate.plan import may_keep_ids, plan_key
@@ -22,10 +21,6 @@ _SURPLUS = (
     "target. --delete removes such versions."
 )
 _NO_KMS_KEY = ". Create it with `storectl encryption-key create NAME`, and run the command again."
-_CUSTOMER_KEY = (
-    "The source refuses to send this version. That is normal if it is encrypted with a client's key (SSE-C); copy "
-    "it with a program that has the key."
-)
 
 
 async def migrate_key(
@@ -43,7 +38,7 @@ async def migrate_key(
     async def attempt() -> None:
         nonlocal originals, copies, is_first
         if not is_first:  # a write whose response was lost must not be repeated
-            originals = await list_key(run.source, bucket.name, key)
+            originals = await run.source.versions(bucket.name, key)
             copies = await list_key(run.target, bucket.name, key)
         is_first = False
         try:
@@ -71,11 +66,12 @@ async def _reconcile(
 ) -> None:
     run = bucket.run
     plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
-    unreadable: dict[ListedVersion, RemoteError] = {}
+    unreadable: dict[ListedVersion, str] = {}
     if plan.surplus or plan.overtaken:
         unreadable = await _find_unreadable(bucket, key, [*plan.overtaken, *plan.missing])
     # What only the target has may be the copy that the user has made of an unreadable version.
-    if run.deletes and plan.surplus and not unreadable:
+    keeps_surplus = bool(unreadable) or bucket.has_gaps
+    if run.deletes and plan.surplus and not keeps_surplus:
         copies = await _delete_surplus(bucket, key, copies)
         plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
     for original, copy in plan.present:
@@ -89,32 +85,29 @@ async def _reconcile(
             await _copy(bucket, key, original, copies, keeps_id=keeps_id)
         except RemoteError as error:
             # After any other error the newer versions are left out too, so that the next run can keep the order.
-            if not _needs_customer_key(bucket, error):
+            if not (refusal := bucket.run.source.refusal(error)):
                 raise
-            bucket.report(f"{_CUSTOMER_KEY} {error}", key, original)
+            bucket.report(refusal, key, original)
     for original in plan.overtaken:
-        refusal = unreadable.get(original)
-        bucket.report(f"{_CUSTOMER_KEY} {refusal}" if refusal else _OVERTAKEN, key, original)
-    for copy in () if unreadable else plan.surplus:
+        bucket.report(unreadable.get(original, _OVERTAKEN), key, original)
+    for copy in () if keeps_surplus else plan.surplus:
         bucket.report(_SURPLUS, key, copy, is_loss=False)
-
-
-def _needs_customer_key(bucket: BucketMigration, error: RemoteError) -> bool:
-    return (error.server, error.status) == (bucket.run.source.url, 400)
 
 
 async def _find_unreadable(
     bucket: BucketMigration, key: str, originals: Sequence[ListedVersion]
-) -> dict[ListedVersion, RemoteError]:
+) -> dict[ListedVersion, str]:
     """Returns the versions that the source refuses to send, each with its refusal."""
     refusals = {}
     for original in (one for one in originals if not one.is_marker):
+        stored = bucket.run.source.original(bucket.name, key, original)
         try:
-            await bucket.run.source.call(RemoteRequest("HEAD", bucket.name, key, original.query))
+            await stored.head()
+            await stored.verify()
         except RemoteError as error:
-            if not _needs_customer_key(bucket, error):
+            if not (refusal := bucket.run.source.refusal(error)):
                 raise
-            refusals[original] = error
+            refusals[original] = refusal
     return refusals
 
 
@@ -138,9 +131,9 @@ async def _copy(
     else:
         # Without versioning, the write would destroy what a client has written since the listing.
         unchanged = {"if-match": f'"{copies[-1].etag}"'} if copies else {"if-none-match": "*"}
-        transfer = VersionCopy(
-            bucket, key, original, {} if bucket.is_versioned else unchanged, identity
-        )
+        conditions = {} if bucket.is_versioned else unchanged
+        content = run.source.original(bucket.name, key, original)
+        transfer = VersionCopy(bucket, key, original, content, conditions, identity)
         await _record(bucket, key, original, await transfer.run())
     counts.copied_markers += original.is_marker
     counts.copied_versions += not original.is_marker
@@ -151,15 +144,15 @@ async def _update(
 ) -> None:
     """Carries over the changes to a version that an earlier run has copied."""
     run = bucket.run
-    headers, _ = await run.source.call(RemoteRequest("HEAD", bucket.name, key, original.query))
-    wanted = await source_attributes(bucket, key, original, headers)
+    stored = run.source.original(bucket.name, key, original)
+    wanted = await stored.attributes(await stored.head(), has_lock=bucket.has_lock)
     found = await read_attributes(bucket.run.target, bucket.name, key, copy)
     if not wanted.metadata.items() <= found.metadata.items():
         if not bucket.is_versioned:  # it was replaced within the second, by the same data
             await _copy(bucket, key, original, [copy])
             return
         bucket.report("The copy has other metadata than its original.", key, original)
-    updates = attribute_updates(bucket.name, key, copy, wanted, found, run.source.now())
+    updates = attribute_updates(bucket.name, key, copy, wanted, found, run.target.now())
     run.report.counts.updated_versions += bool(updates)
     for update in () if run.is_dry_run else updates:
         await run.target.call(update)
@@ -174,11 +167,11 @@ async def _record(bucket: BucketMigration, key: str, original: ListedVersion, ne
     run.report.add_version_id(bucket.name, key, original, new_id)
     if not run.verifies or original.is_marker:
         return
-    read = RemoteRequest("GET", bucket.name, key, original.query)
+    stored = run.source.original(bucket.name, key, original)
     read_copy = RemoteRequest("GET", bucket.name, key, {"versionId": new_id or "null"})
     async with run.transfers:
-        wanted = await digest_of(run.source, read, "sha256")
-        found = await digest_of(run.target, read_copy, "sha256")
+        wanted = await digest_of(stored.open(), "sha256")
+        found = await digest_of(run.target.open(read_copy), "sha256")
     run.report.counts.compared_bytes += original.size
     if wanted != found:
         bucket.report("The copy has other data than its original.", key, original)
@@ -190,7 +183,7 @@ async def _delete_surplus(
     """Deletes the copies that have no original, and returns the others."""
     run = bucket.run
     # The listing of the bucket may be hours old, or may have been out of order.
-    originals = await list_key(run.source, bucket.name, key)
+    originals = await run.source.versions(bucket.name, key)
     deleted = set()
     for copy in plan_key(originals, copies, is_versioned=bucket.is_versioned).surplus:
         if not run.is_dry_run:

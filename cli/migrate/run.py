@@ -2,7 +2,7 @@
 
 import ssl
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import NoReturn
@@ -13,16 +13,22 @@ import trio
 from cli import exits
 from cli.client import call_node, describe_silence
 from cli.exits import fail
-from cli.migrate.buckets import list_bucket_names, migrate_bucket
+from cli.migrate.buckets import migrate_bucket
 from cli.migrate.context import Migration
-from cli.migrate.minio.detection import is_minio
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
+from cli.migrate.report import MigrationReport
+from cli.migrate.server import ServerSource
 from cli.migrate.settings import report_unlike_minio
+from cli.migrate.source import MigrationSource
+from cli.migrate.volume.base import Volume
+from cli.migrate.volume.identities import read_identities
+from cli.migrate.volume.opening import open_volume
 from cli.output.console import paragraph, print_json
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
+from cluster.state.config import expand_directories
 from s3.remote import RemoteError, RemoteS3
 
 _RESUME = "Run the same command again to continue."
@@ -46,6 +52,20 @@ def open_export(path: Path, state: Path | None) -> MinioImport:
     return MinioImport(export, state)
 
 
+def open_minio_volume(patterns: str) -> Volume:
+    """Opens directories, which are separated by commas. Ends the command if they are not a usable volume."""
+    try:
+        return open_volume(expand_directories(tuple(patterns.split(","))))
+    except ConfigError as error:
+        fail(str(error), exits.CONFIG)
+
+
+def open_identities(volume: Volume, report: MigrationReport, state: Path | None) -> MinioImport:
+    """Reads the identities on a volume. Ends the command if the target cannot be administered."""
+    call_node(state, ListPolicies())
+    return MinioImport(read_identities(volume, report), state)
+
+
 def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Path]) -> RemoteS3:
     """Returns the client of a server. Ends the command if a file in `authorities` has no certificate."""
     tls = ssl.create_default_context()
@@ -62,6 +82,8 @@ def run_migration(
 ) -> NoReturn:
     """Migrates these buckets, or all if none is named. Then prints the report, and ends the command."""
     interruption = _run_to_end(run, buckets, minio)
+    if interruption is not None and not interruption[0].endswith(_RESUME):  # it has not begun
+        fail(*interruption)
     is_complete = run.report.is_complete and interruption is None
     if as_json:
         groups = list(run.report.groups.values())
@@ -81,24 +103,31 @@ def _run_to_end(
     """Runs a migration. Returns a message and an exit status if it ends early."""
     interruption = None
     try:
-        interruption = trio.run(_migrate, run, buckets, minio)
+        interruption = trio.run(migrate_store, run, buckets, minio)
     except* KeyboardInterrupt:
         interruption = f"the migration was interrupted. {_RESUME}", exits.FAILED
     return interruption
 
 
-async def _migrate(
-    run: Migration, buckets: Sequence[str], minio: MinioImport | None
+async def migrate_store(
+    run: Migration,
+    buckets: Sequence[str],
+    minio: MinioImport | None,
+    progress: Callable[[Migration, Sequence[str]], Awaitable[object]] = show_progress,
 ) -> tuple[str, int] | None:
+    """Migrates these buckets, or all, and fills the report. Returns a message and an exit status if it ends early.
+
+    `progress` runs until the buckets are done. The calls for `minio` block, so a node must not share the thread.
+    """
     async with aclosing(run.source), aclosing(run.target):
         try:
-            await _check_credentials(run.target)
+            await _check_credentials(ServerSource(run.target))
             if buckets:
                 await _check_credentials(run.source)
-            names = buckets or await list_bucket_names(run.source)
-            is_from_minio = minio is not None or await is_minio(run.source, names)
+            names = buckets or await run.source.bucket_names()
+            is_from_minio = minio is not None or await run.source.is_minio(names)
         except RemoteError as error:
-            fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
+            return str(error), exits.CONFIG if error.status else exits.UNREACHABLE
         run = attrs.evolve(run, is_from_minio=is_from_minio)
         if is_from_minio:
             report_unlike_minio(run)
@@ -109,7 +138,7 @@ async def _migrate(
                 return f"{describe_silence(minio.state, error)}. {_RESUME}", exits.UNREACHABLE
         interruption = None
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(show_progress, run, names)
+            nursery.start_soon(progress, run, names)
             try:
                 for name in names:
                     await migrate_bucket(run, name)
@@ -121,10 +150,10 @@ async def _migrate(
     return interruption
 
 
-async def _check_credentials(server: RemoteS3) -> None:
+async def _check_credentials(store: MigrationSource) -> None:
     """Raises RemoteError at once for a wrong URL or key. The key need not be allowed to list the buckets."""
     try:
-        await list_bucket_names(server)
+        await store.bucket_names()
     except RemoteError as error:
         if error.code != "AccessDenied":
             raise

@@ -5,9 +5,10 @@ from functools import partial
 from cli.migrate.attributes import portable_key_id
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.report import Finding
+from cli.migrate.server import ServerSource
+from cli.migrate.source import MigrationSource
 from ext.minio.bucket_policies import translate_bucket_policy
 from ext.remotes.steps import with_retries
-from s3.objects.imports import TAKES_IMPORTS
 from s3.policies.conditions import PolicyError
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
@@ -40,13 +41,14 @@ def report_unlike_minio(run: Migration) -> None:
         _report(run, "", f"{setting} of every bucket", reason, is_loss=False)
 
 
-async def prepare_bucket(run: Migration, name: str) -> BucketMigration:
+async def prepare_bucket(bucket: BucketMigration) -> None:
     """Creates a bucket if necessary, and enables versioning and Object Lock as its versions need. Raises RemoteError.
 
     All other settings follow the objects, because lifecycle rules and policies could interfere with the copying.
     """
+    run, name = bucket.run, bucket.name
     is_versioned = bool(await _versioning(run.source, name))
-    lock = await _read(run.source, name, "object-lock")
+    lock = await run.source.setting(name, "object-lock")
     has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
     if not run.is_dry_run:
         try:
@@ -54,27 +56,14 @@ async def prepare_bucket(run: Migration, name: str) -> BucketMigration:
         except RemoteError as error:
             if error.code != "BucketAlreadyOwnedByYou":
                 raise
-    status = await _versioning(run.target, name)
+    status = await _versioning(ServerSource(run.target), name)
     if not run.is_dry_run and (is_versioned or status) and status != "Enabled":
         await _set_versioning(run, name, "Enabled")
-    if not run.is_dry_run and has_lock and await _read(run.target, name, "object-lock") is None:
+    if not run.is_dry_run and has_lock and await _read_target(run, name, "object-lock") is None:
         enabled = document("ObjectLockConfiguration", element("ObjectLockEnabled", "Enabled"))
         await _write(run, name, "object-lock", enabled)
-    is_versioned = is_versioned or bool(status)
-    bucket = BucketMigration(run=run, name=name, is_versioned=is_versioned, has_lock=has_lock)
-    if is_versioned:
-        bucket.has_order_keys = await with_retries(partial(_takes_imports, run.source, name))
-    return bucket
-
-
-async def _takes_imports(server: RemoteS3, name: str) -> bool:
-    try:
-        headers, _ = await server.call(RemoteRequest("HEAD", name))
-    except RemoteError as error:
-        if error.is_transient:
-            raise
-        return False
-    return TAKES_IMPORTS in headers
+    bucket.is_versioned, bucket.has_lock = is_versioned or bool(status), has_lock
+    bucket.has_order_keys = bucket.is_versioned and await run.source.has_order_keys(name)
 
 
 async def copy_settings(run: Migration, name: str) -> None:
@@ -96,7 +85,7 @@ async def copy_settings(run: Migration, name: str) -> None:
 
 
 async def _copy_versioning(run: Migration, name: str) -> None:
-    found = await _read(run.source, name, "versioning") or Element("")
+    found = await run.source.setting(name, "versioning") or Element("")
     if found.get("Status") == "Suspended" and not run.is_dry_run:
         await _set_versioning(run, name, "Suspended")
     if found.all("ExcludedPrefixes") or found.get("ExcludeFolders") == "true":
@@ -105,7 +94,7 @@ async def _copy_versioning(run: Migration, name: str) -> None:
 
 
 async def _check_acl(run: Migration, name: str) -> None:
-    acl = await _read(run.source, name, "acl") or Element("")
+    acl = await run.source.setting(name, "acl") or Element("")
     grantees = [grant.child("Grantee") for grant in acl.child("AccessControlList").all("Grant")]
     if len(grantees) > 1 or any(
         (one.get("URI") or "").endswith(_PUBLIC_GROUPS) for one in grantees
@@ -114,9 +103,9 @@ async def _check_acl(run: Migration, name: str) -> None:
 
 
 async def _copy_setting(run: Migration, name: str, setting: str) -> None:
-    found = await _read(run.source, name, setting)
+    found = await run.source.setting(name, setting)
     if found is None:
-        if setting in _DELETABLE and await _read(run.target, name, setting) is not None:
+        if setting in _DELETABLE and await _read_target(run, name, setting) is not None:
             await _remove(run, name, setting)
     elif setting in _NOT_PORTABLE:
         _report(run, name, setting, "This setting names other systems, and is not copied.")
@@ -132,7 +121,7 @@ async def _copy_setting(run: Migration, name: str, setting: str) -> None:
 
 async def _ignore_public_acls(run: Migration, name: str) -> None:
     """Keeps an upload with a public ACL private, as it is on MinIO. The target's other blocks stay."""
-    found = await _read(run.target, name, "publicAccessBlock") or Element("")
+    found = await _read_target(run, name, "publicAccessBlock") or Element("")
     if found.get("IgnorePublicAcls") != "true":
         others = [child for child in found.children if child.name != "IgnorePublicAcls"]
         content = _content_of(Element("", children=others)) + element("IgnorePublicAcls", "true")
@@ -188,9 +177,9 @@ async def _copy_lifecycle(run: Migration, name: str, found: Element) -> None:
             _report(run, name, subject, f"This rule was not copied. {error}")
 
 
-async def _versioning(server: RemoteS3, name: str) -> str:
+async def _versioning(store: MigrationSource, name: str) -> str:
     """Returns "Enabled", "Suspended", or "" for a bucket that never had versions."""
-    found = await _read(server, name, "versioning")
+    found = await store.setting(name, "versioning")
     return "" if found is None else found.get("Status") or ""
 
 
@@ -199,22 +188,8 @@ async def _set_versioning(run: Migration, name: str, status: str) -> None:
     await _write(run, name, "versioning", body)
 
 
-async def _read(server: RemoteS3, name: str, setting: str) -> Element | None:
-    """Returns a setting, or None if it is absent or empty. A policy is the text of the element."""
-    request = RemoteRequest("GET", name, query={setting: ""})
-    try:
-        if setting == "policy":
-            return Element(setting, (await _call(server, request)).decode(errors="replace"))
-        found = await with_retries(partial(server.document, request))
-    except RemoteError as error:
-        if error.status in {404, 405, 501}:
-            return None
-        raise
-    # A server that does not know the sub-resource may list the bucket instead.
-    is_empty = found.name == "ListBucketResult" or not any(
-        child.text.strip() or child.children for child in found.children
-    )
-    return None if is_empty else found
+async def _read_target(run: Migration, name: str, setting: str) -> Element | None:
+    return await ServerSource(run.target).setting(name, setting)
 
 
 async def _write(run: Migration, name: str, setting: str, body: bytes) -> None:

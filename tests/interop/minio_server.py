@@ -19,9 +19,14 @@ KMS_KEY = "the-key"
 
 
 @contextlib.contextmanager
-def running_minio(root: Path, earlier: MinioProcess | None = None):
-    """Yields a MinioProcess that is ready. With `earlier`, it has the secrets of that one."""
-    if not PROGRAM.exists():
+def running_minio(
+    root: Path, earlier: MinioProcess | None = None, drives=("data",), program=PROGRAM, **variables
+):
+    """Yields a MinioProcess that is ready. With `earlier`, it has the secrets of that one.
+
+    `drives` are its arguments, relative to `root`. `variables` change its environment, and None removes one.
+    """
+    if not program.exists():
         pytest.skip("minio is not installed: run `make interop`")
     root.mkdir(parents=True, exist_ok=True)
     address, log = f"127.0.0.1:{free_port()}", root / "log.txt"
@@ -33,12 +38,13 @@ def running_minio(root: Path, earlier: MinioProcess | None = None):
         "MINIO_BROWSER": "off",
         "MINIO_UPDATE": "off",
     }
+    settings = {name: value for name, value in (settings | variables).items() if value is not None}
     command = [
-        PROGRAM,
+        program,
         "server",
         f"--address={address}",
         f"--certs-dir={root}/certs",
-        root / "data",
+        *(root / drive for drive in drives),
     ]
     with (
         log.open("wb") as output,
@@ -52,7 +58,8 @@ def running_minio(root: Path, earlier: MinioProcess | None = None):
                 assert process.poll() is None, log.read_text()
                 assert time.monotonic() < deadline, log.read_text()
                 time.sleep(0.1)
-            yield MinioProcess(process, f"http://{address}", "minio-root", secret, log)
+            keys = settings["MINIO_ROOT_USER"], settings["MINIO_ROOT_PASSWORD"]
+            yield MinioProcess(process, f"http://{address}", *keys, log)
         finally:
             process.kill()
 

@@ -117,10 +117,15 @@ def fill(s3):
     s3.put_object(Bucket="locked", Key="kept", Body=b"2", ObjectLockMode="GOVERNANCE", **lock)
     s3.put_object(Bucket="locked", Key="held", Body=b"3")
     s3.put_object_legal_hold(Bucket="locked", Key="held", LegalHold={"Status": "ON"})
-    _configure(s3)
+    default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    s3.put_bucket_encryption(
+        Bucket="suspended", ServerSideEncryptionConfiguration={"Rules": [default]}
+    )
+    configure(s3)
 
 
-def _configure(s3):
+def configure(s3):
+    """Gives the buckets locked, plain and versioned their settings."""
     rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 30}}
     s3.put_object_lock_configuration(
         Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
@@ -134,10 +139,6 @@ def _configure(s3):
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     s3.put_bucket_policy(Bucket="plain", Policy=policy)
     s3.put_bucket_tagging(Bucket="plain", Tagging={"TagSet": [{"Key": "team", "Value": "blue"}]})
-    default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
-    s3.put_bucket_encryption(
-        Bucket="suspended", ServerSideEncryptionConfiguration={"Rules": [default]}
-    )
     expiry = {
         "ID": "old",
         "Status": "Enabled",

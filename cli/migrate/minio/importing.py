@@ -1,10 +1,7 @@
 """Applies MinIO's identities and quotas to the target, through its admin socket or its admin listener."""
 
 from collections.abc import Iterator, Sequence
-from functools import partial
 from pathlib import Path
-
-import msgspec
 
 from cli.client import send_request
 from cli.declared.current import read_users, without_ldap
@@ -19,9 +16,7 @@ from cli.migrate.report import Finding
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import ListAllBuckets, SetBucketQuota
 from cluster.base.errors import ConfigError
-from ext.minio.capacity import MinioQuota
-from ext.remotes.steps import with_retries
-from s3.remote import RemoteError, RemoteRequest
+from s3.remote import RemoteError
 
 _NOT_IN_EXPORT = (
     "This exists only in the target. If it was removed from MinIO since an earlier run, "
@@ -34,7 +29,7 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
 
     It stops at the first step that fails, so that no key is created for a user who lacks a Deny. Raises OSError.
     """
-    subject, now_ms = "", int(run.source.now() * 1000)
+    subject, now_ms = "", int(run.target.now() * 1000)
     try:
         entries = look_up_entries(state, export)
         imported = convert_export(
@@ -77,15 +72,10 @@ def _only_in_directory(state: Path | None, imported: ImportedIdentities) -> Iter
 async def import_quotas(run: Migration, names: Sequence[str], state: Path | None) -> None:
     """Copies the quotas of those buckets that have one in MinIO, and reports what fails."""
     for name in names:
-        request = RemoteRequest(
-            "GET", "minio", "admin/v3/get-bucket-quota", {"bucket": name}, is_admin_call=True
-        )
         try:
-            _, body = await with_retries(partial(run.source.call, request))
-            quota = msgspec.json.decode(body, type=MinioQuota)
-            if (size := quota.size or quota.quota) and not run.is_dry_run:
+            if (size := await run.source.quota_bytes(name)) and not run.is_dry_run:
                 _set_quota(state, name, size)
-        except (RemoteError, AdminError, OSError, msgspec.MsgspecError) as error:
+        except (RemoteError, AdminError, OSError) as error:
             if not (isinstance(error, RemoteError) and error.status == 404):
                 reason = f"This setting was not copied. {error}"
                 run.report.add(Finding(is_loss=True, reason=reason, bucket=name, subject="quota"))

@@ -1,0 +1,177 @@
+"""Reads from an S3 server what a migration needs."""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+
+import attrs
+import msgspec
+
+from cli.migrate.minio.detection import is_minio
+from cli.migrate.report import Finding
+from cli.migrate.source import MigrationSource, OriginalVersion, SourceListing
+from ext.minio.capacity import MinioQuota
+from ext.remotes.attributes import (
+    VersionAttributes,
+    date_ms,
+    lock_of_response,
+    read_subresource,
+    shows_tags,
+    tags_of_tagging,
+)
+from ext.remotes.listing import KeyListing, ListedVersion, list_key
+from ext.remotes.steps import with_retries
+from s3.objects.imports import TAKES_IMPORTS
+from s3.objects.lock import Lock
+from s3.protocol.xml import Element
+from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3
+
+_CUSTOMER_KEY = (
+    "The source refuses to send this version. That is normal if it is encrypted with a client's key (SSE-C); copy "
+    "it with a program that has the key."
+)
+
+
+class ServerSource(MigrationSource):
+    """Any S3 server."""
+
+    def __init__(self, server: RemoteS3) -> None:
+        self._server, self.access_key = server, server.access_key
+        # For each bucket, whether it is known to allow reading tags, and to announce them in x-amz-tagging-count.
+        self._counts_tags: dict[str, bool] = {}
+
+    async def aclose(self) -> None:
+        """Closes the idle connections."""
+        await self._server.aclose()
+
+    async def bucket_names(self) -> list[str]:
+        """Sends ListBuckets."""
+        listing = await self._server.document(RemoteRequest("GET"), "ListAllMyBucketsResult")
+        return [bucket.get("Name") or "" for bucket in listing.child("Buckets").all("Bucket")]
+
+    async def is_minio(self, buckets: Sequence[str], /) -> bool:
+        """Judges by the responses."""
+        return await is_minio(self._server, buckets)
+
+    async def has_order_keys(self, bucket: str, /) -> bool:
+        """Judges by whether the server takes imports."""
+        try:
+            headers, _ = await with_retries(
+                partial(self._server.call, RemoteRequest("HEAD", bucket))
+            )
+        except RemoteError as error:
+            if error.is_transient:
+                raise
+            return False
+        return TAKES_IMPORTS in headers
+
+    async def setting(self, bucket: str, name: str) -> Element | None:
+        """Takes a sub-resource that the server does not know for an absent one."""
+        request = RemoteRequest("GET", bucket, query={name: ""})
+        try:
+            if name == "policy":
+                _, body = await with_retries(partial(self._server.call, request))
+                return Element(name, body.decode(errors="replace"))
+            found = await with_retries(partial(self._server.document, request))
+        except RemoteError as error:
+            if error.status in {404, 405, 501}:
+                return None
+            raise
+        # A server that does not know the sub-resource may list the bucket instead.
+        is_empty = found.name == "ListBucketResult" or not any(
+            child.text.strip() or child.children for child in found.children
+        )
+        return None if is_empty else found
+
+    async def quota_bytes(self, bucket: str) -> int:
+        """Asks MinIO's admin API."""
+        request = RemoteRequest(
+            "GET", "minio", "admin/v3/get-bucket-quota", {"bucket": bucket}, is_admin_call=True
+        )
+        _, body = await with_retries(partial(self._server.call, request))
+        try:
+            quota = msgspec.json.decode(body, type=MinioQuota)
+        except msgspec.MsgspecError as error:
+            raise RemoteError(self._server.url, 200, "MalformedJSON", str(error)) from error
+        return quota.size or quota.quota
+
+    async def listing(self, bucket: str, _report: Callable[[Finding], None], /) -> SourceListing:
+        """Leaves nothing out."""
+        return KeyListing(self._server, bucket)
+
+    async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
+        """Lists the key."""
+        return await list_key(self._server, bucket, key)
+
+    def original(self, bucket: str, key: str, version: ListedVersion, /) -> OriginalVersion:
+        """Sends no request yet."""
+        return _Original(self._server, bucket, key, version, self._counts_tags)
+
+    def refusal(self, error: RemoteError) -> str:
+        """Recognizes the response to a read without the client's key."""
+        is_refusal = (error.server, error.status) == (self._server.url, 400)
+        return f"{_CUSTOMER_KEY} {error}" if is_refusal else ""
+
+
+@attrs.frozen
+class _Original(OriginalVersion):
+    _server: RemoteS3
+    _bucket: str
+    _key: str
+    _version: ListedVersion
+    _counts_tags: dict[str, bool]
+
+    async def head(self) -> Mapping[str, str]:
+        return (await self._server.call(self._read("HEAD")))[0]
+
+    def open(self, span: range | None = None) -> AbstractAsyncContextManager[RemoteResponse]:
+        return self._server.open(self._read("GET", span))
+
+    async def attributes(
+        self, headers: Mapping[str, str], /, *, has_lock: bool
+    ) -> VersionAttributes:
+        """Requests the tags and the lock if the headers lack them.
+
+        A server omits those headers if the caller may not read them, which must be an error instead of a silent loss.
+        """
+        request = RemoteRequest("GET", self._bucket, self._key, self._version.query)
+        read = partial(read_subresource, self._server, request)
+        tags: Mapping[str, str] = {}
+        if shows_tags(headers) or not self._counts_tags.get(self._bucket):
+            tags = tags_of_tagging(await read("tagging"))
+            self._counts_tags[self._bucket] = shows_tags(headers) == bool(tags)
+        lock = lock_of_response(headers)
+        if has_lock and not lock.mode:
+            retention = await read("retention")
+            if until := retention.get("RetainUntilDate"):
+                lock = Lock(retention.get("Mode") or "", date_ms(until), lock.hold)
+        if has_lock and "x-amz-object-lock-legal-hold" not in headers:
+            hold = await read("legal-hold")
+            lock = Lock(lock.mode, lock.until_ms, hold.get("Status") == "ON")
+        return VersionAttributes(headers, tags, lock if lock.mode else Lock(hold=lock.hold))
+
+    async def part_sizes(self, count: int) -> Sequence[int]:
+        sizes: list[int] = []
+        try:
+            for number in range(count):
+                headers, _ = await self._server.call(self._read("HEAD", partNumber=str(number + 1)))
+                sizes.append(int(headers.get("content-length", "0")))
+                if sum(sizes) > self._version.size:  # the server ignores the parameter
+                    break
+        except RemoteError as error:
+            # MinIO refuses if the numbers of the parts have gaps, or a part is empty.
+            if error.is_transient:
+                raise
+        is_whole = len(sizes) == count and sum(sizes) == self._version.size
+        return sizes if is_whole and all(sizes) else []
+
+    async def verify(self) -> None:
+        """Does nothing, because a server checks what it sends."""
+
+    def _read(self, method: str, span: range | None = None, /, **query: str) -> RemoteRequest:
+        headers = {"x-amz-checksum-mode": "ENABLED"}
+        if self._version.etag:  # the null version can be replaced at any time
+            headers["if-match"] = f'"{self._version.etag}"'
+        if span is not None:
+            headers["range"] = f"bytes={span.start}-{span.stop - 1}"
+        return RemoteRequest(method, self._bucket, self._key, self._version.query | query, headers)

@@ -1,0 +1,96 @@
+"""Reads the settings and the keys of a bucket on a volume."""
+
+from collections.abc import Iterator, Mapping
+
+import attrs
+import msgspec
+
+from cli.migrate.report import Finding
+from cli.migrate.volume.base import Volume, VolumeKey
+from cli.migrate.volume.gaps import GAP_FORMAT, GAP_METADATA, GapError, as_gap
+from ext.minio.capacity import MinioQuota
+from s3.errors import S3Error
+from s3.protocol.xml import Element, parse_xml  # noqa: TID251 - the target checks the documents
+
+_HEADER = b"\1\0\1\0"
+_FIELDS = {
+    "policy": "PolicyConfigJSON", "quota": "QuotaConfigJSON", "notification": "NotificationConfigXML",
+    "lifecycle": "LifecycleConfigXML", "object-lock": "ObjectLockConfigXML", "versioning": "VersioningConfigXML",
+    "encryption": "EncryptionConfigXML", "tagging": "TaggingConfigXML", "replication": "ReplicationConfigXML",
+}  # fmt: skip
+_OLD_FILES = "policy.json", "lifecycle.xml", "notification.xml"  # from before .metadata.bin
+_RECORD = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
+_FIELD = msgspec.msgpack.Decoder(bytes | None)
+_QUOTA = msgspec.json.Decoder(MinioQuota)
+_VERSIONED = Element("VersioningConfiguration", children=[Element("Status", "Enabled")])
+_NO_SETTINGS = "The settings of this bucket cannot be read, so set them again. It gets versioning, in case it has versions."
+_NO_VERSIONING = (
+    "The bucket has no versioning, so this old version or delete marker is left out. To keep it, enable versioning "
+    "in MinIO."
+)
+
+
+@attrs.frozen
+class VolumeBucket:
+    """A bucket. `settings` are named like their sub-resources, and `gap` says why they could not be read."""
+
+    volume: Volume
+    name: str
+    settings: Mapping[str, Element]
+    quota_bytes: int = 0
+    gap: str = ""
+
+    def walk(self) -> Iterator[VolumeKey]:
+        """Yields the keys in order, after a finding about the settings if there is one. It blocks."""
+        if self.gap:
+            reason = f"{_NO_SETTINGS} {self.gap}"
+            finding = Finding(is_loss=True, reason=reason, bucket=self.name, subject="settings")
+            yield VolumeKey(self.name, "", findings=[finding])
+        yield from map(self._storable, self.volume.walk(self.name))
+
+    def find(self, key: str) -> VolumeKey:
+        """Returns one key. It blocks."""
+        return self._storable(self.volume.find(self.name, key))
+
+    def _storable(self, found: VolumeKey) -> VolumeKey:
+        if "versioning" not in self.settings:
+            kept = [one for one in found.versions[-1:] if not one.is_marker]
+            for one in found.versions[: len(found.versions) - len(kept)]:
+                found.report(_NO_VERSIONING, one.version_id)
+            found.versions[:] = kept
+        return found
+
+
+def read_volume_bucket(volume: Volume, name: str) -> VolumeBucket:
+    """Reads the settings of a bucket. It blocks."""
+    try:
+        with as_gap():
+            stored = _read_documents(volume, name)
+            quota = _QUOTA.decode(stored.pop("quota", None) or b"{}")
+        parsed = {setting: _parse(setting, text) for setting, text in stored.items() if text}
+    except GapError as error:
+        return VolumeBucket(volume, name, {"versioning": _VERSIONED}, gap=str(error))
+    settings = {setting: one for setting, one in parsed.items() if one.children or one.text.strip()}
+    return VolumeBucket(volume, name, settings, quota.size or quota.quota)
+
+
+def _read_documents(volume: Volume, name: str) -> dict[str, bytes | None]:
+    stored = volume.read_own(f"buckets/{name}/.metadata.bin")
+    if stored is None:
+        return {one.split(".")[0]: volume.read_own(f"buckets/{name}/{one}") for one in _OLD_FILES}
+    if not stored.startswith(_HEADER):
+        raise GapError(GAP_FORMAT)
+    record = _RECORD.decode(stored.removeprefix(_HEADER))
+    return {ours: _FIELD.decode(record[one]) for ours, one in _FIELDS.items() if one in record}
+
+
+def _parse(setting: str, text: bytes) -> Element:
+    if setting == "policy":
+        return Element(setting, text.decode(errors="replace"))
+    try:
+        found = parse_xml(text, None)
+    except S3Error as error:
+        raise GapError(GAP_METADATA) from error
+    # MinIO adds a time to the lifecycle rules, and keeps it after they were removed.
+    kept = [one for one in found.children if one.name != "ExpiryUpdatedAt"]
+    return Element(found.name, children=[one for one in kept if one.children or one.text.strip()])

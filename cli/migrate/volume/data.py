@@ -1,0 +1,157 @@
+"""Reads and verifies the data of a version. Everything here blocks, and holds one block of it in memory."""
+
+import hashlib
+import os
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, closing
+from itertools import accumulate, islice, pairwise
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+import attrs
+
+from cli.migrate.volume.files import open_regular
+from cli.migrate.volume.gaps import GAP_DATA, GapError, as_gap
+from cli.migrate.volume.highwayhash import HIGHWAY_BYTES, highway_hash
+from cli.migrate.volume.parity import interpolate_shard
+from cli.migrate.volume.xl_meta import XlLayout
+
+_PIECE_BYTES = 1 << 20
+
+
+class HeldShard(NamedTuple):
+    """A shard by its number, with its drive, and with its offset in xl.meta if it is there."""
+
+    number: int
+    drive: Path
+    inline_at: int | None
+
+
+@attrs.frozen
+class PlainData:
+    """The data of an object in file-system mode, which has no checksum but the ETag."""
+
+    drive: Path
+    path: str
+    part_sizes: Sequence[int]
+
+    def read(self, span: range) -> Generator[bytes]:
+        """Yields these bytes. Raises GapError."""
+        with as_gap():
+            if (file := open_regular(self.drive, self.path)) is None:
+                raise GapError(GAP_DATA)
+            with file:
+                for at in span[::_PIECE_BYTES]:
+                    yield _read_exactly(file, min(_PIECE_BYTES, span.stop - at), at)
+
+
+@attrs.frozen
+class StripedData:
+    """The data of a version in shards, below the directory `path`. A single drive has one data shard and no parity.
+
+    A block is compared with one more shard if there is one, and its checksums then settle a disagreement. With
+    `hashes_all`, they are always verified, which is slow.
+    """
+
+    path: str
+    layout: XlLayout
+    shards: Sequence[HeldShard]
+    hashes_all: bool = False
+
+    @property
+    def part_sizes(self) -> Sequence[int]:
+        """The sizes of the parts in which it was uploaded."""
+        return self.layout.part_sizes
+
+    def read(self, span: range) -> Generator[bytes]:
+        """Yields these bytes. Raises GapError."""
+        step, stop = self.layout.block_bytes, 0
+        for number, size in zip(self.layout.part_numbers, self.part_sizes, strict=True):
+            start, stop = stop, stop + size
+            if not span or span.stop <= start:
+                return
+            if stop <= span.start:
+                continue
+            first, end = max(span.start - start, 0), min(span.stop - start, size)
+            with ExitStack() as files:
+                part = _PartReader(self, number, files)
+                for at in range(first - first % step, end, step):
+                    block = part.block(at // step, min(step, size - at))
+                    yield block[max(first - at, 0) : end - at]
+
+    def verified(self, etag: str, checkpoint: Callable[[], None] = lambda: None) -> "StripedData":
+        """Returns a way to read the data that the ETag, or else the checksums, have confirmed. Raises GapError.
+
+        `checkpoint` is called for each block, and may raise an exception.
+        """
+        md5s = self._md5s(checkpoint)
+        of_parts = hashlib.md5(b"".join(md5s), usedforsecurity=False).hexdigest()
+        if etag in {b"".join(md5s).hex(), f"{of_parts}-{len(md5s)}"}:
+            return self
+        careful = attrs.evolve(self, hashes_all=True)
+        return self if StripedData._md5s(careful, checkpoint) == md5s else careful
+
+    def _md5s(self, checkpoint: Callable[[], None]) -> list[bytes]:
+        md5s = []
+        for start, stop in pairwise(accumulate(self.part_sizes, initial=0)):
+            digest = hashlib.md5(usedforsecurity=False)
+            with closing(self.read(range(start, stop))) as pieces:
+                for piece in pieces:
+                    checkpoint()
+                    digest.update(piece)
+            md5s.append(digest.digest())
+        return md5s
+
+
+class _PartReader:
+    def __init__(self, data: StripedData, number: int, stack: ExitStack) -> None:
+        self._data, self._stack = data, stack
+        self._path = f"{data.path}/{data.layout.directory}/part.{number}"
+        self._needed = data.layout.data_shards
+        self._shards = [*data.shards]  # those that have failed come last
+        self._files: dict[HeldShard, tuple[BinaryIO, int]] = {}  # with the offset of the shard
+        self._gap = GAP_DATA
+
+    def block(self, index: int, size: int) -> bytes:
+        needed, hashes = self._needed, self._data.hashes_all
+        known = dict(islice(self._pieces(index, size, hashes=hashes), needed + (not hashes)))
+        if len(known) > needed:
+            number, spare = known.popitem()
+            if interpolate_shard(known, number) != spare:
+                known = dict(islice(self._pieces(index, size, hashes=True), needed))
+        if len(known) < needed:
+            raise GapError(self._gap)
+        return b"".join(interpolate_shard(known, number) for number in range(needed))[:size]
+
+    def _pieces(self, index: int, size: int, *, hashes: bool) -> Iterator[tuple[int, bytes]]:
+        """Yields the number of each shard that can be read, and its piece of a block."""
+        stride = HIGHWAY_BYTES - (-self._data.layout.block_bytes // self._needed)
+        for shard in [*self._shards]:
+            try:
+                yield shard.number, self._piece(shard, index * stride, size, hashes=hashes)
+            except GapError as error:
+                self._gap = str(error)
+                self._shards.remove(shard)
+                self._shards.append(shard)
+
+    def _piece(self, shard: HeldShard, at: int, size: int, *, hashes: bool) -> bytes:
+        with as_gap(GAP_DATA):
+            file, start = self._files.get(shard) or self._open(shard)
+            piece = _read_exactly(file, -(-size // self._needed), start + at + HIGHWAY_BYTES)
+            if hashes and highway_hash(piece) != _read_exactly(file, HIGHWAY_BYTES, start + at):
+                raise GapError(GAP_DATA)
+        return piece
+
+    def _open(self, shard: HeldShard) -> tuple[BinaryIO, int]:
+        path = self._path if shard.inline_at is None else f"{self._data.path}/xl.meta"
+        if (file := open_regular(shard.drive, path)) is None:
+            raise GapError(GAP_DATA)
+        self._files[shard] = self._stack.enter_context(file), shard.inline_at or 0
+        return self._files[shard]
+
+
+def _read_exactly(file: BinaryIO, size: int, at: int) -> bytes:
+    data = os.pread(file.fileno(), size, at)
+    if len(data) < size:
+        raise GapError(GAP_DATA)
+    return data

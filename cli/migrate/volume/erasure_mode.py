@@ -1,0 +1,158 @@
+"""Finds the versions of a key on one drive or on many, some of which may be missing, damaged or out of date."""
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from cli.migrate.volume import gaps
+from cli.migrate.volume.base import ErasureSet, Volume, VolumeKey, require_no_loss
+from cli.migrate.volume.data import HeldShard, StripedData
+from cli.migrate.volume.files import (
+    MAX_METADATA_FILE_BYTES,
+    MINIO_DIRECTORY,
+    SLASH_SUFFIX,
+    FileKind,
+    TreeEntry,
+    key_of_path,
+    open_regular,
+)
+from cli.migrate.volume.versions import VolumeVersion, describe_stored
+from cli.migrate.volume.xl_meta import XlVersion, parse_xl_meta
+from ext.remotes.listing import ListedVersion
+
+_PART = re.compile(r"(.+)/[0-9a-f-]{36}/part\.[0-9]+", re.DOTALL)
+_LEFTOVER = (
+    "Only a minority of the drives has this version, so MinIO does not serve it, and it is left out. That is normal "
+    "if a drive was offline when it was deleted, or if its upload failed."
+)
+_STRAY = "This file belongs to no object, so MinIO does not serve it, and it is left out. If you need it, upload it."
+
+
+class _Candidate(NamedTuple):
+    """A version of one set, or the reason for which it cannot be read."""
+
+    version_id: str
+    mtime_ns: int
+    outcome: ListedVersion | str
+
+
+class ErasureVolume(Volume):
+    """A volume on which each key is a directory with the file xl.meta."""
+
+    def find(self, bucket: str, key: str) -> VolumeKey:
+        """Looks in all sets, so MinIO's choice of a set need not be known."""
+        path = key[:-1] + SLASH_SUFFIX if key.endswith("/") else key
+        return self._load(bucket, path, self.drives)
+
+    def read_own(self, path: str) -> bytes | None:
+        """Verifies the object, too."""
+        found = self.find(MINIO_DIRECTORY, path)
+        require_no_loss(found)
+        if not found.versions or not isinstance(version := found.versions[-1], VolumeVersion):
+            return None
+        if version.size > MAX_METADATA_FILE_BYTES:
+            raise gaps.GapError(gaps.GAP_METADATA)
+        assert isinstance(version.content.data, StripedData)
+        return b"".join(version.content.data.verified(version.etag).read(range(version.size)))
+
+    def _interpret(self, bucket: str, entry: TreeEntry) -> VolumeKey:
+        if entry.kind is FileKind.DIRECTORY:
+            return self._load(bucket, entry.path, entry.drives)
+        parent, _, name = entry.path.rpartition("/")
+        if name == "xl.json":
+            return VolumeKey(bucket, parent).report(gaps.GAP_FORMAT)
+        found, part = VolumeKey(bucket, entry.path), _PART.fullmatch(entry.path)
+        is_known = (
+            entry.kind is FileKind.EMPTY
+            or name.startswith("xl.meta")
+            or (part and any(_has_metadata(drive, f"{bucket}/{part[1]}") for drive in entry.drives))
+        )
+        return found if is_known else found.report(_STRAY, is_loss=False)
+
+    def _load(self, bucket: str, path: str, drives: Collection[Path]) -> VolumeKey:
+        found, newest = VolumeKey(bucket, key_of_path(path)), dict[str, _Candidate]()
+        candidates = [
+            candidate
+            for one in self.sets
+            if any(drive in one.drives for drive in drives)
+            for candidate in _candidates(one, f"{bucket}/{path}")
+        ]
+        # Several pools may have a version while it is moved, and a null version may have been replaced.
+        for one in sorted(
+            candidates,
+            key=lambda c: (c.outcome != _LEFTOVER, c.mtime_ns, not isinstance(c.outcome, str)),
+        ):
+            newest.pop(one.version_id, None)
+            newest[one.version_id] = one
+        for version_id, mtime_ns, outcome in newest.values():
+            if isinstance(outcome, str):
+                found.report(outcome, version_id, is_loss=outcome != _LEFTOVER)
+                found.unreadable_ns = mtime_ns
+            else:
+                found.versions.append(outcome)
+        return found
+
+
+def _candidates(within: ErasureSet, path: str) -> Iterator[_Candidate]:
+    copies: dict[tuple[str, int, object], dict[Path, XlVersion]] = {}
+    failures: dict[Path, str] = {}
+    for drive in within.drives:
+        try:
+            for one in _read_versions(drive, path):
+                copies.setdefault((one.version_id, one.mtime_ns, one.layout), {})[drive] = one
+        except gaps.GapError as error:
+            failures[drive] = str(error)
+    if failures and within.may_have(failures):
+        yield _Candidate("", 0, min(failures.values()))
+        return
+    for (version_id, mtime_ns, _), held in copies.items():
+        outcome: ListedVersion | str | None
+        try:
+            outcome = _agreed(held, within.size, path)
+        except gaps.GapError as error:
+            outcome = str(error)
+        if outcome is None:
+            outcome = gaps.GAP_QUORUM if within.may_have({*held, *failures}) else _LEFTOVER
+        yield _Candidate(version_id, mtime_ns, outcome)
+
+
+def _agreed(held: Mapping[Path, XlVersion], set_size: int, path: str) -> ListedVersion | None:
+    """Returns the version that these drives have, or None if they are too few. Raises GapError."""
+    first = next(iter(held.values()))
+    if 2 * len(held) < set_size:
+        return None
+    if first.layout is None:
+        mtime_ms = first.mtime_ns // 10**6
+        return ListedVersion(version_id=first.version_id, mtime_ms=mtime_ms, is_marker=True)
+    shards = {one.shard: HeldShard(one.shard, drive, one.inline_at) for drive, one in held.items()}
+    if len(shards) < first.layout.data_shards:
+        return None
+    # Tags and locks change in place, so a drive may have the right data and old metadata.
+    votes: dict[frozenset[tuple[str, bytes]], list[XlVersion]] = {}
+    for one in held.values():
+        shown = (item for item in one.metadata.items() if not item[0].startswith("x-minio-"))
+        votes.setdefault(frozenset(shown), []).append(one)
+    most = max(votes.values(), key=len)
+    if 2 * len(most) < set_size or 2 * len(most) <= len(held):
+        raise gaps.GapError(gaps.GAP_QUORUM)
+    data = StripedData(path, first.layout, sorted(shards.values()))
+    return describe_stored(first.version_id, first.mtime_ns, most[0].metadata, data)
+
+
+def _read_versions(drive: Path, path: str) -> list[XlVersion]:
+    with gaps.as_gap():
+        if (file := open_regular(drive, f"{path}/xl.meta")) is None:
+            return []
+        with file:
+            return parse_xl_meta(file)
+
+
+def _has_metadata(drive: Path, path: str) -> bool:
+    try:
+        file = open_regular(drive, f"{path}/xl.meta")
+    except (OSError, gaps.GapError):  # it is reported with its key
+        return True
+    if file is not None:
+        file.close()
+    return file is not None

@@ -1,0 +1,41 @@
+"""The reasons for which something on a volume cannot be read, each with the way out."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import msgspec
+
+THROUGH_MINIO = "To copy it, start MinIO on the volume, and run `storectl migrate` with its URL."
+GAP_ENCRYPTED = f"MinIO has encrypted this version. {THROUGH_MINIO}"
+GAP_CUSTOMER_KEY = (
+    "This version is encrypted with a client's key (SSE-C). Start MinIO on the volume, and copy it with a program "
+    "that has the key."
+)
+GAP_COMPRESSED = f"MinIO has compressed this version. {THROUGH_MINIO}"
+GAP_TIERED = f"MinIO has moved the data of this version to a remote tier. {THROUGH_MINIO}"
+GAP_FORMAT = f"This is stored in a version of MinIO's format that is unknown here. {THROUGH_MINIO}"
+GAP_METADATA = "The metadata of this object is damaged. Restore the object from a backup."
+GAP_DATA = "The data of this version is damaged or missing. Add any drives that were left out, or restore it from a backup."
+GAP_QUORUM = "Too few drives agree on this version. Add any drives that were left out, or restore it from a backup."
+GAP_SPECIAL = (
+    "This is a symbolic link or a special file, which is never read. Replace it by a regular file or directory, or "
+    "remove it."
+)
+GAP_NAME = "This path is not a valid key, because it is too long or is not UTF-8. Rename it."
+
+
+class GapError(Exception):
+    """Something cannot be read. The message is the same for all cases of its kind, and has no data of the volume."""
+
+
+@contextmanager
+def as_gap(malformed: str = GAP_METADATA) -> Iterator[None]:
+    """Turns the errors of reading and of parsing a file into GapError."""
+    try:
+        yield
+    except OSError as error:
+        raise GapError(
+            f"A file or directory cannot be read: {error.strerror}. Check its permissions and the drive."
+        ) from error
+    except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
+        raise GapError(malformed) from error

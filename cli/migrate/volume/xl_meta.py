@@ -1,0 +1,163 @@
+"""Parses the file xl.meta, in which one drive records all versions of one key."""
+
+import io
+import uuid
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Annotated, BinaryIO
+
+import attrs
+import msgspec
+import xxhash
+
+from cli.migrate.volume.files import MAX_METADATA_FILE_BYTES
+from cli.migrate.volume.gaps import GAP_FORMAT, GapError, as_gap
+
+_MAGIC, _VERSION = b"XL2 ", b"\1\0\3\0"
+_NEWEST_ENCODING = 3
+_MAX_NAME_BYTES = 36  # of inline data, which is named by its version id
+# How many bytes of a number or of a length follow these type bytes of MessagePack.
+_WIDTHS = {
+    0xC4: 1, 0xC5: 2, 0xC6: 4, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4,
+    0xDE: 2, 0xDF: 4,
+}  # fmt: skip
+_Id = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+_Natural = Annotated[int, msgspec.Meta(ge=0)]
+_OfParts = Annotated[tuple[_Natural, ...], msgspec.Meta(max_length=10_000)]
+_Shard = Annotated[int, msgspec.Meta(ge=1, le=32)]
+
+
+class _Marker(msgspec.Struct, frozen=True, kw_only=True):
+    id: _Id = msgspec.field(name="ID")
+    mtime_ns: _Natural = msgspec.field(name="MTime")
+    system: dict[str, bytes | None] | None = msgspec.field(name="MetaSys", default=None)
+
+
+class _Object(_Marker, frozen=True, kw_only=True):
+    directory: _Id = msgspec.field(name="DDir")
+    coding: int = msgspec.field(name="EcAlgo")
+    hashing: int = msgspec.field(name="CSumAlgo")
+    data_shards: _Shard = msgspec.field(name="EcM")
+    shard: _Shard = msgspec.field(name="EcIndex")
+    block_bytes: Annotated[int, msgspec.Meta(ge=1 << 16, le=10 << 20)] = msgspec.field(
+        name="EcBSize"
+    )
+    part_numbers: _OfParts = msgspec.field(name="PartNums")
+    part_sizes: _OfParts = msgspec.field(name="PartSizes")
+    size: int = msgspec.field(name="Size")
+    # These strings are the bytes of HTTP headers, which need not be UTF-8.
+    user: dict[str, msgspec.Raw] | None = msgspec.field(name="MetaUsr", default=None)
+
+
+class _Entry(msgspec.Struct, frozen=True):
+    stored: _Object | None = msgspec.field(name="V2Obj", default=None)
+    marker: _Marker | None = msgspec.field(name="DelObj", default=None)
+
+
+_ENTRY = msgspec.msgpack.Decoder(_Entry)
+
+
+class XlLayout(msgspec.Struct, frozen=True):
+    """How the data of a version is divided, which is the same on all drives."""
+
+    directory: str
+    data_shards: int
+    block_bytes: int
+    part_numbers: tuple[int, ...]
+    part_sizes: tuple[int, ...]
+
+
+@attrs.frozen
+class XlVersion:
+    """A version as one drive records it.
+
+    Attributes:
+        metadata: That of the client and that of MinIO, with names in lower case.
+        layout: None for a delete marker.
+        shard: Which shard the drive has, from 0.
+        inline_at: The offset of that shard in xl.meta, unless it has files of its own.
+    """
+
+    version_id: str
+    mtime_ns: int
+    metadata: Mapping[str, bytes]
+    layout: XlLayout | None = None
+    shard: int = 0
+    inline_at: int | None = None
+
+
+def parse_xl_meta(file: BinaryIO) -> list[XlVersion]:
+    """Verifies the checksum, and returns the versions, oldest first. Inline data is skipped. Raises GapError."""
+    with as_gap():
+        _require(file.read(4) == _MAGIC)
+        if file.read(4) != _VERSION:
+            raise GapError(GAP_FORMAT)
+        table = _string(file)
+        _require(_number(file) == xxhash.xxh64_intdigest(table) & 0xFFFFFFFF)
+        entries = io.BytesIO(table)
+        if max(_number(entries), _number(entries)) > _NEWEST_ENCODING:
+            raise GapError(GAP_FORMAT)
+        inline, versions = _inline_offsets(file), []
+        for _ in range(_number(entries)):
+            _string(entries)  # a summary of the entry
+            versions.append(_version_of(_ENTRY.decode(_string(entries)), inline))
+    # A free version is no version, but a reminder to delete data from a tier.
+    return [one for one in versions[::-1] if "x-minio-internal-free-version" not in one.metadata]
+
+
+def _version_of(entry: _Entry, inline: Mapping[bytes, int]) -> XlVersion:
+    found = entry.stored or entry.marker
+    if found is None:
+        raise GapError(GAP_FORMAT)
+    version_id = str(uuid.UUID(bytes=found.id)) if any(found.id) else "null"
+    system = {name.lower(): value or b"" for name, value in (found.system or {}).items()}
+    if not isinstance(found, _Object):
+        return XlVersion(version_id, found.mtime_ns, system)
+    if (found.coding, found.hashing) != (1, 1):
+        raise GapError(GAP_FORMAT)
+    numbers, sizes = found.part_numbers, found.part_sizes
+    _require(len(numbers) == len(sizes) and sum(sizes) == found.size)
+    # If a name has two spellings, the one in lower case was set later.
+    user = {
+        name.lower(): _string(io.BytesIO(raw)) for name, raw in sorted((found.user or {}).items())
+    }
+    directory = str(uuid.UUID(bytes=found.directory))
+    layout = XlLayout(directory, found.data_shards, found.block_bytes, numbers, sizes)
+    is_inline = "x-minio-internal-inline-data" in system and len(sizes) == 1
+    inline_at = inline.get(version_id.encode()) if is_inline else None
+    return XlVersion(version_id, found.mtime_ns, user | system, layout, found.shard - 1, inline_at)
+
+
+def _inline_offsets(file: BinaryIO) -> dict[bytes, int]:
+    """Stops at any damage, which then affects only the data of the remaining versions."""
+    offsets: dict[bytes, int] = {}
+    limit = file.tell() // _MAX_NAME_BYTES  # each has a longer entry in the table
+    with suppress(ValueError):
+        _require(file.read(1) == b"\1")
+        for _ in range(min(_number(file), limit)):
+            name, size = _string(file, _MAX_NAME_BYTES), _number(file)
+            offsets[name] = file.tell()
+            file.seek(size, io.SEEK_CUR)
+    return offsets
+
+
+def _number(file: BinaryIO) -> int:
+    """Reads a natural number of MessagePack, or the length of a string or map. msgspec reads only whole values."""
+    [kind] = file.read(1)
+    if kind < 0xC0:
+        return kind if kind < 0x80 else kind & 0x1F
+    _require(kind in _WIDTHS)
+    return int.from_bytes(file.read(_WIDTHS[kind]))
+
+
+def _string(file: BinaryIO, limit: int = MAX_METADATA_FILE_BYTES) -> bytes:
+    size = _number(file)
+    _require(size <= limit)
+    data = file.read(size)
+    _require(len(data) == size)
+    return data
+
+
+def _require(condition: bool, /) -> None:
+    if not condition:
+        raise ValueError("the file is malformed")
