@@ -99,7 +99,6 @@ async def waiting_group(bench, drive, **options):
                 errors[number] = error
 
     bench.tools.gate.clear()
-    bench.drive._syncs._writers = len(GROUP)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(write, 1)
         await until(lambda: bench.tools.count("sync_file"))
@@ -123,31 +122,22 @@ async def test_a_group_syncs_each_file_and_each_directory_once(bench):
             assert await drive.read_blocks(header(number), 0, [BLOCK] * 2) == BLOCKS
 
 
-async def test_groups_begin_with_many_shards_and_end_with_a_lone_writer(bench, monkeypatch):
+async def test_only_many_writers_wait_for_each_other(bench, monkeypatch):
     async with opened(bench) as drive:
         monkeypatch.undo()
-        syncs = bench.drive._syncs
-        assert not syncs.is_wanted
-        others = [bench.drive.open_stage(header(number), 0) for number in range(30, 38)]
-        assert syncs.is_wanted
-        async with waiting_group(bench, drive):
-            for other in others:
-                other.abort()
-        assert syncs.is_wanted
-        for number in range(20, 25):
-            await stage(drive, header(number), BLOCKS)
-        assert not syncs.is_wanted
-
-
-async def test_few_writers_do_not_wait_for_each_other(bench):
-    async with opened(bench) as drive, trio.open_nursery() as nursery:
-        bench.tools.gate.clear()
-        for number in range(1, 5):
-            nursery.start_soon(stage, drive, header(number), BLOCKS)
-            await until(lambda number=number: bench.tools.count("sync_file") == number)
-        nursery.start_soon(stage, drive, header(5), BLOCKS)
-        await until(lambda: bench.drive._syncs._waiting)
-        bench.tools.gate.set()
+        groups, files = count_groups()
+        others = [bench.drive.open_stage(header(number), 0) for number in range(30, 60)]
+        await stage(drive, header(1), BLOCKS)
+        assert count_groups() == [groups + 1, files + 1]
+        for other in others:
+            other.abort()
+        async with trio.open_nursery() as nursery:
+            bench.tools.gate.clear()
+            for number in range(2, 6):
+                nursery.start_soon(stage, drive, header(number), BLOCKS)
+            await until(lambda: bench.tools.count("sync_file") == 5)
+            bench.tools.gate.set()
+        assert count_groups() == [groups + 1, files + 1]
 
 
 async def test_the_repairs_of_a_group_share_one_commit(bench):

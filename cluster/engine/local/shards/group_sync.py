@@ -3,11 +3,10 @@
 First the data of all files of a group is sent to the disk. Then the files and their directories are synced at the same
 time, which a file system serves with one write to its journal. Each file has its own fdatasync, and so its own error.
 
-With few writers, every file is synced at once. With many, one group is synced at a time. The next one waits briefly for
-the writers of the last, during which the index commits their rows.
+Few writers sync their own files, because the kernel merges their syncs well enough. Of many, one group is synced at a
+time, and the files that are finished meanwhile form the next one.
 """
 
-import math
 import queue
 from collections import deque
 from collections.abc import Callable, Sequence, Sized
@@ -23,16 +22,10 @@ from cluster.base.meters import CounterMeter
 from cluster.base.threads import loop_calls
 from cluster.drives.drive import DriveError
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_threads import THREADS, FileThreads
 
 _MAX_FILES = 32  # in one group; this bounds its duration and its threads
-_MANY_SHARDS = (
-    8  # groups begin when so many are being written, and go on while there are many writers
-)
-_MANY_WRITERS = 5  # fewer lose more by waiting for each other than the disk gains (measured)
-_WAIT_FRACTION = 0.75  # of the writers, for which a group waits
-_MAX_WAIT_SECONDS = 0.1  # it waits as long as the last group took, up to this
-_DECAY = 0.8  # applied to the estimated number of writers after each group
+_MANY_SHARDS = THREADS + 1  # so many writers would queue for the threads of the drive
 # A slow sync adds one to a drive's score, and a fast one subtracts three. The drive therefore counts as slow if more
 # than three quarters of its syncs are, which a busy CPU alone rarely causes.
 _FAST_PENALTY, _SLOW_SCORE, _MAX_SCORE = 3, 6, 24
@@ -85,10 +78,7 @@ class GroupSync:
         self._loop = loop_calls()
         self._slow_seconds, self._score = slow_seconds, 0 if slow_seconds else _MAX_SCORE
         self._waiting: deque[_Member] = deque()
-        self._syncing: set[_Member] = set()
-        self._writers = 0.0  # decaying maximum of the number of files in both
-        self._wait_until = -math.inf  # the next group waits for more files until then
-        self._changed = trio.lowlevel.ParkingLot()
+        self._arrived = trio.lowlevel.ParkingLot()
         self._is_running = False
 
     @property
@@ -99,8 +89,7 @@ class GroupSync:
     @property
     def is_wanted(self) -> bool:
         """Whether a new file should be synced in a group."""
-        is_busy = len(self._writing) >= _MANY_SHARDS or self._writers >= _MANY_WRITERS
-        return self._is_running and self.is_slow and is_busy
+        return self._is_running and self.is_slow and len(self._writing) >= _MANY_SHARDS
 
     def note_sync(self, seconds: float) -> None:
         """Takes note of how long the sync of a file took."""
@@ -115,7 +104,7 @@ class GroupSync:
         if not self._is_running:
             raise DriveError(_CLOSED)
         self._waiting.append(member := _Member(file, directory))
-        self._count_writers()
+        self._arrived.unpark()
         await member.done.wait()
         if isinstance(member.error, DriveError):
             raise member.error
@@ -123,48 +112,29 @@ class GroupSync:
             raise self._report(member.error) from member.error
 
     async def run(self) -> None:
-        """Starts the groups, until it is cancelled."""
-        waiting = self._waiting
+        """Syncs the groups, until it is cancelled."""
+        waiting, group = self._waiting, list[_Member]()
         self._is_running = True
         try:
-            async with trio.open_nursery() as nursery:
-                while True:
-                    await self._wait_for_group()
-                    group = [waiting.popleft() for _ in range(min(len(waiting), _MAX_FILES))]
-                    self._syncing.update(group)
-                    nursery.start_soon(self._run_group, group)
+            while True:
+                while not waiting:
+                    await self._arrived.park()
+                group = [waiting.popleft() for _ in range(min(len(waiting), _MAX_FILES))]
+                await self._run_group(group)
+                group = []
         finally:
             self._is_running = False
-            for member in (*self._syncing, *waiting):
+            for member in (*group, *waiting):
                 member.error = DriveError(_CLOSED)
                 member.done.set()
-            self._syncing.clear()
             waiting.clear()
 
-    async def _wait_for_group(self) -> None:
-        while not self._waiting or (self._syncing and self._writers >= _MANY_WRITERS):
-            await self._changed.park()
-        if self._writers >= _MANY_WRITERS:
-            with trio.move_on_at(self._wait_until):
-                while len(self._waiting) < round(self._writers * _WAIT_FRACTION):
-                    await self._changed.park()
-
-    def _count_writers(self, decay: float = 1.0) -> None:
-        present = min(len(self._waiting) + len(self._syncing), _MAX_FILES)
-        self._writers = max(present, self._writers * decay)
-        self._changed.unpark_all()
-
     async def _run_group(self, group: Sequence[_Member]) -> None:
-        begun = trio.current_time()
         try:
             await self._threads.run(partial(self._sync_group, group))
         except DriveError as error:
             _fail(group, error)
-        now = trio.current_time()
-        self._wait_until = now + min(now - begun, _MAX_WAIT_SECONDS)
-        self._count_writers(_DECAY)
         self._note_group(group)
-        self._syncing.difference_update(group)
         for member in group:  # all go on in the same tick, so their rows share a commit
             member.done.set()
 
