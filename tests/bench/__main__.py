@@ -19,6 +19,8 @@ import time
 import traceback
 from pathlib import Path
 
+import attrs
+
 from tests.bench import (
     cases,
     cleanup,
@@ -97,7 +99,7 @@ def main(arguments):
     parser.add_argument("--quick", action="store_true", help="less of everything")
     other = parser.add_mutually_exclusive_group()
     other.add_argument("--base", metavar="COMMIT", help="compare with that commit, in turn")
-    other.add_argument("--peer", choices=["minio"], help="compare with that store, in turn")
+    other.add_argument("--peer", metavar="minio|COMMIT", help="compare deployments, in turn")
     parser.add_argument("--minutes", type=float, default=10, help="of a comparison (default: 10)")
     parser.add_argument("--pairs", type=int, help="run so many pairs, however long that takes")
     parser.add_argument("--chart", type=Path, default=Path(".cache/minio.svg"), help="for --peer")
@@ -109,13 +111,15 @@ def main(arguments):
         "--ssds", type=int, choices=[0, 3, 6], default=0, help="for --disks: they hold our indexes"
     )
     names = f"{' '.join(CASES)}; with --peer: {' '.join(versus.SETUPS)}"
+    names += f", or single cells as SETUP:REQUEST,REQUEST of {' '.join(versus.REQUESTS)}"
     names += f"; with --disks: {' '.join(hard_disks.CASES)}"
     parser.add_argument("cases", nargs="*", metavar="case", help=names)
     options = parser.parse_args(arguments)
-    if options.disks and not options.peer:
-        parser.error("--disks needs --peer")
+    if options.disks and options.peer != "minio":
+        parser.error("--disks needs --peer=minio")
     known = hard_disks.CASES if options.disks else versus.SETUPS if options.peer else CASES
-    unknown = [name for name in options.cases if name not in known]
+    find = versus.choose_setup if known is versus.SETUPS else known.__contains__
+    unknown = [name for name in options.cases if not find(name)]
     if unknown:
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(known)}")
     if options.peer or not options.cases or not WITH_NETWORK.isdisjoint(options.cases):
@@ -133,7 +137,9 @@ def main(arguments):
             )
         if options.peer:
             bench = Bench(scratch, {}, options.quick, seconds=0.3 if options.quick else 3.0)
-            return _compare_with_minio(options.cases or list(known), bench, pairs, options.chart)
+            return _compare_with_peer(
+                options.peer, options.cases or list(known), bench, pairs, options.chart
+            )
         if options.base is not None:
             usual = WITH_CPU_LIMITS if options.base.startswith(FORMER_DATA_PATH) else COMPARED
             status = _compare(options.cases or usual, scratch, options.base, pairs)
@@ -173,25 +179,31 @@ def _count_pairs(wanted, minutes):
             return
 
 
-def _compare_with_minio(chosen, bench, pairs, chart):
+def _compare_with_peer(peer, chosen, bench, pairs, chart):
     """Runs each setup on both stores, one right after the other and each first in turn."""
+    source = bench.scratch / "peer"
+    other = versus.MINIO if peer == "minio" else paired.check_out(peer, source)
+    servers = [(bench, versus.OURS), (attrs.evolve(bench, source=source), other)]
     samples, has_failed, others = [], False, OtherWork()
     for number in pairs:
-        for setup in (versus.SETUPS[name] for name in chosen):
-            order = versus.SERVERS if number % 2 else versus.SERVERS[::-1]
+        for setup in map(versus.choose_setup, chosen):
+            order = servers if number % 2 else servers[::-1]
             try:
-                samples += [x for one in order for x in versus.measure_server(bench, one, setup)]
+                samples += [x for one in order for x in versus.measure_server(*one, setup)]
             except Exception:  # the other setups are still of interest
                 has_failed = True
                 traceback.print_exc()
     cells = versus.compare(samples)
+    title = f"MinIO {minio.release()}" if peer == "minio" else f"Commit {other}"
     caption = (
-        f"MinIO {minio.release()}. Six drives, 4+2, synced writes. All nodes and the load share {versus.CORES} cores. "
+        f"{title}. Six drives have 4+2. Synced writes. All nodes and the load share {versus.CORES} cores. "
         f"Medians of {number} pairs."
     )
-    chart.write_text(draw_chart(cells, caption))
     print(f"\n{caption} Other programs had {others.share():.0%} of the processors' time.\n")
-    print(f"{versus.cells_table(cells)}\n\nThe chart is in {chart}")
+    print(versus.cells_table(cells, other))
+    if peer == "minio":
+        chart.write_text(draw_chart(cells, caption))
+        print(f"\nThe chart is in {chart}")
     return 1 if has_failed else 0
 
 

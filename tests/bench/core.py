@@ -109,14 +109,20 @@ class LoadedNode:
         return measured
 
     def put_and_get(self, prefix, count, size, clients):
-        """Measures the PUTs of `count` objects, and then GETs of up to 1,000 of them that have been read before."""
-        # The first requests of a size open connections between the nodes, and start threads.
+        """Returns the results of `put_warm` and `get_warm`."""
+        return self.put_warm(prefix, count, size, clients), self.get_warm(prefix, count, clients)
+
+    def put_warm(self, prefix, count, size, clients):
+        """Measures the PUTs of `count` objects, after others have opened connections and started threads."""
         self.put_many(f"warm-{prefix}", clients if size > MIB else 3 * clients, size, clients)
-        put = self.put_many(prefix, count, size, clients)
+        return self.put_many(prefix, count, size, clients)
+
+    def get_warm(self, prefix, count, clients):
+        """Measures GETs of up to 1,000 of those objects that have been read before."""
         gets = [self.request("GET", f"/bench/{prefix}{n}") for n in range(min(count, 1000))]
         # Only the first GET of an object reads the disk, so a faster server would have a smaller share of those.
         self.measure([gets[c::clients] for c in range(clients)], seconds=ALL)
-        return put, self.get_again(gets, clients)
+        return self.get_again(gets, clients)
 
     def get_again(self, requests, clients, **more):
         """Ask these requests over and over."""
@@ -163,6 +169,7 @@ class Bench:
     quick: bool
     seconds: float
     source: Path | None = None  # another checkout, whose servers are measured; None: this one's
+    wrapper: tuple[str, ...] = ()  # a command that runs each node
     rows: list[Row] = attrs.field(factory=list)
     keys: tuple[str, str] = attrs.field(
         factory=lambda: ("AK" + secrets.token_hex(9).upper(), secrets.token_hex(20))
@@ -183,6 +190,7 @@ class Bench:
             locations=(url,) if url else (),
             settings=_environment(directory, settings, tls=tls),
             source=self.source or HERE,
+            wrapper=self.wrapper,
         )
         try:
             for number in range(1, drives + 1):
@@ -201,7 +209,9 @@ class Bench:
         """Three nodes that share the drives of one. See fresh_node."""
         directory = self.make_scratch(room)
         place = Place(
-            source=self.source or HERE, settings=_environment(directory, settings, tls=tls)
+            source=self.source or HERE,
+            wrapper=self.wrapper,
+            settings=_environment(directory, settings, tls=tls),
         )
         try:
             with running_cluster(

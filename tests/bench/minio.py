@@ -1,4 +1,4 @@
-"""Runs MinIO for a comparison: six drives, 4+2, and otherwise its defaults, with which it syncs its writes."""
+"""Runs MinIO for a comparison: one drive or six with 4+2, and otherwise its defaults, with which it syncs its writes."""
 
 import contextlib
 import http.client
@@ -20,7 +20,6 @@ from tests.s3.http.test_tls import make_files
 PROGRAM = Path(".cache/minio/bin/minio")  # `make bench PEER=minio` installs it
 ADDRESS = "198.18.0.1"  # of the range for benchmarks (RFC 2544)
 _SETTINGS = {
-    "MINIO_STORAGE_CLASS_STANDARD": "EC:2",
     "MINIO_ROOTDRIVE_THRESHOLD_SIZE": "1MiB",  # or it refuses drives on the root file system
     "MINIO_BROWSER": "off",
     "MINIO_UPDATE": "off",
@@ -79,16 +78,16 @@ class MinioProcess:
 
 
 @contextlib.contextmanager
-def fresh_minio(bench, *, nodes, tls, room):
+def fresh_minio(bench, *, nodes, drives, tls, room):
     """Yields a LoadedNode for a new MinIO store. See Bench.fresh_node."""
     with contextlib.ExitStack() as stack:
         root = bench.make_scratch(room)
         stack.callback(shutil.rmtree, root)
         servers = stack.enter_context(
-            running_minio(root, choose_addresses(nodes), bench.keys, tls=tls)
+            running_minio(root, choose_addresses(nodes), bench.keys, tls=tls, drive_count=drives)
         )
         for server in servers:
-            server.wait_ready(root)
+            server.wait_ready(root, drives)
         yield LoadedNode(servers[0], root, bench.seconds, servers[1:])
 
 
@@ -98,7 +97,7 @@ def choose_addresses(nodes):
 
 
 @contextlib.contextmanager
-def running_minio(root, addresses, key_pair, *, tls=False):
+def running_minio(root, addresses, key_pair, *, tls=False, drive_count=DRIVES):
     """Yields a MinioProcess for each address. The drives are below `root`."""
     nodes = len(addresses)
     with contextlib.ExitStack() as stack:
@@ -109,7 +108,8 @@ def running_minio(root, addresses, key_pair, *, tls=False):
             (certificates / "cert.pem").rename(certificates / "public.crt")
             (certificates / "key.pem").rename(certificates / "private.key")
         endpoints = [f"{'https' if tls else 'http'}://{address}" for address in addresses]
-        drives = [f"{root}/drive{number}" for number in range(DRIVES)]
+        drives = [f"{root}/drive{number}" for number in range(drive_count)]
+        code = {"MINIO_STORAGE_CLASS_STANDARD": "EC:2"} if drive_count > 1 else {}
         if nodes > 1:
             drives = [endpoints[number % nodes] + path for number, path in enumerate(drives)]
         keys = dict(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), key_pair, strict=True))
@@ -119,7 +119,7 @@ def running_minio(root, addresses, key_pair, *, tls=False):
             with log.open("wb") as output:
                 process = subprocess.Popen(
                     [PROGRAM, "server", f"--address={address}", f"--certs-dir={certificates}", *drives],
-                    env=os.environ | _SETTINGS | keys, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
+                    env=os.environ | _SETTINGS | code | keys, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
                 )  # fmt: skip
             stack.enter_context(process)
             stack.callback(process.kill)

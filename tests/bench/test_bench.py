@@ -164,7 +164,7 @@ def test_pairs_are_compared_one_by_one():
 def test_the_comparison_with_minio_shows_wins_and_losses():
     rates = {"PUT": [(100, 200), (50, 200), (300, 300)], "GET": [(400, 100)]}
     cells = compare(
-        Sample(server, "one node", request, ops, 1, 2, 3)
+        Sample(server, "one node", request, ops, 1, 2, 3, 4)
         for request, pairs in rates.items()
         for pair in pairs
         for server, ops in zip(("storectl", "MinIO"), pair, strict=True)

@@ -1,4 +1,4 @@
-"""Compares storectl with MinIO: both run in turn under the same load, as one node and as three, over HTTP and HTTPS."""
+"""Compares storectl with MinIO or with another commit. Both run in turn under the same load, with default settings."""
 
 import json
 import os
@@ -7,48 +7,70 @@ from collections import defaultdict
 
 import attrs
 
-from tests.bench.core import KIB, MIB, coded
+from tests.bench.core import DRIVES, KIB, MIB, coded
 from tests.bench.minio import fresh_minio
 from tests.bench.paired import format_figure
 
 CORES = len(os.sched_getaffinity(0))
-SERVERS = ("storectl", "MinIO")
-# The name and size of the objects, their number, and the number of clients.
-SIZES = (
-    ("4 KiB", 4 * KIB, 1000, 18),
-    ("16 KiB", 16 * KIB, 600, 18),
-    ("64 KiB", 64 * KIB, 600, 18),
-    ("256 KiB", 256 * KIB, 270, 18),
-    ("1 MiB", MIB, 180, 18),
-    ("16 MiB", 16 * MIB, 18, 6),
-)
+OURS, MINIO = "storectl", "MinIO"
+
+
+@attrs.frozen
+class Load:
+    """Objects that are stored and then read."""
+
+    title: str
+    size: int
+    count: int
+    clients: int
+
+
+LOADS = {
+    "4k": Load("4 KiB", 4 * KIB, 1000, 18),
+    "16k": Load("16 KiB", 16 * KIB, 600, 18),
+    "64k": Load("64 KiB", 64 * KIB, 600, 18),
+    "256k": Load("256 KiB", 256 * KIB, 270, 18),
+    "1m": Load("1 MiB", MIB, 180, 18),
+    "16m": Load("16 MiB", 16 * MIB, 18, 6),
+    "4k-alone": Load("4 KiB, 1 client", 4 * KIB, 200, 1),
+    "64k-alone": Load("64 KiB, 1 client", 64 * KIB, 200, 1),
+    "1m-alone": Load("1 MiB, 1 client", MIB, 50, 1),
+}
+REQUESTS = (*(f"{method}-{name}" for name in LOADS for method in ("put", "get")), "list-4k")
 
 
 @attrs.frozen
 class Setup:
-    """A way to deploy a store of six drives."""
+    """A way to deploy a store, and the requests to measure."""
 
     title: str
     nodes: int
     tls: bool
-    is_cached: bool = (
-        True  # otherwise all caches of storectl are off, as for a much larger data set
-    )
-
-    @property
-    def workers(self):
-        """The workers of each storectl node. Together the nodes use all cores, as MinIO does."""
-        return max(1, CORES // self.nodes)
+    drives: int = DRIVES
+    is_cached: bool = True  # otherwise storectl has no caches, as for a much larger data set
+    requests: tuple[str, ...] = REQUESTS
 
 
+_UNCACHED = {"tls": True, "is_cached": False, "requests": ("get-4k", "get-64k")}
 SETUPS = {
-    "one-http": Setup("one node, HTTP", 1, tls=False),
-    "one-https": Setup("one node, HTTPS", 1, tls=True),
+    "drive-http": Setup("one drive, HTTP", 1, tls=False, drives=1),
+    "drive-https": Setup("one drive, HTTPS", 1, tls=True, drives=1),
+    "one-http": Setup("six drives, HTTP", 1, tls=False),
+    "one-https": Setup("six drives, HTTPS", 1, tls=True),
     "three-http": Setup("three nodes, HTTP", 3, tls=False),
     "three-https": Setup("three nodes, HTTPS", 3, tls=True),
-    "one-uncached": Setup("one node, HTTPS, no cache", 1, tls=True, is_cached=False),
-    "three-uncached": Setup("three nodes, HTTPS, no cache", 3, tls=True, is_cached=False),
+    "one-uncached": Setup("six drives, HTTPS, no cache", 1, **_UNCACHED),
+    "three-uncached": Setup("three nodes, HTTPS, no cache", 3, **_UNCACHED),
 }
+
+
+def choose_setup(text):
+    """Parses SETUP or SETUP:REQUEST,REQUEST. Returns None if a name is unknown."""
+    name, _, chosen = text.partition(":")
+    if name not in SETUPS or not chosen:
+        return SETUPS.get(name)
+    requests = tuple(chosen.split(","))
+    return attrs.evolve(SETUPS[name], requests=requests) if set(requests) <= set(REQUESTS) else None
 
 
 @attrs.frozen
@@ -59,6 +81,7 @@ class Sample:
     setup: str
     request: str
     ops: float
+    p50_ms: float
     p99_ms: float
     cpu_ms: float
     rss_mib: float
@@ -66,42 +89,42 @@ class Sample:
 
 def measure_server(bench, server, setup):
     """Runs all loads on a new store, and returns their samples. It also prints each as a line of JSON."""
-    room = coded(sum(size * count for _, size, count, _ in SIZES))
+    room = coded(sum(load.size * load.count for load in LOADS.values()))
     settings = {} if setup.is_cached else {"MEMORY_ROW_CACHE_MIB": 0}
-    loads = _run_loads if setup.is_cached else _run_reads
-    if server == "MinIO":
-        store = fresh_minio(bench, nodes=setup.nodes, tls=setup.tls, room=room)
-    elif setup.nodes == 1:
-        store = bench.fresh_node(room, tls=setup.tls, NODE_WORKERS=setup.workers, **settings)
+    if server == MINIO:
+        store = fresh_minio(bench, nodes=setup.nodes, drives=setup.drives, tls=setup.tls, room=room)
+    elif setup.nodes == 1:  # 0 workers are the default number
+        store = bench.fresh_node(
+            room, tls=setup.tls, drives=setup.drives, NODE_WORKERS=0, **settings
+        )
     else:
-        store = bench.fresh_cluster(room, tls=setup.tls, workers=setup.workers, **settings)
+        store = bench.fresh_cluster(room, tls=setup.tls, workers=0, **settings)
     samples = []
     with store as node:
         node.load_processes = max(1, CORES // 2)
-        for request, measured in loads(node, quick=bench.quick):
+        for request, measured in _run_loads(node, setup.requests, quick=bench.quick):
             result = measured.result
-            figures = result.rate, result.quantile(0.99) * 1e3, measured.cpu * 1e3, measured.rss
+            latencies = result.quantile(0.5) * 1e3, result.quantile(0.99) * 1e3
+            figures = result.rate, *latencies, measured.cpu * 1e3, measured.rss
             samples.append(Sample(server, setup.title, request, *(round(x, 3) for x in figures)))
             print(json.dumps(attrs.asdict(samples[-1])), flush=True)
     return samples
 
 
-def _run_loads(node, *, quick):
-    for name, size, count, clients in SIZES:
-        stored = max(clients, count // 20) if quick else count
-        put, get = node.put_and_get(f"{size}/", stored, size, clients)
-        yield f"PUT {name}", put
-        yield f"GET {name}", get
-        if size == 4 * KIB:
-            page = node.request("GET", "/bench", query=f"list-type=2&prefix={size}%2F")
-            yield f"LIST {min(stored, 1000):,} keys", node.get_again([page] * 3, 3)
-
-
-def _run_reads(node, *, quick):
-    for name, size, _, clients in SIZES:
-        if size in {4 * KIB, 64 * KIB}:
-            _, get = node.put_and_get(f"{size}/", clients * (1 if quick else 5), size, clients)
-            yield f"GET {name}", get
+def _run_loads(node, requests, *, quick):
+    for name, load in LOADS.items():
+        methods = {method for method in ("put", "get", "list") if f"{method}-{name}" in requests}
+        if not methods:
+            continue
+        count = max(load.clients, load.count // 20) if quick else load.count
+        put = node.put_warm(f"{name}/", count, load.size, load.clients)
+        if "put" in methods:
+            yield f"PUT {load.title}", put
+        if "get" in methods:
+            yield f"GET {load.title}", node.get_warm(f"{name}/", count, load.clients)
+        if "list" in methods:
+            page = node.request("GET", "/bench", query=f"list-type=2&prefix={name}%2F")
+            yield f"LIST {count:,} keys", node.get_again([page] * 3, 3)
 
 
 @attrs.frozen
@@ -114,18 +137,18 @@ class Cell:
 
     @property
     def ratio(self):
-        """The rate of storectl ÷ that of MinIO."""
+        """The rate of storectl ÷ that of the other server."""
         return statistics.median(self.ratios)
 
 
 def compare(samples):
     """Returns a cell for each setup and request that both servers have samples of."""
-    grouped = defaultdict(lambda: {server: [] for server in SERVERS})
+    grouped = defaultdict(lambda: ([], []))
     for sample in samples:
-        grouped[sample.setup, sample.request][sample.server].append(sample)
+        grouped[sample.setup, sample.request][sample.server != OURS].append(sample)
     return [
         Cell(_median(ours), _median(theirs), [a.ops / b.ops for a, b in zip(ours, theirs, strict=False)])
-        for ours, theirs in (by_server.values() for by_server in grouped.values())
+        for ours, theirs in grouped.values()
         if ours and theirs
     ]  # fmt: skip
 
@@ -135,16 +158,19 @@ def _median(samples):
     return Sample(*attrs.astuple(samples[0])[:3], *map(statistics.median, columns))
 
 
-def cells_table(cells):
-    """Returns the cells as a Markdown table. Each figure of storectl is followed by that of MinIO."""
+def cells_table(cells, other=MINIO):
+    """Returns the cells as a Markdown table. Each figure of storectl is followed by that of the other server."""
     lines = [
-        "| setup | request | ratio | least … most | ops/s | MinIO | p99 ms | MinIO | CPU ms/op | MinIO | peak MiB | MinIO |",
-        "|---|---|" + "---:|" * 10,
+        "| setup | request | ratio | least … most |"
+        + "".join(
+            f" {x} | {other} |" for x in ("ops/s", "p50 ms", "p99 ms", "CPU ms/op", "peak MiB")
+        ),
+        "|---|---|" + "---:|" * 12,
     ]
     for cell in cells:
         texts = [cell.ours.setup, cell.ours.request, f"{cell.ratio:.2f}"]
         texts.append(f"{min(cell.ratios):.2f} … {max(cell.ratios):.2f}")
-        for column in ("ops", "p99_ms", "cpu_ms", "rss_mib"):
+        for column in ("ops", "p50_ms", "p99_ms", "cpu_ms", "rss_mib"):
             texts += [format_figure(getattr(side, column)) for side in (cell.ours, cell.theirs)]
         lines.append("| " + " | ".join(texts) + " |")
     return "\n".join(lines)
