@@ -164,11 +164,24 @@ postgres: $(STAMP) clients debian-packages
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/stores --override-channels --channel conda-forge \
 	  garage=2.2.0 seaweedfs=4.18
 
+# MinIO's SDKs. They need go, mvn and npm on the PATH. The module of minio-go comes with its functional tests.
+SDKS := $(CURDIR)/.cache/minio-sdks
+$(SDKS)/go/functional-tests:
+	@mkdir -p $(@D) && cd $(@D) && echo 'module functional-tests' >go.mod && go get github.com/minio/minio-go/v7@v7.0.84 \
+	  && cp -f "$$(go list -m -f '{{.Dir}}' github.com/minio/minio-go/v7)/functional_tests.go" . \
+	  && CGO_ENABLED=0 go build -mod=mod -o $@ functional_tests.go
+
+$(SDKS)/java: tests/interop/minio-sdks/pom.xml
+	@rm -rf $@ && mvn --quiet --batch-mode --file $< dependency:copy-dependencies -DoutputDirectory=$@
+
+$(SDKS)/node_modules/minio:
+	@npm install --silent --ignore-scripts --prefix $(SDKS) minio@8.0.7
+
 application-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="buildah debootstrap docker-registry skopeo pgbackrest postgresql"
 
 INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio \
-  .cache/stores/bin/garage .cache/key-servers/bin/vault
+  .cache/stores/bin/garage .cache/key-servers/bin/vault $(SDKS)/go/functional-tests $(SDKS)/java $(SDKS)/node_modules/minio
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 
