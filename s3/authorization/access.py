@@ -5,7 +5,7 @@ works on the same bucket record that authorized it, and a secondary check cannot
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import trio
 from msgspec.structs import replace
@@ -41,6 +41,7 @@ _BY_OBJECT_ACL = {
     "s3:GetObjectVersionAcl": "READ_ACP", "s3:PutObjectAcl": "WRITE_ACP", "s3:PutObjectVersionAcl": "WRITE_ACP",
     "s3:GetObjectAttributes": "READ", "s3:GetObjectVersionAttributes": "READ",
 }  # fmt: skip
+_LISTED_PARENTS = 4  # directories above a missing key, for each of which the policies are evaluated
 _NO_STATEMENTS = Statements()
 _UNREAD = ObjectMeta()  # until `check_version` has seen a version, it counts as the bucket owner's
 _MISSING = b""  # the attributes of a version that does not exist, which has neither tags nor an ACL
@@ -210,11 +211,12 @@ class RequestAccess:
         return S3Error("AccessDenied")
 
     def _may_list(self, need: Need) -> bool:
-        """Returns whether the caller may list the bucket, and no condition on the prefix excludes this key."""
-        by_prefix = {"s3:prefix": (need.key or b"").decode()}
-        return all(
-            self.allows(Need("s3:ListBucket", need.bucket, arguments=a)) for a in ({}, by_prefix)
-        )
+        """Returns whether the caller may ask for a listing that shows the key, unless a Deny covers it as a prefix."""
+        for arguments in _listings_of((need.key or b"").decode()):
+            decision = self._decide(Need("s3:ListBucket", need.bucket, arguments=arguments), None)
+            if decision is not Decision.IMPLICIT_DENY:
+                return decision is Decision.ALLOW
+        return False
 
     def _decide(
         self,
@@ -270,6 +272,17 @@ class RequestAccess:
                 ownership.acl or (), permission, is_signed=is_signed, account_id=grantee
             )
         return evaluate(question, own, of_bucket, is_foreign=is_foreign, by_acl=by_acl)
+
+
+def _listings_of(key: str) -> Iterator[dict[str, str]]:
+    """Yields the arguments of the usual listings that show a key, beginning with the narrowest."""
+    yield {"s3:prefix": key}
+    end = key.rfind("/")
+    for prefix in (key, key[: end + 1]):
+        yield {"s3:prefix": prefix, "s3:delimiter": "/"}
+    for _ in range(min(key.count("/"), _LISTED_PARENTS)):
+        yield {"s3:prefix": key[: end + 1]}
+        end = key.rfind("/", 0, end)
 
 
 def _resource(need: Need, *, anywhere: bool) -> str:

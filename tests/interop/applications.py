@@ -9,14 +9,21 @@ from tests.e2e.node import NodeProcess
 OBJECT_ACTIONS = ("s3:GetObject", "s3:PutObject", "s3:DeleteObject")
 
 
-def declare_application(node: NodeProcess, name: str, actions: Sequence[str]) -> tuple[str, str]:
-    """Applies a declaration of a bucket and a user called `name`, and returns the user's key pair."""
+def declare_application(
+    node: NodeProcess, name: str, actions: Sequence[str], prefix: str = ""
+) -> tuple[str, str]:
+    """Applies a declaration of a bucket and a user called `name`, and returns the user's key pair.
+
+    With `prefix`, the user may use and list only the keys that begin with it, as with the keys of a table's catalog.
+    """
     access_key, secret = f"{name}-key", secrets.token_hex(20)
-    resources = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/*"]
+    resources = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/{prefix}*"]
+    statements = [{"Effect": "Allow", "Action": actions, "Resource": resources}]
+    if prefix:
+        condition = {"StringLike": {"s3:prefix": f"{prefix}*"}}
+        statements.append({**statements[0], "Action": "s3:ListBucket", "Condition": condition})
     declaration = {
-        "policies": {
-            name: {"Statement": [{"Effect": "Allow", "Action": actions, "Resource": resources}]}
-        },
+        "policies": {name: {"Statement": statements}},
         "users": {name: {"policies": [name], "keys": {access_key: {"secret": {"file": "secret"}}}}},
         "buckets": {name: None},
     }

@@ -23,7 +23,7 @@ def test_concurrent_writers_lose_no_commit_and_the_table_is_compacted(tmp_path):
         pytest.skip("deltalake is not installed: run `make interop`")
     with running_cluster(tmp_path, nodes=WRITERS) as cluster, ExitStack() as stack:
         first = cluster.nodes[0]
-        access_key, secret = declare_application(first, "lake", [*OBJECT_ACTIONS, "s3:ListBucket"])
+        access_key, secret = declare_application(first, "lake", OBJECT_ACTIONS, prefix="events/")
         s3 = stack.enter_context(closing(connect(first)))
 
         def through(number: int) -> dict[str, str]:

@@ -275,6 +275,25 @@ async def test_that_a_key_does_not_exist_is_told_to_those_who_may_list(more):
 
 
 @pytest.mark.parametrize(
+    ("condition", "status"),
+    [
+        ({"s3:prefix": "t/*"}, 404),
+        ({"s3:prefix": "t/"}, 404),
+        ({"s3:prefix": "t/*", "s3:delimiter": "/"}, 404),
+        ({"s3:prefix": "t/log/", "s3:delimiter": "/"}, 404),
+        ({"s3:prefix": ["", "t/"], "s3:delimiter": "/"}, 403),
+        ({"s3:prefix": "other/*"}, 403),
+    ],
+)
+async def test_a_key_is_reported_missing_if_an_allowed_listing_would_show_it(condition, status):
+    objects = FakeObjects()
+    await objects.create_bucket("bucket", "root", b"")
+    listing = statement("Allow", "ListBucket", "*") | {"Condition": {"StringLike": condition}}
+    subject = gateway(objects, [], grants=grants(statement("Allow", "GetObject", "*"), listing))
+    assert (await subject.handle(request("HEAD", "/bucket/t/log/key"), Empty())).status == status
+
+
+@pytest.mark.parametrize(
     "target", ["/bucket%2Fsome/key", "/bucket%2Fsome%2Fkey", "/..%2Fbucket/some/key"]
 )
 async def test_a_slash_in_the_name_of_a_bucket_does_not_make_it_another(target):
