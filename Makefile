@@ -164,11 +164,13 @@ postgres: $(STAMP) clients debian-packages
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/stores --override-channels --channel conda-forge \
 	  garage=2.2.0 seaweedfs=4.18
 
-# MinIO's SDKs. They need go, mvn and npm on the PATH. The module of minio-go comes with its functional tests.
+# MinIO's SDKs. They need go, mvn and npm on the PATH. The module of minio-go comes with its functional tests,
+# which are changed to run only the one that their argument names.
 SDKS := $(CURDIR)/.cache/minio-sdks
 $(SDKS)/go/functional-tests:
 	@mkdir -p $(@D) && cd $(@D) && echo 'module functional-tests' >go.mod && go get github.com/minio/minio-go/v7@v7.0.84 \
-	  && cp -f "$$(go list -m -f '{{.Dir}}' github.com/minio/minio-go/v7)/functional_tests.go" . \
+	  && sed -E '/^func main/,$$s/(test[[:alnum:]]+)\(.*\)/if os.Args[1] == "\1" { & }/' \
+	    "$$(go list -m -f '{{.Dir}}' github.com/minio/minio-go/v7)/functional_tests.go" >functional_tests.go \
 	  && CGO_ENABLED=0 go build -mod=mod -o $@ functional_tests.go
 
 $(SDKS)/java: tests/interop/minio-sdks/pom.xml
