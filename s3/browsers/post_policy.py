@@ -45,9 +45,8 @@ def check_policy(encoded: str, fields: Mapping[str, str], now: float) -> SizeRan
     sizes, named = SizeRange(), set[str]()
     for condition in conditions:
         match condition:
-            case [str(operator), int(least), int(most)] if (
-                operator.lower() == "content-length-range"
-            ):
+            case [str(operator), first, last] if operator.lower() == "content-length-range":
+                least, most = _size(first), _size(last)
                 if not 0 <= least <= most:
                     raise _malformed("Invalid content-length-range.")
                 upper = most if sizes.most is None else min(most, sizes.most)
@@ -77,6 +76,18 @@ def _parse(encoded: str) -> dict[str, Any]:
     if not isinstance(document, dict):
         raise _malformed("Invalid JSON.")
     return document
+
+
+def _size(value: object) -> int:
+    """Returns a limit of content-length-range, which may also be written as "1024" or 1024.0."""
+    match value:
+        case int():
+            return value
+        case float() if value.is_integer():
+            return int(value)
+        case str() if re.fullmatch("[0-9]{1,19}", value):
+            return int(value)
+    raise _malformed("Invalid content-length-range.")
 
 
 def _expiration(document: Mapping[str, Any]) -> float:

@@ -190,14 +190,21 @@ def expired_upload(
 
     `default_days` (0 for never) applies only to the uploads that no rule covers.
     """
-    days = [
-        r.upload_days
-        for r in rules
-        if r.enabled and r.upload_days is not None and key.startswith(r.prefix)
+    if due := upload_expiry(rules, key, begun, day_seconds):
+        return due[0] <= now
+    return bool(default_days) and due_at(begun, default_days, day_seconds) <= now
+
+
+def upload_expiry(
+    rules: Iterable[LifecycleRule], key: str, begun: float, day_seconds: float = DAY_SECONDS
+) -> tuple[float, str] | None:
+    """Returns when a rule aborts an incomplete upload and the id of that rule, or None if none does."""
+    found = [
+        (due_at(begun, rule.upload_days, day_seconds), rule.rule_id)
+        for rule in rules
+        if rule.enabled and rule.upload_days is not None and key.startswith(rule.prefix)
     ]
-    if default_days and not days:
-        days.append(default_days)
-    return bool(days) and due_at(begun, min(days), day_seconds) <= now
+    return min(found, default=None)
 
 
 # -- XML

@@ -3,11 +3,13 @@
 Fields are encoded by position, to keep the records of small objects small. See docs/formats/records.md.
 """
 
+import base64
+
 import msgspec
 
 from cluster.objects.model import Precondition, VersionOutline
 from s3.encryption.digests import DigestCipher
-from s3.encryption.kms import KEY_ID
+from s3.encryption.kms import CONTEXT, KEY_ID
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
 from s3.objects.imports import ChangeTimes, Origin
@@ -227,8 +229,8 @@ def storage_class_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
     return [(b"x-amz-storage-class", meta.storage_class.encode())] if meta.storage_class else []
 
 
-def encryption_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
-    """Returns the response headers that report how an object is encrypted, if it is."""
+def encryption_headers(meta: ObjectMeta, *, is_new: bool = False) -> list[tuple[bytes, bytes]]:
+    """Returns the response headers that report how an object is encrypted. Only its writer gets the context."""
     if not meta.encryption.algorithm:
         return []
     if meta.encryption.algorithm == CUSTOMER:
@@ -240,6 +242,8 @@ def encryption_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
     headers = [(ENCRYPTION, meta.encryption.algorithm.encode())]
     if meta.encryption.master:
         headers.append((KEY_ID, meta.encryption.master.encode()))
+    if is_new and meta.encryption.context:
+        headers.append((CONTEXT, base64.b64encode(meta.encryption.context)))
     if meta.encryption.bucket_key:
         headers.append((BUCKET_KEY, b"true"))
     return headers
@@ -288,6 +292,13 @@ def checksum_xml(meta: ObjectMeta) -> str:
         return ""
     value = element(f"Checksum{meta.checksum}", meta.checksum_value)
     return value + element("ChecksumType", meta.checksum_type)
+
+
+def checksum_kind_xml(meta: ObjectMeta) -> str:
+    """Formats the elements with which listings name the algorithm and the type of a checksum, if there is one."""
+    if not meta.checksum:
+        return ""
+    return f"<ChecksumAlgorithm>{meta.checksum}</ChecksumAlgorithm><ChecksumType>{meta.checksum_type}</ChecksumType>"
 
 
 def part_checksum_xml(part: PartMeta) -> str:

@@ -40,7 +40,7 @@ from s3.objects.metadata import (
 )
 from s3.ops.multipart import upload_id, upload_meta
 from s3.ops.new_objects import CREATES, check_importable, with_default_retention
-from s3.ops.objects import MAX_PARTS
+from s3.ops.objects import MAX_PARTS, expiry_headers
 from s3.protocol.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, combine
 from s3.protocol.documents import parse_document
 from s3.protocol.messages import Headers, Response
@@ -193,7 +193,12 @@ async def complete_multipart_upload(
         meta = decrypt_checksum(meta, own)
     xml += checksum_xml(meta)
     headers = *checksum_headers(meta), *encryption_headers(meta), *version_headers(bucket, version)
-    return xml_response("CompleteMultipartUploadResult", xml, *headers)
+    return xml_response(
+        "CompleteMultipartUploadResult",
+        xml,
+        *headers,
+        *expiry_headers(bucket, request.key, version),
+    )
 
 
 async def _find_upload(

@@ -14,7 +14,7 @@ from cluster.base.errors import DeleteMarkerError, NotFoundError, NotShareableEr
 from cluster.objects.model import Bucket, Object, Precondition, PutRequest, Seal, Source, Version
 from cluster.objects.read.source import object_source
 from s3.bodies.decoding import MAX_PUT_BYTES
-from s3.buckets.settings import protected_by
+from s3.buckets.settings import protected_by, settings_of
 from s3.errors import S3Error, invalid_argument
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.encrypted import decrypted, encrypted_part, part_etag, store_object, with_key
@@ -39,10 +39,10 @@ from s3.ops.multipart import (
     parse_upload_part,
 )
 from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
-from s3.ops.objects import read_body
+from s3.ops.objects import expiry_headers, read_body
 from s3.ops.shared_copies import share_object, whole_part_request
 from s3.protocol.checksums import ALGORITHMS, DEFAULT_ALGORITHM, Algorithm, named_algorithm
-from s3.protocol.messages import Response
+from s3.protocol.messages import Headers, Response
 from s3.protocol.names import check_key, is_bucket_name
 from s3.protocol.preconditions import check_read, write_conditions
 from s3.protocol.ranges import parse_copy_range
@@ -200,13 +200,16 @@ async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
     source, source_bucket, found = await _find_source(context, request)
     old, meta = decode(found.version.attributes), new.meta
     if metadata != "REPLACE":
-        _refuse_pointless_copy(request, source, meta)
         headers = copied_headers(old, meta)
         meta = replace(meta, content_type=old.content_type, headers=headers, user=old.user)
     if tagging != "REPLACE":
         meta = replace(meta, tags=old.tags)
         if old.tags:
             request.access.check_version(source.need.reading("Tagging"), found.version.attributes)
+    # Copying an older version onto its key restores it.
+    is_same = (source.bucket, source.key, source.version_id) == (request.bucket, request.key, None)
+    if is_same and metadata != "REPLACE":
+        _refuse_pointless_copy(request.headers, source_bucket, old, meta)
     arguments = source.arguments | ({"s3:x-amz-metadata-directive": metadata} if metadata else {})
     needs = replace(new, meta=meta).needs_to_commit(request.target, expect, arguments)
     return CopyObject(source_bucket, found, meta, expect, needs=needs)
@@ -233,7 +236,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     meta = await in_bucket(context, request, meta, bucket)
     meta = protected_by(meta, bucket, context.now())
     meta, key = await with_key(context, meta, request.headers)
-    known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta)]
+    known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta, is_new=True)]
     await request.keep_client_waiting(known, makes_version=bucket.names_versions)
     algorithm, cause = named_algorithm(request.headers), caused_by(CauseName.COPY, request)
     version = await share_object(
@@ -250,6 +253,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
         checksum = checksum_xml(with_checksum(meta, copied.checksum))
     response = _copy_result("CopyObjectResult", version.etag, version.mtime_ms, checksum)
     response.headers += known + version_headers(bucket, version)
+    response.headers += expiry_headers(bucket, request.key, version)
     return response
 
 
@@ -266,11 +270,20 @@ def _directive(request: S3Request, what: str) -> str | None:
     return directive
 
 
-def _refuse_pointless_copy(request: S3Request, source: CopySource, meta: ObjectMeta) -> None:
-    """Refuses a copy onto itself that changes nothing. Copying an older version onto its key restores it."""
-    is_same = (source.bucket, source.key, source.version_id) == (request.bucket, request.key, None)
-    changes = meta.encryption.algorithm or WEBSITE_REDIRECT in meta.headers
-    if is_same and b"x-amz-storage-class" not in request.headers and not changes:
+def _refuse_pointless_copy(
+    headers: Headers, bucket: Bucket, old: ObjectMeta, new: ObjectMeta
+) -> None:
+    """Refuses a copy onto itself unless it sets something, or drops something that copies do not inherit."""
+    if not (
+        any(
+            one.encryption.algorithm or one.storage_class or WEBSITE_REDIRECT in one.headers
+            for one in (old, new)
+        )
+        or settings_of(bucket).encryption.algorithm
+        or b"x-amz-storage-class" in headers
+        or headers.get(b"x-amz-tagging-directive") == "REPLACE"
+        or named_algorithm(headers)
+    ):
         raise S3Error(
             "InvalidRequest",
             "This copy request is illegal because it is trying to copy an object to itself without changing the "

@@ -24,7 +24,7 @@ from s3.encryption.digests import is_encrypted
 from s3.errors import S3Error, invalid_argument
 from s3.objects.etags import ETagCodec, cluster_codec, codec_to_read
 from s3.objects.listed_metadata import listed_metadata_xml
-from s3.objects.metadata import STANDARD, decode, size_of
+from s3.objects.metadata import STANDARD, checksum_kind_xml, decode, size_of
 from s3.objects.restores import read_restore_statuses, restore_status_xml, wants_restore_status
 from s3.protocol.messages import Response
 from s3.protocol.version_ids import parse_version_id, version_text
@@ -170,10 +170,7 @@ def _contents(
 ) -> str:
     version = entry.versions[0]
     meta = decode(version.attributes)
-    owner, checksum = owner_xml(bucket, meta) if with_owner else "", ""
-    if meta.checksum_value:
-        checksum = f"<ChecksumAlgorithm>{meta.checksum}</ChecksumAlgorithm>"
-        checksum += f"<ChecksumType>{meta.checksum_type}</ChecksumType>"
+    owner, checksum = owner_xml(bucket, meta) if with_owner else "", checksum_kind_xml(meta)
     return (
         f"<Contents><Key>{params.encode(entry.key)}</Key><LastModified>{timestamp(version.mtime_ms)}</LastModified>"
         f'<ETag>"{version.etag}"</ETag>{checksum}<Size>{size_of(version)}</Size>{owner}'
@@ -354,6 +351,6 @@ async def _row(
         version_id = version.version_id or NULL_VERSION
         optional += await _metadata(request, entry.key, version_id, version.attributes)
     return (
-        f'<Version>{xml}<ETag>"{etag}"</ETag><Size>{size_of(version)}</Size>{owner}'
+        f'<Version>{xml}<ETag>"{etag}"</ETag>{checksum_kind_xml(meta)}<Size>{size_of(version)}</Size>{owner}'
         f"<StorageClass>{storage_class}</StorageClass>{optional}</Version>"
     )

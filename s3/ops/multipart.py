@@ -5,6 +5,7 @@ Source: "Uploading and copying objects using multipart upload", S3 User Guide.
 
 import re
 from collections.abc import Sequence
+from urllib.parse import quote
 
 import msgspec
 
@@ -19,7 +20,9 @@ from cluster.objects.model import (
     is_page_due,
 )
 from s3.authorization.arguments import condition_needs
+from s3.buckets.lifecycle import upload_expiry
 from s3.buckets.ownership import initiator_xml
+from s3.buckets.settings import settings_of
 from s3.errors import S3Error
 from s3.objects.encrypted import digest_cipher, encrypted_part, part_etag, part_size, with_key
 from s3.objects.etags import conceal_conditions, stored_conditions
@@ -28,6 +31,7 @@ from s3.objects.metadata import (
     ObjectMeta,
     PartMeta,
     check_repeated,
+    checksum_kind_xml,
     decode,
     decrypt_part,
     encode,
@@ -46,7 +50,7 @@ from s3.protocol.checksums import (
     multipart_type,
     named_algorithm,
 )
-from s3.protocol.messages import Response
+from s3.protocol.messages import Response, http_date
 from s3.protocol.preconditions import write_conditions
 from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
@@ -80,6 +84,14 @@ def default_hasher(upload: ObjectMeta) -> Hasher | None:
 def _upload_xml(request: S3Request, upload: UploadId) -> str:
     xml = element("Bucket", request.bucket) + element("Key", request.key.decode())
     return xml + element("UploadId", upload.hex())
+
+
+def _abort_headers(bucket: Bucket, key: bytes, begun: float) -> list[tuple[bytes, bytes]]:
+    due = upload_expiry(settings_of(bucket).lifecycle, key.decode(), begun)
+    if due is None:
+        return []
+    when, rule = http_date(int(due[0])), quote(due[1]).encode()
+    return [(b"x-amz-abort-date", when), (b"x-amz-abort-rule-id", rule)]
 
 
 class CreateMultipartUpload(Parsed, frozen=True):
@@ -132,7 +144,8 @@ async def create_multipart_upload(
         kept = await conceal_conditions(context, bucket, request.key, parsed.expect)
         meta = msgspec.structs.replace(meta, expect=kept)
     meta, _ = await with_key(context, meta, request.headers)
-    headers += encryption_headers(meta)
+    headers += encryption_headers(meta, is_new=True)
+    headers += _abort_headers(bucket, request.key, context.now())
     upload = await context.objects.create_upload(bucket, request.key, encode(meta))
     xml = _upload_xml(request, upload)
     return xml_response("InitiateMultipartUploadResult", xml, *headers)
@@ -199,7 +212,8 @@ async def list_parts(context: Context, request: S3Request) -> Response:
     limit = min(parse_count(limit_text, "max-parts") if limit_text else _PAGE, _PAGE)
     after = parse_count(marker_text, "part-number-marker") if marker_text else 0
     bucket = await find_bucket(request)
-    meta = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
+    found = await context.objects.get_upload(bucket, request.key, upload)
+    meta = upload_meta(found)
     cipher = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
     parts, more = await context.objects.list_parts(
         bucket, request.key, upload, after=after, limit=max(limit, 1)
@@ -210,10 +224,7 @@ async def list_parts(context: Context, request: S3Request) -> Response:
     xml += element("StorageClass", meta.storage_class or STANDARD) + element(
         "PartNumberMarker", after
     )
-    if meta.checksum:
-        xml += element("ChecksumAlgorithm", meta.checksum) + element(
-            "ChecksumType", meta.checksum_type
-        )
+    xml += checksum_kind_xml(meta)
     if shown:
         xml += element("NextPartNumberMarker", shown[-1].part.number)
     xml += element("MaxParts", limit) + element("IsTruncated", more and limit > 0)
@@ -223,7 +234,8 @@ async def list_parts(context: Context, request: S3Request) -> Response:
             f"<Part>{element('PartNumber', info.part.number)}{element('LastModified', timestamp(info.mtime_ms))}"
             f'<ETag>"{part_etag(cipher, info.part)}"</ETag>{element("Size", part_size(info.part))}{checksum}</Part>'
         )
-    return xml_response("ListPartsResult", xml)
+    headers = _abort_headers(bucket, request.key, found.mtime_ms / 1000)
+    return xml_response("ListPartsResult", xml, *headers)
 
 
 async def list_multipart_uploads(context: Context, request: S3Request) -> Response:
@@ -253,10 +265,11 @@ async def list_multipart_uploads(context: Context, request: S3Request) -> Respon
         if upload is None:
             xml += f"<CommonPrefixes>{params.element('Prefix', key)}</CommonPrefixes>"
         else:
+            meta = upload_meta(upload)
             xml += (
                 f"<Upload>{params.element('Key', key)}{element('UploadId', upload.upload_id.hex())}"
-                f"{initiator_xml(bucket, upload_meta(upload))}"
-                f"{element('StorageClass', upload_meta(upload).storage_class or STANDARD)}"
+                f"{initiator_xml(bucket, meta)}{checksum_kind_xml(meta)}"
+                f"{element('StorageClass', meta.storage_class or STANDARD)}"
                 f"{element('Initiated', timestamp(upload.mtime_ms))}</Upload>"
             )
     return xml_response("ListMultipartUploadsResult", xml)

@@ -140,7 +140,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
     headers = [
         (b"ETag", quoted(version.etag)),
         *checksum_headers(stored),
-        *encryption_headers(stored),
+        *encryption_headers(stored, is_new=True),
     ]
     headers += version_headers(bucket, version) + expiry_headers(bucket, request.key, version)
     return Response(status=200, headers=headers)

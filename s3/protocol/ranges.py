@@ -19,9 +19,10 @@ def parse_range(header: str | None, size: int) -> tuple[int, int] | None:
     first, last = found[1], found[2]
     if not first:
         length = int(last)
-        if length == 0 or size == 0:
+        if length == 0:
             raise unsatisfiable(header, size)
-        return max(0, size - length), size
+        # The suffix of an empty object is satisfiable (14.1.2), but no Content-Range can describe it.
+        return (max(0, size - length), size) if size else None
     start = int(first)
     stop = size if not last else min(int(last) + 1, size)
     if last and int(last) < start:

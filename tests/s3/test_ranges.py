@@ -17,6 +17,7 @@ from s3.protocol.ranges import parse_copy_range, parse_range
         ("bytes=2-99", 10, (2, 10)),
         ("bytes=-1", 10, (9, 10)),
         ("bytes=-99", 10, (0, 10)),
+        ("bytes=-5", 0, None),
         ("bytes=5-2", 10, None),
         ("bytes=-", 10, None),
         ("bytes=0-1,3-4", 10, None),
@@ -31,7 +32,7 @@ def test_ranges(header: str | None, size: int, span: tuple[int, int] | None) -> 
 
 @pytest.mark.parametrize(
     ("header", "size"),
-    [("bytes=10-", 10), ("bytes=10-20", 10), ("bytes=-0", 10), ("bytes=0-", 0), ("bytes=-5", 0)],
+    [("bytes=10-", 10), ("bytes=10-20", 10), ("bytes=-0", 10), ("bytes=0-", 0), ("bytes=-0", 0)],
 )
 def test_ranges_that_hold_nothing(header: str, size: int) -> None:
     with pytest.raises(S3Error) as caught:

@@ -9,67 +9,23 @@ from collections.abc import Iterator
 from functools import partial
 
 import pytest
-import trio
 
-from tests.s3.compatibility import answer_of
 from tests.s3.model import samples
-from tests.s3.model.samples import CONFIGURATIONS, DOCUMENTS, FUTURE, SSE_C
+from tests.s3.model.requests import (
+    STORE,
+    SUPPORTED,
+    documents_of,
+    is_listed,
+    payload_of,
+    request_of,
+    sample_requests,
+    send,
+    shape_of,
+)
+from tests.s3.model.samples import CONFIGURATIONS, FUTURE, SSE_C
 from tests.s3.model.store import MODEL
 
-SUPPORTED = [
-    n for n in MODEL.operation_names if not answer_of(MODEL.operation_model(n)).startswith("no:")
-]
-STORE, UPLOADS, MORE_GROUPS = trio.run(samples.prepare)
-REQUIRED = {
-    "Bucket": "bkt", "Key": "k", "CopySource": "bkt/parts", "PartNumber": 1, "Id": "id",
-    "ObjectAttributes": ["ObjectParts"],
-}  # fmt: skip
 NOT_UNDERSTOOD = {"NotImplemented", "MalformedXML"}
-
-
-def shape_of(operation):
-    return MODEL.operation_model(operation).input_shape
-
-
-def payload_of(operation) -> str | None:
-    return shape_of(operation).serialization.get("payload")
-
-
-def request_of(operation, more=None) -> dict:
-    """Returns the simplest request of an operation, with more members."""
-    shape, more = shape_of(operation), more or {}
-    known = REQUIRED | {"UploadId": UPLOADS.get(more.get("Key", "k"))}
-    request = {name: known[name] for name in shape.required_members if name in known}
-    if operation == "CreateBucket":
-        request["Bucket"] = "new"
-    has_grants = any(name.startswith(("ACL", "Grant")) for name in more)
-    if payload_of(operation) and not (operation.endswith("Acl") and has_grants):
-        request[payload_of(operation)] = documents_of(operation)[0]
-    return request | more
-
-
-def documents_of(operation) -> list:
-    return [*CONFIGURATIONS.get(operation, ()), *DOCUMENTS.get(operation, ())]
-
-
-def sample_requests(operation) -> Iterator[tuple[dict, dict]]:
-    """Yields requests, each with those of its members that it is a sample of."""
-    members = shape_of(operation).members
-    yield request_of(operation), request_of(operation)
-    for document in documents_of(operation)[1:]:
-        yield (
-            request_of(operation, {payload_of(operation): document}),
-            {payload_of(operation): document},
-        )
-    for group in (*samples.GROUPS, *MORE_GROUPS):
-        more = {
-            name: value
-            for name, value in group.items()
-            if name in members
-            and isinstance(value, dict) == (members[name].type_name in {"structure", "map"})
-        }
-        if more.keys() - {"Key"}:
-            yield request_of(operation, more), more
 
 
 def members_of(shape, path) -> Iterator[tuple[str, ...]]:
@@ -81,11 +37,6 @@ def members_of(shape, path) -> Iterator[tuple[str, ...]]:
             yield from members_of(member, (*path, name))
     else:
         yield path
-
-
-def is_listed(path, endings) -> bool:
-    text = "." + ".".join(path)
-    return any(text.endswith(ending if "." in ending else f".{ending}") for ending in endings)
 
 
 def without(value, path):
@@ -211,6 +162,25 @@ async def test_a_bucket_that_blocks_customer_keys_still_serves_their_objects():
     assert (await store.must("PutObject", Bucket="bkt", Key="k"))["BucketKeyEnabled"]
 
 
+@pytest.mark.parametrize(
+    ("before", "asked"),
+    [
+        (SSE_C, {f"CopySource{name}": value for name, value in SSE_C.items()}),
+        ({"ServerSideEncryption": "AES256"}, {}),
+        ({"StorageClass": "STANDARD_IA"}, {}),
+        ({"WebsiteRedirectLocation": "/new"}, {}),
+        ({"Tagging": "a=b"}, {"TaggingDirective": "REPLACE"}),
+        ({}, {"ChecksumAlgorithm": "SHA256"}),
+    ],
+)
+async def test_a_copy_onto_itself_is_refused_only_if_it_changes_nothing(before, asked):
+    store, copy = STORE.copy(), request_of("CopyObject", {"CopySource": "bkt/k"})
+    await store.must("PutObject", **request_of("PutObject", before))
+    await store.must("CopyObject", **copy, **asked)
+    assert (await store.call("GetObject", request_of("GetObject"))).body == b"data"
+    assert (await store.call("CopyObject", copy)).code == "InvalidRequest"
+
+
 def repeatable_names(shape) -> Iterator[str]:
     """Yields the names of the elements that the model allows more than once."""
     for name, member in getattr(shape, "members", {}).items():
@@ -265,14 +235,6 @@ REPEATED_BY_THE_CRT = {
     "x-amz-source-expected-bucket-owner": "root",
     "x-amz-copy-source-if-match": "etag",
 }
-
-
-async def send(operation, headers=(), query=()):
-    def edit(request):
-        request["headers"].update(headers)
-        request["query_string"].update(query)
-
-    return await STORE.copy().call(operation, request_of(operation), edit=edit)
 
 
 @pytest.mark.parametrize("operation", SUPPORTED)

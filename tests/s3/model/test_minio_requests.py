@@ -8,7 +8,7 @@ blank lines.
 
 import pytest
 
-from tests.s3.model.test_members import STORE, request_of, send
+from tests.s3.model.requests import STORE, request_of, send
 
 OBJECT_OPERATIONS = (
     "GetObject", "HeadObject", "PutObject", "CopyObject", "CreateMultipartUpload", "UploadPart",
