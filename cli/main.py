@@ -68,11 +68,13 @@ _SECTIONS = {
 }  # fmt: skip
 _NODE_COMMANDS = {
     "accept-clock": ("cli.commands.nodes", "node_accept_clock"),
+    "import-worker": ("cli.migrate.in_place.commands", "node_import_worker"),
     "list": ("cli.commands.nodes", "node_list"),
     "maintenance": ("cli.commands.nodes", "node_maintenance"),
     "move-state": ("cli.commands.move_state", "node_move_state"),
     "ok-to-stop": ("cli.commands.nodes", "node_ok_to_stop"),
     "remove": ("cli.commands.nodes", "node_remove"),
+    "remove-minio-files": ("cli.migrate.in_place.commands", "node_remove_minio_files"),
     "retire": ("cli.commands.nodes", "node_retire"),
     "revoke": ("cli.commands.nodes", "node_revoke"),
     "start": ("cli.commands.start", "node_start"),

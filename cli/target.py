@@ -73,11 +73,11 @@ def choose_state(context: click.Context, _: click.Parameter, state: Path | None)
 
 def find_state_within(directory: Path) -> Path:
     """Returns the state directory in the DIR of `node start DIR`, or else the directory itself."""
-    from cluster.state.directory import DEFAULT_STATE, NODE_FILE, SOCKET  # noqa: PLC0415 - remote commands need not wait
+    from cluster.state.directory import DEFAULT_STATE, HIDDEN_HOME, NODE_FILE, SOCKET  # noqa: PLC0415 - remote commands need not wait
 
     is_state = any(os.access(directory / name, os.F_OK) for name in (NODE_FILE, SOCKET))
-    inner = directory / DEFAULT_STATE
-    return inner if not is_state and os.access(inner, os.F_OK) else directory
+    inner = () if is_state else (directory / DEFAULT_STATE, directory / HIDDEN_HOME / DEFAULT_STATE)
+    return next((one for one in inner if os.access(one, os.F_OK)), directory)
 
 
 def refuse_remote(reason: str) -> None:

@@ -84,8 +84,10 @@ class DelegatedS3:
     The caller must pass each response to `send_body`, which frees its buffers and publishes the event of the request.
     """
 
-    def __init__(self, service: S3Service, context: Context) -> None:
-        self._service, self._context = service, context
+    def __init__(
+        self, service: S3Service, context: Context, refusal: Callable[[], str] = str
+    ) -> None:
+        self._service, self._context, self._refusal = service, context, refusal
         self._buckets = BucketLookup(context.objects)
 
     @property
@@ -93,6 +95,10 @@ class DelegatedS3:
         """The patterns of the origins whose pages may use the buckets that have no CORS rules, or None if unknown."""
         default = self._context.default_cors
         return [] if default is None else getattr(default, "origins", None)
+
+    def with_refusal(self, refusal: Callable[[], str]) -> "DelegatedS3":
+        """Returns the same API, which answers 503 whenever `refusal` returns a reason."""
+        return DelegatedS3(self._service, self._context, refusal)
 
     async def run(self, call: S3Call, caller: S3Caller, body: RequestBody = NO_BODY) -> Response:
         """Runs an operation, and returns the response that the S3 port would send."""
@@ -129,6 +135,8 @@ class DelegatedS3:
 
     async def _identify(self, call: S3Call, caller: S3Caller) -> Identity:
         """Returns the identity with which a call is authorized. Raises S3Error or ClusterError."""
+        if reason := self._refusal():
+            raise S3Error("ServiceUnavailable", reason)
         # An empty key must not turn DeleteObject into DeleteBucket.
         if call.bucket == "" or call.key == "" or (call.key and call.bucket is None):
             raise S3Error("InvalidRequest", "The name of the bucket or the key is empty.")

@@ -62,6 +62,17 @@ class RemoteRequest:
     body: bytes | AsyncIterable[bytes] = b""
     is_admin_call: bool = attrs.field(default=False, kw_only=True)
 
+    def encode_headers(self) -> list[tuple[bytes, bytes]]:
+        """Returns the headers to send, with the length and the MD5 of a body that is not streamed."""
+        headers = dict(self.headers)
+        if isinstance(self.body, bytes):
+            if self.method in {"PUT", "POST"}:
+                headers["content-length"] = str(len(self.body))
+            if self.body:
+                digest = hashlib.md5(self.body, usedforsecurity=False).digest()
+                headers["content-md5"] = base64.b64encode(digest).decode()
+        return [(name.encode("latin-1"), text.encode("latin-1")) for name, text in headers.items()]
+
 
 @attrs.frozen
 class RemoteResponse:
@@ -103,7 +114,7 @@ class RemoteS3:
     async def open(self, request: RemoteRequest) -> AsyncIterator[RemoteResponse]:
         """Sends a request once, and provides the response. This and reading its body raise RemoteError."""
         with _network_errors(self.url):
-            connection, response = await self._send(self._signed(request))
+            connection, response = await self._send(self._encode(request))
         pieces = response.aiter_stream()
         try:
             headers: dict[str, str] = {}
@@ -163,22 +174,19 @@ class RemoteS3:
             if not connection.has_expired():
                 return connection
             await connection.aclose()
+        return _Connection(origin, await self._connect(origin), keepalive_expiry=_IDLE_SECONDS)
+
+    async def _connect(self, origin: httpcore2.Origin) -> httpcore2.AsyncNetworkStream:
         host = origin.host.decode()
         stream = await httpcore2.TrioBackend().connect_tcp(host, origin.port, _CONNECT_SECONDS)
         if origin.scheme == b"https":
             stream = await stream.start_tls(self.tls, host, _CONNECT_SECONDS)
-        return _Connection(origin, stream, keepalive_expiry=_IDLE_SECONDS)
+        return stream
 
-    def _signed(self, request: RemoteRequest) -> httpcore2.Request:
-        url, headers, payload = urlsplit(self.url), dict(request.headers), UNSIGNED_PAYLOAD
+    def _encode(self, request: RemoteRequest) -> httpcore2.Request:
+        url, items, payload = urlsplit(self.url), request.encode_headers(), UNSIGNED_PAYLOAD
         if isinstance(request.body, bytes):
             payload = hashlib.sha256(request.body).hexdigest()
-            if request.method in {"PUT", "POST"}:
-                headers["content-length"] = str(len(request.body))
-            if request.body:
-                digest = hashlib.md5(request.body, usedforsecurity=False).digest()
-                headers["content-md5"] = base64.b64encode(digest).decode()
-        items = [(name.encode("latin-1"), text.encode("latin-1")) for name, text in headers.items()]
         items.append((b"host", url.netloc.encode()))
         path = self._path(request)
         query = "&".join(f"{name}={quote(text, safe='')}" for name, text in request.query.items())

@@ -50,14 +50,18 @@ def print_report(report: MigrationReport, *, is_dry_run: bool) -> None:
     """Prints what was done, and each kind of finding with its first examples."""
     for line in _summary(report.counts, is_dry_run=is_dry_run):
         paragraph(line)
+    print_findings(report, "" if report.findings_file else "; --report FILE lists all")
+
+
+def print_findings(report: MigrationReport, hint: str = "") -> None:
+    """Prints each kind of finding. `hint` follows the number of those that are not shown."""
     for group in sorted(report.groups.values(), key=lambda one: one.is_loss):
         label, colour = ("not carried over", "red") if group.is_loss else ("note", "yellow")
         print()
         paragraph(group.reason, label=f"{label} ({group.count}): ", colour=colour)
         for finding in group.examples:
-            print(f"  {escaped(_subject_of(finding))}")
+            print(f"  {escaped(describe_subject(finding))}")
         if more := group.count - len(group.examples):
-            hint = "" if report.findings_file else "; --report FILE lists all"
             print(f"  and {more} more{hint}")
 
 
@@ -86,7 +90,8 @@ def _summary(counts: MigrationCounts, *, is_dry_run: bool) -> list[str]:
     return lines
 
 
-def _subject_of(finding: Finding) -> str:
+def describe_subject(finding: Finding) -> str:
+    """Returns the name of what a finding is about."""
     name = f"{finding.bucket}/{finding.key}" if finding.key else finding.bucket
     version = f" (version {finding.version_id})" if finding.version_id else ""
     return ": ".join(part for part in (name + version, finding.subject) if part)

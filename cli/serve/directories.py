@@ -3,6 +3,8 @@
     DIR/storectl-drive/    in each directory
     DIR/storectl-state/    in the first one
 
+In the volumes of a MinIO, both are in DIR/.storectl/ instead.
+
 Whatever else a directory holds is left alone. STORECTL_STATE does not move the state out of it, because an image sets
 that variable to a path that may not outlive the container. That path gets a link instead, which commands follow.
 """
@@ -20,11 +22,17 @@ from cluster.base.errors import ConfigError
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.format import COPIES
 from cluster.state.config import Config, expand_range
-from cluster.state.directory import DEFAULT_DRIVE, DEFAULT_STATE, NODE_FILE, StateDirectory
+from cluster.state.directory import (
+    DEFAULT_DRIVE,
+    DEFAULT_STATE,
+    HIDDEN_HOME,
+    NODE_FILE,
+    StateDirectory,
+)
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import is_url
 from cluster.state.relocation import MOVED_FILE
-from ext.minio.launch.volumes import refuse_minio_data
+from ext.minio.launch.volumes import MINIO_DIRECTORY
 
 
 class StateVariableTaken(msgspec.Struct, frozen=True):
@@ -33,14 +41,17 @@ class StateVariableTaken(msgspec.Struct, frozen=True):
     advice: str
 
 
-def launch_in(patterns: Sequence[str]) -> Launch:
-    """Returns the launch of a node in these directories, with a console on this machine. Raises ConfigError."""
+def launch_in(patterns: Sequence[str], *, imports: bool = False) -> Launch:
+    """Returns the launch of a node in these directories, with a console on this machine. Raises ConfigError.
+
+    Volumes of MinIO are refused unless the caller `imports` them, because an empty store would look like lost data.
+    """
     if any(map(is_url, patterns)):
         raise ConfigError("DIR must be a directory: name a URL with --drives")
     directories = [Path(path).absolute() for pattern in patterns for path in expand_range(pattern)]
-    refuse_minio_data(directories)
     for directory in _holding(COPIES[0], directories):
         raise ConfigError(f"{directory} is a drive: start its node with --drives")
+    directories = _find_homes(directories, imports=imports)
     drives = tuple(str(directory / DEFAULT_DRIVE) for directory in directories)
     state, admin = _find_state(directories, os.environ), free_address(ADMIN_PORT)
 
@@ -103,6 +114,32 @@ def check_directories(directories: Sequence[Path], state: Path) -> None:
                 f'Run the node as that user (in a compose file: user: "{found.st_uid}:{found.st_gid}"), or hand '
                 f"the directory over (chown -R {os.geteuid()}). With SELinux, a bind mount also needs the option :Z"
             )
+
+
+def _find_homes(directories: Sequence[Path], *, imports: bool) -> list[Path]:
+    """Returns the directories that hold the node's own files. It waits for slow disks while all others are empty."""
+    names = DEFAULT_DRIVE, f"{HIDDEN_HOME}/{DEFAULT_DRIVE}", MINIO_DIRECTORY
+    found: dict[Path, set[str]] = {}
+    while not any(found.values()) and found.keys() != set(directories):
+        found = call_for_directories(
+            lambda one: {name for name in names if os.access(one / name, os.F_OK)}, directories
+        )
+    present = set[str]().union(*found.values())
+    for volume in (one for one in found if MINIO_DIRECTORY in found[one]):
+        if DEFAULT_DRIVE in present:
+            raise ConfigError(
+                f"MinIO has been started on {volume}, which belongs to a store that did not come from it. Nothing was "
+                f"changed. Move {MINIO_DIRECTORY} and MinIO's buckets to another directory, from which "
+                "`storectl migrate` can copy them"
+            )
+        if not imports:
+            raise ConfigError(
+                f"{volume} holds MinIO's data. Nothing was changed. `storectl server DIR...` imports a single "
+                "MinIO in place. A cluster is not imported in place: start storectl on new volumes, and copy the data "
+                'with `storectl migrate`, from the running MinIO or from all its drives. See "Migrating from MinIO"'
+            )
+    is_hidden = present and DEFAULT_DRIVE not in present
+    return [one / HIDDEN_HOME if is_hidden else one for one in directories]
 
 
 def _find_state(directories: Sequence[Path], environment: Mapping[str, str]) -> Path:

@@ -92,7 +92,7 @@ class FrontEnd:
             find_s3=lambda: self.delegated,
         )
         self._tasks = [one.process_task for one in extensions if one.process_task is not None]
-        self._service = S3Service(
+        self.service = S3Service(
             context,
             settings=self._service_settings(config),
             credentials=credentials,
@@ -120,11 +120,11 @@ class FrontEnd:
             front_pages=[one.s3_front_page for one in extensions if one.s3_front_page is not None],
         )
         self._server = HttpServer(
-            self._service, self._server_settings(config), emit=machine.emit, certificate=certificate,
+            self.service, self.server_settings(config), emit=machine.emit, certificate=certificate,
             counts=shared.connections.for_process(number),
         )  # fmt: skip
         self.serve, self.stop = self._server.serve, self._server.stop
-        self.delegated: DelegatedS3 = DelegatedS3(self._service, context)
+        self.delegated: DelegatedS3 = DelegatedS3(self.service, context)
 
     @asynccontextmanager
     async def running_extensions(self) -> AsyncIterator[None]:
@@ -152,12 +152,13 @@ class FrontEnd:
 
     async def configure(self, config: Config) -> None:
         """Applies the reloadable settings, and reloads the certificate."""
-        self._service.configure(self._service_settings(config))
-        self._server.configure(self._server_settings(config))
+        self.service.configure(self._service_settings(config))
+        self._server.configure(self.server_settings(config))
         if self._certificate is not None:
             await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
 
-    def _server_settings(self, config: Config) -> ServerSettings:
+    def server_settings(self, config: Config) -> ServerSettings:
+        """Returns the limits of the S3 port in this process."""
         most = self._max_connections
         if most < config.max_connections:
             reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"

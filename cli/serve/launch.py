@@ -13,6 +13,7 @@ from cluster.state.directory import CREDENTIALS_FILE
 
 if TYPE_CHECKING:
     from cli.declared.steps import PlanStep
+    from cli.serve.minio_import.driver import VolumeImport
     from ext.api import Extension
 
 ADMIN_PORT = 9900
@@ -30,6 +31,7 @@ class Launch:
         adjust: Completes the settings whenever they have been loaded. Raises ConfigError.
         extensions: Further extensions, by name.
         planners: The declarations to apply before the node serves clients, by their names in the log.
+        volume_import: The import that must be complete before the node serves clients.
         events: What the command wants to have logged.
         adopts_root: Whether a single node stores a root key pair that has changed, instead of refusing it.
         greets: Whether the node prints its addresses to standard output.
@@ -42,6 +44,7 @@ class Launch:
     adjust: Callable[[Config], Config] = lambda config: config
     extensions: Mapping[str, "Extension"] = attrs.field(factory=dict)
     planners: Mapping[str, Planner] = attrs.field(factory=dict)
+    volume_import: "VolumeImport | None" = None
     events: Sequence[object] = ()
     adopts_root: bool = False
     greets: bool = False

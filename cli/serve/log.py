@@ -51,7 +51,7 @@ _WARNINGS = frozenset({
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",
     "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted", "DiskErrorCounted",
-    "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged",
+    "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged", "MinioImportFinding",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

@@ -17,13 +17,16 @@ from cli.declared.steps import PlanStep
 from cli.serve.directories import launch_in
 from cli.serve.launch import Planner
 from cli.serve.minio_directories import NewDirectories
+from cli.serve.minio_import.driver import VolumeImport
 from cli.serve.minio_removals import plan_removals
 from cli.serve.start import start_node
 from cluster.base.errors import ConfigError
+from cluster.state.config import Config
 from ext.api import Extension
 from ext.minio.launch.command_line import CommandLine
 from ext.minio.launch.declarations import Provision
-from ext.minio.launch.translation import translate_server
+from ext.minio.launch.translation import MinioServer, translate_server
+from ext.minio.launch.volumes import refuse_within_buckets
 
 
 def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> None:
@@ -32,16 +35,24 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
         server = translate_server(line, os.environ)
         os.environ.clear()
         os.environ.update(server.environment)
-        plain = launch_in(server.volumes)
+        plain = launch_in(server.volumes, imports=not server.seeds)
+    volumes = [Path(one).absolute() for one in server.volumes]
     planners: dict[str, Planner] = {one.name: partial(_plan, one) for one in server.provisions}
     subjects = {one.subject for one in server.provisions if one.subject}
     planners["MINIO_* (unset)"] = partial(plan_removals, subjects)
-    directories = Extension(task=NewDirectories(plain.directories[0], server.entries).follow)
+    directories = Extension(task=NewDirectories(volumes[0], server.entries).follow)
+
+    def adjust(config: Config) -> Config:
+        config = attrs.evolve(plain.adjust(config), **server.settings)
+        refuse_within_buckets([config.state, *config.index_directories], volumes)
+        return config
+
     launch = attrs.evolve(
         plain,
-        adjust=lambda config: attrs.evolve(plain.adjust(config), **server.settings),
+        adjust=adjust,
         extensions={"minio-console": server.console, "minio-directories": directories},
         planners=planners,
+        volume_import=None if plain.directories == volumes else _make_import(server, volumes),
         events=server.events,
         adopts_root=True,  # MinIO stores no root password, so its users change it in the environment
         greets=not (line.quiet or line.json),
@@ -51,6 +62,12 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
     start_node(
         None, {}, bootstrap=None, seeds=server.seeds, token_file=None, secret_file=None, launch=launch
     )  # fmt: skip
+
+
+def _make_import(server: MinioServer, volumes: Sequence[Path]) -> VolumeImport:
+    root_user = server.environment.get("STORECTL_ROOT_ACCESS_KEY", "minioadmin")
+    directory = [partial(_plan, one) for one in server.provisions if one.subject == "ldap"]
+    return VolumeImport(volumes, root_user, directory)
 
 
 def _plan(provision: Provision, state: Path) -> list[PlanStep]:

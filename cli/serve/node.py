@@ -3,6 +3,7 @@
 import functools
 import importlib
 import json
+import math
 import os
 import random
 import signal
@@ -45,7 +46,7 @@ from cluster.node.health import NodeHealth
 from cluster.node.join.admission import StartOptions
 from cluster.node.join.server import JoinServer
 from cluster.node.preparation import find_state_directory
-from cluster.node.running import Node
+from cluster.node.running import IMPORTING, Node
 from cluster.node.startup import open_node
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
@@ -53,6 +54,7 @@ from cluster.state.late_writes import write_eventually
 from cluster.state.mirror import remove_mirrored, write_mirrored
 from ext.api import Extension, connect_consumers, connect_queries
 from s3.buckets.expirer import Expirer, ExpirySettings
+from s3.delegation import DelegatedS3
 from s3.http.certificate import Certificate
 from s3.http.server import HttpServer, ServerSettings
 from s3.operations import all_actions
@@ -138,6 +140,7 @@ class _Running:
         self._appliers: list[DeclarationApplier] = []
         self._creating: list[trio.CancelScope] = []  # see `_create_entry`
         self._is_stopping = trio.Event()
+        self._is_imported = trio.Event()  # also set if there is nothing to import
         self._systemd = ServiceManager(os.environ)
         self._stage = "starting"  # the status for systemd; empty while the node accepts clients
 
@@ -201,7 +204,7 @@ class _Running:
                 self._recorder.answer_queries(node.core)
                 connect_queries(node.core, self._extensions.values())
                 services: dict[str, Callable[[], Awaitable[None]]] = {
-                    "expiry": _expirer(config, node, machine).run,
+                    "expiry": functools.partial(self._expire, _expirer(config, node, machine)),
                     "event loop lag": measure_loop_lag,
                     "damaged indexes": IndexRenewal(node, emit).run,
                     "idle memory": functools.partial(
@@ -230,9 +233,11 @@ class _Running:
         service = AdminService(node, self._operations, self._emit)
         front_end = self._front_end = self._make_front_end(node, service)
         node.core.server.on_forward = service.answer_peer
-        admin = self._admin_server(
-            admin_socket.AdminHandler(self._operations, service.execute, front_end.delegated)
-        )
+        volume_import = self._launch.volume_import
+        if volume_import is not None and await volume_import.is_due(node, self._emit):
+            node.import_status = self._stage = IMPORTING
+        s3 = front_end.delegated.with_refusal(lambda: node.import_status)
+        admin = self._admin_server(admin_socket.AdminHandler(self._operations, service.execute, s3))
         self._s3_servers = self._make_s3_servers(service, front_end)
         async with front_end.running_extensions(), trio.open_nursery() as nursery:
 
@@ -240,32 +245,63 @@ class _Running:
                 await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
 
             await self._create_entry(SOCKET, open_socket, nursery)
+            admin_url = await self._start_admin_listener(service, s3, nursery)
+            is_open = trio.Event()
+            if volume_import is not None and node.import_status:
+                nursery.start_soon(self._hold_requests, front_end, _duplicate(listeners), is_open)
+                await self._publish_endpoint(admin_url, nursery)
+                await volume_import.run(service, front_end.delegated, self._config)
+            self._is_imported.set()
             await self._start_appliers(nursery)
             for server in self._s3_servers:
-                copies = [trio.SocketListener(listener.socket.dup()) for listener in listeners]
-                await nursery.start(server.serve, copies)
-            admin_url = await self._start_admin_listener(service, front_end, nursery)
+                await nursery.start(server.serve, _duplicate(listeners))
+            is_open.set()
             site = front_end.listener_site(lambda: self._config, self._is_stopping)
             for extension in self._extensions.values():
                 if extension.listener is not None:
                     await nursery.start(extension.listener, site)
             self._node = node
-            await self._announce(node, self._s3_url, admin_url, nursery)
+            await self._publish_endpoint(admin_url, nursery)
+            self._announce(node, admin_url)
             for listener in listeners:
                 listener.socket.close()
             tune_garbage_collector()
             nursery.start_soon(self._greet, node, admin_url)
             await self._is_stopping.wait()
-            for scope in self._creating:
-                scope.cancel()
-            for one in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
-                if one is not None:
-                    one.stop()
-            # The drives stay open for the uploads of other nodes that are in flight.
-            await node.core.maintenance.drain(self._config.stop_seconds)
-            for server in self._s3_servers:
-                if isinstance(server, GatewayPool):
-                    server.release()
+            await self._drain(node, admin)
+
+    async def _drain(self, node: Node, admin: HttpServer) -> None:
+        for scope in self._creating:
+            scope.cancel()
+        for one in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
+            if one is not None:
+                one.stop()
+        # The drives stay open for the uploads of other nodes that are in flight.
+        await node.core.maintenance.drain(self._config.stop_seconds)
+        for server in self._s3_servers:
+            if isinstance(server, GatewayPool):
+                server.release()
+
+    async def _hold_requests(
+        self, front_end: FrontEnd, listeners: Sequence[trio.SocketListener], is_open: trio.Event
+    ) -> None:
+        """Serves the S3 port until `is_open` is set, and then the requests that have waited for that."""
+        from cli.serve.minio_import.held_requests import HeldRequests  # noqa: PLC0415 - other nodes need not load it
+
+        config = self._config
+        limits = attrs.evolve(front_end.server_settings(config), stop_seconds=math.inf)
+        handler = HeldRequests(front_end.service, config.domains, is_open)
+        server = HttpServer(handler, limits, emit=self._emit, certificate=self._certificate)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(server.serve, listeners)
+            await is_open.wait()
+            server.stop()
+            await self._is_stopping.wait()
+            nursery.cancel_scope.deadline = trio.current_time() + config.stop_seconds
+
+    async def _expire(self, expirer: Expirer) -> None:
+        await self._is_imported.wait()  # a resumed import would take an expired version for a gap
+        await expirer.run()
 
     async def _greet(self, node: Node, admin_url: str | None) -> None:
         """Prints the greeting if the command has one, and states there or in the log what redundancy is lacking."""
@@ -296,7 +332,7 @@ class _Running:
             await applier.wait_settled()
 
     async def _start_admin_listener(
-        self, service: AdminService, front_end: FrontEnd, nursery: trio.Nursery
+        self, service: AdminService, s3: DelegatedS3, nursery: trio.Nursery
     ) -> str | None:
         """Starts the admin listener and returns its URL, or returns None if the node has none. Raises OSError."""
         address = self._config.admin_address
@@ -307,7 +343,7 @@ class _Running:
         listeners = await _open_port(address, "admin.listen")
         self._admin_listener = AdminListener(
             service,
-            front_end.delegated,
+            s3,
             self._config,
             certificate=self._certificate,
             machine=self._machine,
@@ -359,16 +395,15 @@ class _Running:
         nursery.start_soon(keep_trying)
         await was_tried.wait()
 
-    async def _announce(
-        self, node: Node, endpoint: str, admin_url: str | None, nursery: trio.Nursery
-    ) -> None:
-        """Writes the endpoint file, and logs that the node is listening."""
+    async def _publish_endpoint(self, admin_url: str | None, nursery: trio.Nursery) -> None:
         process = os.getpid() if self._supervisor is None else os.getppid()
-        write = functools.partial(_write_endpoint, self._state, endpoint, admin_url, process)
+        write = functools.partial(_write_endpoint, self._state, self._s3_url, admin_url, process)
         await self._create_entry(ENDPOINT_FILE, lambda: self._machine.offload(write), nursery)
+
+    def _announce(self, node: Node, admin_url: str | None) -> None:
         self._stage = "stopping" if self._is_stopping.is_set() else ""
         self._log.line(
-            "listening", endpoint=endpoint, code=f"{node.layout.k}+{node.layout.m}", drives=len(node.drives),
+            "listening", endpoint=self._s3_url, code=f"{node.layout.k}+{node.layout.m}", drives=len(node.drives),
             workers=self._shared.workers, admin=admin_url,
         )  # fmt: skip
 
@@ -413,6 +448,10 @@ async def _open_port(address: tuple[str, int], setting: str) -> Sequence[trio.So
         raise OSError(
             f"cannot listen at {host or 'all addresses'}, port {port} ({setting}): {why}"
         ) from error
+
+
+def _duplicate(listeners: Sequence[trio.SocketListener]) -> list[trio.SocketListener]:
+    return [trio.SocketListener(listener.socket.dup()) for listener in listeners]
 
 
 def _print_in_background(text: str, descriptor: int = _STDOUT) -> None:

@@ -48,7 +48,7 @@ def list_warnings(
         return [REMOVED]
     if node.copy_refusal:
         return [node.copy_refusal]
-    warnings = [*filter(None, [node.describe_outdated_secrets()])]
+    warnings = [*filter(None, [node.import_status, node.describe_outdated_secrets()])]
     warnings += [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
     warnings += [*_warn_of_failing_disks(core, drives), *warn_of_lost_ranges(layout, drives)]

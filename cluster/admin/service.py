@@ -201,12 +201,17 @@ class AdminService:
     node: Node
     operations: OperationTable
     emit: Emit
+    is_for_import: bool = False
 
     async def execute(
         self, request: AdminRequest[_R], caller: AdminCaller, credential: object = None
     ) -> _R:
         """Executes a request for a caller who is allowed its action. Raises only AdminError."""
         with supervise_operation(request, caller, self.emit):
+            # A resumed import would undo the change. A node that cannot even start may need one.
+            is_held = self.node.import_status and self.node.waits is None
+            if is_held and request.is_change() and not self.is_for_import:
+                raise AdminError(503, self.node.import_status)
             handler = self.operations.find(request.route).handler
             response = await handler(
                 AdminContext(self.node, caller, credential, self.operations), request

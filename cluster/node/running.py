@@ -37,6 +37,7 @@ from cluster.node.state_disk import StateDisk
 from cluster.state.secrets import KeyPair
 
 RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
+IMPORTING = "importing the data of MinIO"
 _SHARES_RETRY_SECONDS = 60.0
 _SALVAGE = (
     "the only copy of records that the store needs to start is lost: "
@@ -76,6 +77,7 @@ class Node:
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
+        self.import_status = ""  # the progress of an import, until whose end clients must wait
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         self._has_retired_key = False
@@ -218,6 +220,8 @@ class Node:
             return "the other nodes refuse this node as a copy"
         if self.waits is not None:
             return f"waiting for {self.waits.what}"
+        if self.import_status:
+            return IMPORTING
         return "this node was removed from the cluster" if self.is_removed else ""
 
     async def stop_when_excluded(self) -> None:

@@ -359,6 +359,16 @@ class Config:
         "errors",
         "Which requests are logged. `errors` means those with status 500 or above.",
     )
+    import_accepted_gaps: int = _setting(
+        "import.accepted_gaps",
+        0,
+        "How many versions, settings and identities `storectl server` may leave out when it imports MinIO's volumes.",
+    )
+    import_ignored_changes: str = _setting(
+        "import.ignored_changes",
+        "",
+        "Lets `storectl server` start although MinIO has written since the import. Its refusal gives the value.",
+    )
     apply_file: str = _setting(
         "apply.file",
         "",

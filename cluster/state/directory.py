@@ -30,6 +30,7 @@ from cluster.state.secrets import KeyPair, identify_key, read_private
 
 DEFAULT_STATE = "storectl-state"  # the name of a state directory that the operator has not named
 DEFAULT_DRIVE = "storectl-drive"  # the name of the drive in a directory of `node start DIR`
+HIDDEN_HOME = ".storectl"  # holds both in a volume of MinIO, which would show them as buckets
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
 NEXT_KEY_FILE = "cluster.key.next"  # the master key of a rotation that has not activated it yet

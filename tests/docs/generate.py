@@ -8,7 +8,7 @@ from pathlib import Path
 import attrs
 import click
 
-import cli.serve.start  # noqa: F401 - registers the meters of the node
+import cli.serve.minio_start  # noqa: F401 - registers the meters of the node
 import ext.grpc.meters  # noqa: F401 - an extra, which not every node loads
 from cli.main import main
 from cluster.base.meters import METERS

@@ -128,6 +128,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
         node.kill()
     assert len(METERS) >= 66
     elsewhere = FEED_FAMILIES | GRPC_FAMILIES | LDAP_FAMILIES | MOVE_FAMILIES | ZONE_FAMILIES
+    elsewhere |= {"minio_import_keys"}  # see tests/minio_api/test_import_at_start.py
     assert METERS.keys() - metrics.checked - elsewhere == CLUSTER_FAMILIES | {
         "internal_errors_total",
         "node_may_be_copy",  # see tests/e2e/test_copied_stores.py

@@ -122,10 +122,11 @@ def test_a_target_and_its_secrets_go_with_their_variables(tmp_path):
             assert names_in(node, "target", "name") == ["GONE"]
 
 
-@pytest.mark.parametrize("command", [("server",), ("node", "start")])
-def test_a_volume_of_minio_is_never_touched(tmp_path, command):
+@pytest.mark.parametrize("command", ["node start ", "server --address=:0 http://node{1...2}"])
+def test_a_volume_of_minio_that_is_not_imported_is_not_touched(tmp_path, command):
     (tmp_path / "data2/.minio.sys").mkdir(parents=True)
-    done = run_forked((*command, f"{tmp_path}/data{{1...2}}"), os.environ | ROOT)
+    member = {"STORECTL_CLUSTER_SECRET": "ab" * 32, "STORECTL_NODE_PEER_ADDRESS": "node1:4000"}
+    done = run_forked(f"{command}{tmp_path}/data{{1...2}}".split(), os.environ | ROOT | member)
     assert done.returncode == 3
     assert "storectl migrate" in done.stderr
     assert [path.name for path in tmp_path.rglob("*")] == ["data2", ".minio.sys"]

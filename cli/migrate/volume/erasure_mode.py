@@ -10,7 +10,6 @@ from cli.migrate.volume.base import ErasureSet, Volume, VolumeKey, require_no_lo
 from cli.migrate.volume.data import HeldShard, StripedData
 from cli.migrate.volume.files import (
     MAX_METADATA_FILE_BYTES,
-    MINIO_DIRECTORY,
     SLASH_SUFFIX,
     FileKind,
     TreeEntry,
@@ -19,6 +18,7 @@ from cli.migrate.volume.files import (
 )
 from cli.migrate.volume.versions import VolumeVersion, describe_stored
 from cli.migrate.volume.xl_meta import XlVersion, parse_xl_meta
+from ext.minio.launch.volumes import MINIO_DIRECTORY
 from ext.remotes.listing import ListedVersion
 
 _PART = re.compile(r"(.+)/[0-9a-f-]{36}/part\.[0-9]+", re.DOTALL)

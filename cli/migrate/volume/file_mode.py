@@ -9,7 +9,6 @@ import msgspec
 from cli.migrate.volume.base import Volume, VolumeKey
 from cli.migrate.volume.data import PlainData
 from cli.migrate.volume.files import (
-    MINIO_DIRECTORY,
     FileKind,
     TreeEntry,
     empty_directory_time_ns,
@@ -18,6 +17,7 @@ from cli.migrate.volume.files import (
 )
 from cli.migrate.volume.gaps import GapError, as_gap
 from cli.migrate.volume.versions import VolumeVersion, describe_stored
+from ext.minio.launch.volumes import MINIO_DIRECTORY
 
 
 class _Part(msgspec.Struct, frozen=True):

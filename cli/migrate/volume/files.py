@@ -11,7 +11,6 @@ from typing import BinaryIO, NamedTuple
 
 from cli.migrate.volume.gaps import GAP_METADATA, GAP_NAME, GAP_SPECIAL, GapError, as_gap
 
-MINIO_DIRECTORY = ".minio.sys"
 SLASH_SUFFIX = "__XLDIR__"  # stands for the slash at the end of a key
 MAX_METADATA_FILE_BYTES = 64 << 20
 _MAX_KEY_BYTES = 1024

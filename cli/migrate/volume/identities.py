@@ -9,8 +9,8 @@ import msgspec
 from cli.migrate.minio.export import IamExport
 from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.volume.base import Volume, require_no_loss
-from cli.migrate.volume.files import MINIO_DIRECTORY
 from cli.migrate.volume.gaps import GapError, as_gap
+from ext.minio.launch.volumes import MINIO_DIRECTORY
 from s3.policies.language import BUILT_IN, allow_everywhere
 
 # For each file of an export, the directory of its entries, and the end of their keys.

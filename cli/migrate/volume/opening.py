@@ -10,9 +10,10 @@ import msgspec
 from cli.migrate.volume.base import ErasureSet, Volume
 from cli.migrate.volume.erasure_mode import ErasureVolume
 from cli.migrate.volume.file_mode import FileVolume
-from cli.migrate.volume.files import MINIO_DIRECTORY, read_regular
+from cli.migrate.volume.files import read_regular
 from cli.migrate.volume.gaps import GAP_FORMAT, THROUGH_MINIO, GapError, as_gap
 from cluster.base.errors import ConfigError
+from ext.minio.launch.volumes import MINIO_DIRECTORY
 
 _FORMAT_FILE = f"{MINIO_DIRECTORY}/format.json"
 _NAME_ALL = "Name the drives of all its servers, or run `storectl migrate` with the URL of the running MinIO."

@@ -4,6 +4,7 @@ import os
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -18,6 +19,7 @@ from s3.errors import S3Error
 from s3.protocol.names import check_bucket_name
 
 PEER_PORT = 4000
+MINIO_DIRECTORY = ".minio.sys"
 _OWN_PREFIX = "storectl-"  # of the entries that a node creates in a volume
 
 
@@ -98,15 +100,19 @@ def _is_own_address(host: str) -> bool:
     return False
 
 
-def refuse_minio_data(volumes: Sequence[Path]) -> None:
-    """Raises ConfigError if MinIO has used one of the volumes. An empty store there would look like lost data."""
-    found = call_for_directories(lambda one: os.access(one / ".minio.sys", os.F_OK), volumes)
-    for volume in filter(found.get, volumes):
-        raise ConfigError(
-            f"{volume} holds MinIO's data, which storectl cannot read. Nothing was changed. To keep the data, run "
-            "MinIO on this volume and storectl on a new one, and copy it with `storectl migrate http://OLD:9000 "
-            'http://NEW:9000`; the guide "Migrating from MinIO" has the steps. To start empty, use a new volume'
-        )
+def has_minio_files(volume: Path) -> bool:
+    """Returns whether MinIO has used the volume."""
+    return os.access(volume / MINIO_DIRECTORY, os.F_OK)
+
+
+def refuse_within_buckets(paths: Sequence[str], volumes: Sequence[Path]) -> None:
+    """Raises ConfigError for a path that MinIO would show as a bucket, and that would be imported as one."""
+    for path, volume in product((Path(one).absolute() for one in paths), volumes):
+        is_shown = volume in path.parents and not str(path.relative_to(volume)).startswith(".")
+        if is_shown and call_for_directories(has_minio_files, [volume]).get(volume):
+            raise ConfigError(
+                f"{path} is among MinIO's buckets: choose a directory outside {volume}"
+            )
 
 
 def find_bucket_directories(volume: Path) -> tuple[list[str], list[MinioFilesNotServed]]:
@@ -131,6 +137,9 @@ def inspect_bucket_directories(
         with suppress(S3Error, OSError):
             check_bucket_name(entry.name)
             has_files = any(not one.name.startswith(".") for one in entry.iterdir())
+            is_known = os.access(entry.parent / MINIO_DIRECTORY / "buckets" / entry.name, os.F_OK)
+            if is_known or (has_files and has_minio_files(entry.parent)):
+                continue  # it is imported, and stays deleted if a client deletes it
             names.append(entry.name)
             events += [MinioFilesNotServed(str(entry))] if has_files else []
     return names, events

@@ -1,0 +1,47 @@
+"""The command `node remove-minio-files`, and the hidden one with which a node starts its import worker."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from cli.commands.options import LOCAL_STATE, YES
+from cli.exits import exit_on_error
+from cli.target import find_state_within, refuse_remote
+
+
+@click.command("remove-minio-files")
+@click.argument("directories", nargs=-1, required=True, metavar="DIR...")
+@click.option(
+    "--accept-loss",
+    "accepts_loss",
+    is_flag=True,
+    help="Also remove what was never imported: accepted gaps, and what MinIO has written since.",
+)
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="Only verify.")
+@YES
+@LOCAL_STATE
+def node_remove_minio_files(
+    directories: Sequence[str], state: Path | None, **options: bool
+) -> None:
+    """Verify the import of MinIO's volumes, and then remove MinIO's files from them.
+
+    DIR are the directories of `storectl server`, which must be running. Each version that the store still has is read
+    from both, and compared. Those that were deleted or replaced since the import are counted. Afterwards there is no
+    way back to MinIO. If the command is interrupted, run it again.
+    """
+    from cli.migrate.in_place.removal import remove_minio_files  # noqa: PLC0415 - the help need not wait for it
+    from cluster.state.config import expand_range  # noqa: PLC0415 - as above
+
+    refuse_remote("it removes files on this machine")
+    with exit_on_error():
+        volumes = [Path(one).absolute() for text in directories for one in expand_range(text)]
+        remove_minio_files(volumes, find_state_within(state or volumes[0]), **options)
+
+
+@click.command("import-worker", hidden=True)
+def node_import_worker() -> None:
+    """Import MinIO's volumes for the node that has started this process."""
+    from cli.migrate.in_place.worker import run_import_worker  # noqa: PLC0415 - the help need not wait for it
+
+    run_import_worker()

@@ -1,0 +1,119 @@
+"""`storectl server` takes the place of a real MinIO on its volumes, and gives it back."""
+
+import random
+import re
+from contextlib import closing, contextmanager
+
+import pytest
+
+from tests.e2e.client import Client
+from tests.interop.minio_server import running_minio
+from tests.migrate.sample_store import WITHOUT_KMS, fill_store
+from tests.migrate.stores import connect, migrate, put_parts
+from tests.migrate.volumes import as_source, contents, drives_in
+from tests.minio_api.importing import ImportingServer
+from tests.waiting import block_until
+
+pytestmark = pytest.mark.interop
+KEYS = 150
+
+
+@contextmanager
+def minio_on(root, drives="data"):
+    """Yields MinIO and a client, and stops it as a container would be stopped."""
+    with running_minio(root, drives=[drives], **WITHOUT_KMS) as minio:
+        with closing(connect(minio)) as s3:
+            yield minio, s3
+        minio.process.terminate()
+        minio.process.wait()
+
+
+def generate_history(s3):
+    rng = random.Random(1)
+    s3.create_bucket(Bucket="many")
+    s3.put_bucket_versioning(Bucket="many", VersioningConfiguration={"Status": "Enabled"})
+    for number in range(3 * KEYS):
+        where = {"Bucket": "many", "Key": f"{number % KEYS % 7}/{number % KEYS}"}
+        if number >= KEYS and rng.random() < 0.2:
+            s3.delete_object(**where)
+        else:
+            body = rng.randbytes(int(2 ** rng.uniform(0, 19)))
+            s3.put_object(**where, Body=body, Metadata={"number": str(number)})
+    put_parts(s3, "many", "0/large", [20 << 20, 20 << 20, 1])
+
+
+def access_of_all(server):
+    requests = [("DELETE", "/plain/missing"), ("GET", "/plain"), ("GET", "/plain/SHA1")]
+    requests += [("GET", "/versioned/history"), ("GET", "/locked/kept")]
+    statuses = {}
+    for key in ("ann", "bob", "eve", "of-ann", "of-root", "nobody"):
+        for request in requests:
+            with closing(Client(server.endpoint, key, f"{key}-secret")) as client:
+                statuses[key, *request] = client.ask(*request)[0]
+    return statuses
+
+
+def kill_half_way(server):
+    with server.started() as process:
+        server.wait_for("step=copying", process)
+        block_until(lambda: server.imported_keys() > 5)
+    assert "has stopped" not in server.log.read_text()
+
+
+@pytest.mark.parametrize(("drives", "workers"), [("data", "1"), ("data{1...4}", "2")])
+def test_an_import_that_is_killed_half_way_ends_with_equal_stores(tmp_path, drives, workers):
+    with minio_on(tmp_path, drives) as (minio, s3):
+        fill_store(minio, s3)
+        generate_history(s3)
+        expected, access = contents(s3), access_of_all(minio)
+    assert set(access.values()) == {200, 204, 403}
+    server = ImportingServer(drives_in(tmp_path))
+    files = server.minio_files()
+    kill_half_way(server)
+    with server.serving("MinioImportProgress", STORECTL_NODE_WORKERS=workers):
+        while (early := server.ask("GET", "/versioned/history", key="of-ann"))[0] == 503:
+            pass
+        assert early == (200, b"two")
+        with closing(connect(server)) as s3:
+            assert contents(s3) == expected
+            assert "Uploads" not in s3.list_multipart_uploads(Bucket="many")
+        assert access_of_all(server) == access
+    assert server.minio_files() == files
+
+    with minio_on(tmp_path, drives) as (minio, s3):
+        assert (contents(s3), access_of_all(minio)) == (expected, access)
+    with server.serving():
+        server.remove_minio("--yes").check_returncode()
+    assert server.minio_files() == {}
+    with server.serving(), closing(connect(server)) as s3:
+        assert contents(s3) == expected
+
+
+def test_a_minio_that_runs_or_has_written_is_noticed(tmp_path):
+    server = ImportingServer([tmp_path / "data"])
+    with minio_on(tmp_path) as (_, s3):
+        s3.create_bucket(Bucket="bucket")
+        s3.put_object(Bucket="bucket", Key="first")
+        assert "MinIO is still running" in server.refusal()
+    with server.serving():
+        assert server.ask("PUT", "/bucket/ours")[0] == 200
+
+    with minio_on(tmp_path) as (_, s3):
+        s3.put_object(Bucket="bucket", Key="theirs")
+    consent = dict(re.findall(r"set (STORECTL_\w+)=(\w+)", server.refusal()))
+    with server.serving(**consent):
+        assert keys_of(server) == [b"first", b"ours"]
+        assert "--accept-loss" in server.remove_minio("--yes").stderr
+        migrate(as_source(server.drives), server, "--state", server.drives[0])
+        assert keys_of(server) == [b"first", b"ours", b"theirs"]
+
+    with minio_on(tmp_path) as (_, s3):
+        s3.delete_object(Bucket="bucket", Key="first")
+    assert "has changed" in server.refusal(**consent)
+    (tmp_path / "data/.storectl").rename(tmp_path / "data/.storectl.old")
+    with server.serving():
+        assert keys_of(server) == [b"theirs"]
+
+
+def keys_of(server):
+    return re.findall(rb"<Key>(\w+)", server.ask("GET", "/bucket")[1])
