@@ -23,6 +23,7 @@ class ClientSocket:
     def __init__(self, sock: trio.socket.SocketType) -> None:
         self.socket = sock
         self.progress = ClientProgress(sock)
+        self._has_yielded = False  # `receive` has just let other tasks run
 
     async def handshake(self) -> str:
         """Prepares the connection for requests. Returns the TLS version, such as "1.3", or "" for plain HTTP."""
@@ -35,14 +36,18 @@ class ClientSocket:
             await trio.lowlevel.wait_readable(self.socket)
             data = self._read()
             if data is not None:
+                self._has_yielded = True
                 return data
 
     async def receive_into(self, buffer: memoryview) -> int:
         """Receives directly into the buffer. Returns the count, or 0 at the end of the stream."""
-        try:
-            return await self.socket.recv_into(buffer)
-        except OSError as error:
-            raise connection_lost(error) from error
+        # The rest of a small body has usually arrived with its head, and should not wait for another turn.
+        if not self._has_yielded:
+            await trio.lowlevel.checkpoint()
+        self._has_yielded = False
+        while (count := self._read_into(buffer)) is None:
+            await self._wait_for_input()
+        return count
 
     def send_some(self, buffers: Sequence[bytes | memoryview]) -> int:
         """Accepts as many bytes as it can without waiting, and returns their count. `flush` must follow."""
@@ -70,6 +75,18 @@ class ClientSocket:
 
     def announce_end(self) -> None:
         """Tells the client that no bytes follow, if the protocol has a message for that. It never waits or fails."""
+
+    async def _wait_for_input(self) -> None:
+        await trio.lowlevel.wait_readable(self.socket)
+
+    def _read_into(self, buffer: memoryview) -> int | None:
+        """Like `receive_into`, but returns None instead of waiting."""
+        try:
+            return os.readv(self.socket.fileno(), [buffer])
+        except BlockingIOError:
+            return None
+        except OSError as error:
+            raise connection_lost(error) from error
 
     def _read(self) -> bytes | None:
         """Reads what the kernel has. Returns None if that is nothing, and b"" at the end of the stream."""

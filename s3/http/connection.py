@@ -1,7 +1,6 @@
 """Serves one HTTP/1.1 connection.
 
-guard.py parses each request head, body.py reads the body, and responses.py formats the head of the response. Responses
-bypass h11, because its writer costs more than the rest of a small GET. Each request therefore needs a new h11 parser.
+guard.py parses each request head, body.py reads the body, and responses.py formats the head of the response.
 """
 
 import math
@@ -98,10 +97,9 @@ class Connection:
         if raw is None:
             return False
         self.requests += 1
-        head, parser = parse_head(raw, self._remote, self._tls)
-        self._head = head = self._resolve(head)
+        self._head = head = self._resolve(parse_head(raw, self._remote, self._tls))
         self.is_download = False
-        body = ConnectionBody(self, head, parser)
+        body = ConnectionBody(self, head)
         if body.wants_continue and body.is_read:
             # The body is empty, but without "100 Continue" botocore misreads the next response on the connection.
             await self.send_continue()

@@ -51,16 +51,9 @@ class TlsClientSocket(ClientSocket):
         while True:
             await self._wait_for_input()
             with memoryview(bytearray(RECEIVE_BYTES)) as buffer:
-                count = self._decrypt_into(buffer)
-                if count or self._has_ended:
+                if (count := self._read_into(buffer)) is not None:
+                    self._has_yielded = True
                     return bytes(buffer[:count])
-
-    async def receive_into(self, buffer: memoryview) -> int:
-        """See ClientSocket."""
-        await trio.lowlevel.checkpoint()
-        while not (count := self._decrypt_into(buffer)) and not self._has_ended:
-            await self._wait_for_input()
-        return count
 
     def send_some(self, buffers: Sequence[bytes | memoryview]) -> int:
         """See ClientSocket. It stops encrypting at the first piece that the kernel does not take completely."""
@@ -98,8 +91,7 @@ class TlsClientSocket(ClientSocket):
         else:
             await trio.lowlevel.wait_readable(self.socket)
 
-    def _decrypt_into(self, buffer: memoryview) -> int:
-        """Decrypts what has arrived into the buffer, without waiting. Returns the count, which may be 0."""
+    def _read_into(self, buffer: memoryview) -> int | None:
         size, filled, received, is_last = len(buffer), 0, 0, False
         for _ in range(_STEPS_PER_CHECKPOINT):
             if filled == size or self._has_ended:
@@ -125,7 +117,7 @@ class TlsClientSocket(ClientSocket):
         # TLS answers some messages itself, such as a request to renegotiate.
         if not self._send_records() and self._outgoing.pending > _PIECE_BYTES:
             raise BodyError("the client does not read the answers to its TLS messages")
-        return filled
+        return filled if filled or self._has_ended else None
 
     def _send_records(self) -> bool:
         """Sends as much ciphertext as the kernel takes without waiting. Returns whether that was all."""
