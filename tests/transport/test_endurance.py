@@ -2,11 +2,13 @@
 
 import socket
 import weakref
+from functools import partial
 
 import msgspec
 import pytest
 import trio
 
+from cluster.base.supervision import run_together
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
 from cluster.transport.base import Traffic
 from cluster.transport.mux.frames import Kind, Mux, MuxError
@@ -56,6 +58,9 @@ async def test_a_gateway_channel_outlives_its_stream_numbers():
     async def double(number):
         return 2 * number
 
+    async def check(channel, number):
+        assert await channel.ask(number, numbers) == 2 * number
+
     numbers = msgspec.msgpack.Decoder(int)
     ends = zip(*(socket.socketpair() for _ in range(SOCKETS_PER_GATEWAY)), strict=True)
     channels = [GatewayChannel(end, is_gateway=not i) for i, end in enumerate(ends)]
@@ -64,7 +69,8 @@ async def test_a_gateway_channel_outlives_its_stream_numbers():
             skip_to(channel._control._mux, END - 4)
             nursery.start_soon(channel.run, numbers, double, pytest.fail)
         for channel in channels:
-            assert [await channel.ask(number, numbers) for number in range(4)] == [0, 2, 4, 6]
+            for _ in range(2):  # concurrent requests need new streams, and one is used again
+                await run_together(*(partial(check, channel, number) for number in range(4)))
         nursery.cancel_scope.cancel()
 
 

@@ -54,6 +54,8 @@ class GatewayChannel:
             )
             for index, sock in enumerate(sockets[:-1])
         ]
+        # A control stream is used again, because opening and closing one costs more than the RPC of a lease.
+        self._idle: Call | None = None
         self.handover = SocketHandover(sockets[-1])
         self._for_traffic = {Traffic.CALLS: calls, Traffic.SHARDS: shards}
 
@@ -80,9 +82,10 @@ class GatewayChannel:
         async def serve_control(stream: CallStream) -> None:
             call = Call(stream)
             try:
-                with suppress(TransportError):  # the caller no longer waits
-                    reply = await answer(requests.decode(await call.receive_message()))
-                    await call.send(msgspec.msgpack.encode(reply), last=True)
+                with suppress(TransportError):  # the caller has closed the stream
+                    while True:
+                        reply = await answer(requests.decode(await call.receive_message()))
+                        await call.send(msgspec.msgpack.encode(reply))
             finally:
                 await call.abandon()  # noqa: ASYNC102 - shields itself
 
@@ -101,12 +104,16 @@ class GatewayChannel:
 
     async def ask(self, request: Any, replies: msgspec.msgpack.Decoder[_T]) -> _T:
         """Sends a control request, and waits for its reply without a deadline. Raises TransportError."""
-        call = Call(await self._control.open_stream())
+        call, self._idle = self._idle, None
+        call = call or Call(await self._control.open_stream())
         try:
             await call.send(msgspec.msgpack.encode(request))
-            return replies.decode(await call.receive_message())
+            reply = replies.decode(await call.receive_message())
+            self._idle = self._idle or call
+            return reply
         finally:
-            await call.abandon()  # noqa: ASYNC102 - shields itself
+            if call is not self._idle:
+                await call.abandon()  # noqa: ASYNC102 - shields itself
 
     async def open_stream(self, traffic: Traffic) -> CallStream:
         """Opens a stream to the drives of the storage process. Raises PeerDownError."""
