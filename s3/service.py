@@ -16,14 +16,11 @@ import trio
 
 from cluster.base.errors import ClusterError
 from cluster.base.listening import address_group
+from cluster.base.path_sizes import MAX_CACHED_BUCKET_BYTES
 from cluster.objects.model import Bucket
 from s3.answered import RequestTrace
 from s3.authorization.access import RequestAccess
-from s3.authorization.cached_buckets import (
-    CACHED_BUCKET_OPERATIONS,
-    MAX_CACHED_BUCKET_BYTES,
-    run_on_cached_bucket,
-)
+from s3.authorization.cached_buckets import CACHED_BUCKET_OPERATIONS, run_on_cached_bucket
 from s3.authorization.facts import RequestFacts
 from s3.authorization.reauthorization import Identify, ReauthorizedBody, identify_again
 from s3.browsers.cross_origin import CorsHandler

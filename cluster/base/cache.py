@@ -26,10 +26,7 @@ class SizedCache(Generic[_K, _V]):
         self._used = 0
         self._values: OrderedDict[_K, _V] = OrderedDict()
         self._sizes: dict[_K, int] = {}
-
-    def get(self, key: _K) -> _V | None:
-        """Returns the value of a key, or None if it is not cached."""
-        return self._values.get(key)
+        self.get: Callable[[_K], _V | None] = self._values.get  # None if the key is not cached
 
     def values(self) -> list[_V]:
         """Returns all cached values."""

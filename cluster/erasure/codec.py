@@ -64,8 +64,12 @@ class Codec:
             CorruptError: There are fewer than k blocks, or they cannot be decoded.
         """
         missing = [position for position in self.data_positions if position not in blocks]
-        found = dict(zip(missing, self.rebuild(blocks, length, missing), strict=True))
-        return [found[p] if p in found else blocks[p] for p in self.data_positions]
+        if missing:
+            blocks = {
+                **blocks,
+                **dict(zip(missing, self.rebuild(blocks, length, missing), strict=True)),
+            }
+        return [blocks[position] for position in self.data_positions]
 
     def rebuild(
         self, blocks: Mapping[int, memoryview], length: int, missing: Sequence[int]

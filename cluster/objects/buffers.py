@@ -12,7 +12,7 @@ from contextlib import suppress
 import attrs
 import trio
 
-from cluster.objects.settings import SMALL_WORK
+from cluster.base.path_sizes import SMALL_WORK
 
 _HUGE_PAGE = 2 * 1024 * 1024
 

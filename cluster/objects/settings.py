@@ -4,10 +4,6 @@ from typing import Literal
 
 import attrs
 
-# Up to this many bytes are hashed and encoded on the Trio thread. Handing them to a worker thread, which has to wait
-# for the GIL, would cost more.
-SMALL_WORK = 64 * 1024
-
 # Which shards a PUT waits for. "shards" is satisfied by any D durable shards (I4). "node" also waits for enough shards
 # to survive the loss of any one machine.
 AckPolicy = Literal["shards", "node"]

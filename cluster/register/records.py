@@ -16,14 +16,11 @@ import xxhash
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import DataId, OpId, RowKey, UploadId
+from cluster.base.path_sizes import SMALL_SHARD_BYTES
 
 # 16 bytes, unique: the data id of an inline object, or the hash of a part list.
 BodyId = NewType("BodyId", bytes)
 
-# Objects up to this size in bytes are stored inline, beside their record on all n drives of the home set.
-INLINE_LIMIT = 4096
-# A shard of one block with up to this many bytes is stored in the index, and is read along with its record (ADR 75).
-SMALL_SHARD_BYTES = 64 * 1024
 # A longer part list is stored as a body row, so that HEAD and LIST do not read it.
 PARTS_IN_RECORD = 16
 # The set of a part that has no shards of its own.

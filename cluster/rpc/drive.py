@@ -7,6 +7,7 @@ from typing import NoReturn, TypeVar
 import trio
 
 from cluster.base.ids import DataId, DriveId
+from cluster.base.path_sizes import SMALL_SHARD_BYTES
 from cluster.drives.drive import (
     FULL,
     STAGING,
@@ -21,7 +22,6 @@ from cluster.drives.drive import (
 )
 from cluster.erasure.shard_format import ShardHeader, block_crcs
 from cluster.register.messages import ReplyTo, Request, Withdraw
-from cluster.register.records import SMALL_SHARD_BYTES
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call

@@ -11,6 +11,7 @@ from typing import Annotated, Any
 import msgspec
 
 from cluster.base.ids import DataId, DriveId, RowKey
+from cluster.base.path_sizes import SMALL_SHARD_BYTES
 from cluster.base.wire import (
     Bytes16,
     CallRefused,
@@ -40,7 +41,6 @@ from cluster.drives.drive import (
 )
 from cluster.erasure.shard_format import CRC_BYTES, ShardHeader, block_crcs
 from cluster.membership.gossip import Rumors
-from cluster.register.records import SMALL_SHARD_BYTES
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc.framing import MAX_MESSAGE
 from cluster.rpc.register_codec import MAX_ROW, ReplyTwin, RequestTwin

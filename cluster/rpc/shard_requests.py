@@ -6,6 +6,7 @@ from typing import Final
 import trio
 
 from cluster.base.ids import DriveId
+from cluster.base.path_sizes import ROW_SHARD_BYTES
 from cluster.base.wire import WireError
 from cluster.drives.drive import Drive, DriveError
 from cluster.erasure.shard_format import block_crcs
@@ -17,7 +18,6 @@ from cluster.transport.base import TransportError
 # Buffers for blocks of the usual size are reused, because zeroing new ones costs as much as filling them.
 _BLOCK_BYTES: Final = 64 << 10
 _MAX_SPARE_BLOCKS: Final = 64
-_SMALL_BYTES: Final = 16 << 10  # a shard of up to this size is in the index, and not in a file
 _spare: list[memoryview] = []
 
 FindDrive = Callable[[DriveId], Drive | None]
@@ -79,7 +79,7 @@ class _Transfers:
         read = self._operations[index]
         assert isinstance(read, rpc.ReadBlocks)
         drive = self._find_drive(DriveId(read.drive))
-        if drive is None or read.verify or sum(read.lengths) <= _SMALL_BYTES:
+        if drive is None or read.verify or sum(read.lengths) <= ROW_SHARD_BYTES:
             return False
         shard = drive.find_local(read.shard.header)
         if shard is None:

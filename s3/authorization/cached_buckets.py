@@ -16,8 +16,6 @@ from s3.errors import S3Error
 from s3.protocol.messages import RequestBody, Response, is_replayable
 
 CACHED_BUCKET_OPERATIONS = frozenset({"GetObject", "HeadObject", "PutObject"})
-# A longer PUT would outlast the promises that validate the record, so it looks its bucket up.
-MAX_CACHED_BUCKET_BYTES = 4 << 20
 
 
 async def run_on_cached_bucket(

@@ -11,6 +11,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import DeleteMarkerError, NotFoundError, NotShareableError
+from cluster.base.path_sizes import MEDIUM_WORK
 from cluster.objects.model import Bucket, Object, Precondition, PutRequest, Seal, Source, Version
 from cluster.objects.read.source import object_source
 from s3.bodies.decoding import MAX_PUT_BYTES
@@ -50,7 +51,6 @@ from s3.protocol.version_ids import parse_version_id, version_headers, version_t
 from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
 
-_SMALL_BYTES = 1 << 20  # a source up to this size is read into memory first
 _MAX_STRAY_BYTES = 1024  # read from a copy request's body to check that it is empty
 _CLOSE_SECONDS = 5
 
@@ -143,7 +143,7 @@ class _Bytes:
 @asynccontextmanager
 async def _reading(context: Context, found: Object, start: int, stop: int) -> AsyncIterator[Source]:
     """Opens the bytes start..stop-1 as a Source, once the limits on copies allow it."""
-    is_small, version = stop - start <= _SMALL_BYTES, found.version
+    is_small, version = stop - start <= MEDIUM_WORK, found.version
     slots = context.small_copies if is_small else context.large_copies
     if version.tiered is not None and version.is_cold:
         slots = context.tier_copies[version.tiered.tier]

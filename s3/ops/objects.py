@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.cache import MIB, memoize
 from cluster.base.errors import SupersededError
+from cluster.base.path_sizes import SMALL_WORK
 from cluster.objects.model import (
     Bucket,
     Object,
@@ -71,7 +72,6 @@ from s3.request import Context, Need, Parsed, S3Request, find_bucket
 # A read is retried if the object is replaced, and its old data removed, before the first byte has been read.
 _MAX_TRIES = 3
 MAX_PARTS = 10_000
-_INLINE_RESPONSE_BYTES = 64 * 1024  # smaller bodies go out with the head, in one send
 _NOT_IN_HEADERS = re.compile("[\\x00-\\x1f\\x7f\\ud800-\\udfff]")
 _DELETE_CONDITIONS = {
     "x-amz-if-match-size": size_condition,
@@ -159,7 +159,7 @@ async def _get_object(context: Context, request: S3Request) -> Response:
     start, stop, headers, status = await _selection(context, request, bucket, found)
     size, read = stop - start, describe_read(found.version)
     reader = await found.open(start, stop)
-    if size <= _INLINE_RESPONSE_BYTES:
+    if size <= SMALL_WORK:
         body = await read_body(reader, size)
         return Response(status=status, headers=headers, body=body, read=read)
     return Response(status=status, headers=headers, body=reader, length=size, read=read)

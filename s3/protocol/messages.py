@@ -9,6 +9,7 @@ from urllib.parse import unquote_to_bytes
 import attrs
 import msgspec
 
+from cluster.base.path_sizes import SMALL_WORK
 from cluster.objects.model import Reader
 
 # These headers describe how a request is transferred and signed, and say nothing about an object.
@@ -243,9 +244,6 @@ class Handler(Protocol):
         ...
 
 
-_MAX_REPLAYED_BYTES = 64 * 1024
-
-
 def is_replayable(body: RequestBody) -> bool:
     """Returns whether a body is short enough to be kept in memory for a second run of its request (ADR 33)."""
-    return body.length is not None and body.length <= _MAX_REPLAYED_BYTES
+    return body.length is not None and body.length <= SMALL_WORK

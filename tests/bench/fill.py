@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from cli.serve.machine import Machine
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import OpId, new_data_id
+from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.engine.index.sqlite import Index
 from cluster.erasure.codec import codec_for
@@ -28,16 +29,7 @@ from cluster.register.counts import count_register
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, LIVE
 from cluster.register.mutations import PutVersion, apply_mutation
-from cluster.register.records import (
-    EMPTY,
-    INLINE_LIMIT,
-    Applied,
-    BodyId,
-    BodyRef,
-    Part,
-    Version,
-    encode_state,
-)
+from cluster.register.records import EMPTY, Applied, BodyId, BodyRef, Part, Version, encode_state
 from cluster.state.config import Config
 from s3.objects.metadata import ObjectMeta, encode
 

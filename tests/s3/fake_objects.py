@@ -18,6 +18,7 @@ from cluster.base.errors import (
     ReplicaDeletedError,
 )
 from cluster.base.ids import BucketId, DataId, UploadId
+from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.metadata.commit import refusal_error
 from cluster.objects.listing import position_after
 from cluster.objects.model import (
@@ -62,7 +63,7 @@ from cluster.register.mutations import (
     find_version,
 )
 from cluster.register.order import was_deleted
-from cluster.register.records import INLINE_LIMIT, CompletedUpload, KeyState, Part, Version
+from cluster.register.records import CompletedUpload, KeyState, Part, Version
 from cluster.register.spill import find_by_order
 
 START_MS = 1_700_000_000_000

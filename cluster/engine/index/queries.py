@@ -8,6 +8,7 @@ from typing import Any, Generic, Self, TypeVar
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
+from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.drives.drive import Backlog
 from cluster.engine.index.backlog import read_backlog
 from cluster.engine.index.losses import NO_LOSSES
@@ -27,7 +28,6 @@ from cluster.register.anti_entropy import RowAt
 from cluster.register.counts import Counts
 from cluster.register.holdings import TAG_SHIFT
 from cluster.register.messages import CHOSEN, ScanRow, Skip
-from cluster.register.records import INLINE_LIMIT
 
 _Db = TypeVar("_Db", bound=SqlConnection)
 _T = TypeVar("_T")

@@ -18,6 +18,7 @@ import trio
 
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import DataId, DriveId, PartitionId, RowKey
+from cluster.base.path_sizes import SMALL_WORK
 from cluster.base.supervision import run_for_each, run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.succeeding_drive import SucceedingDrive
@@ -33,7 +34,6 @@ from cluster.layout.document import Layout
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.read.get import cut_piece
-from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 
 _CHUNKS_AT_ONCE = 4  # of one body

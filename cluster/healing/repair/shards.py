@@ -18,6 +18,7 @@ import trio
 
 from cluster.base.errors import ClusterError, StaleBucketError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey
+from cluster.base.path_sizes import SMALL_WORK
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch
@@ -30,7 +31,6 @@ from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Code, Layout
 from cluster.metadata.members import DrivesOf
 from cluster.objects.context import StoreContext
-from cluster.objects.settings import SMALL_WORK
 from cluster.register.anti_entropy import (
     DropMissingShards,
     FindLacking,

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import RowKey
+from cluster.base.path_sizes import MEDIUM_WORK, SMALL_WORK
 from cluster.drives.distance import order_by_distance, prefer_data_shards
 from cluster.drives.drive import (
     ANSWERING,
@@ -37,13 +38,9 @@ from cluster.erasure.shard_format import (
 )
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_buffer import ChunkBuffer
-from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 
 MOST_COMBINATIONS = 500
-# Up to this many bytes are decoded on the Trio thread, since the decoder holds the GIL in a worker thread too. A chunk
-# that needs no decoding is always verified there, because hashing it costs about as much as a thread hop.
-_INLINE_BYTES = 1 << 20
 # For each stripe, the k blocks of its plaintext. A ChunkBuffer that needed no decoding is a single entry instead.
 Plain = list[list[memoryview]]
 
@@ -71,7 +68,7 @@ class Piece(msgspec.Struct, frozen=True):
     @property
     def stop(self) -> int:
         """The offset in the part at which the piece's last stripe ends."""
-        return self.shape.stripe_range(self.run[-1])[1]
+        return min(self.run.stop * self.shape.stripe_bytes, self.shape.size)
 
     @property
     def positions(self) -> Sequence[int]:
@@ -148,7 +145,7 @@ class ChunkRead:
     def _rank(self, nearest: Sequence[int], lost: Collection[int]) -> list[int]:
         staged, drives, times = self._piece.part.staged, self._drives, self._times
         # The files of a drive that is out of service are a last resort, since its disk may be failing.
-        lost = [*lost, *(p for p in nearest if drives[p].state not in ANSWERING)]
+        lost = [*lost, *[p for p in nearest if drives[p].state not in ANSWERING]]
         if times.are_alike and staged == (1 << len(drives)) - 1 and not lost:
             return list(nearest)
         now = trio.current_time()
@@ -197,7 +194,8 @@ class ChunkRead:
             return await self._run_in_halves()
         chosen = sorted(self._got, key=self._order.index)[:k]
         work = partial(self._assemble, chosen)
-        small = sum(self._lengths) * k <= _INLINE_BYTES or chosen == list(self._order[:k])
+        # The decoder holds the GIL in a thread, too, and only hashing a chunk costs about as much as a thread hop.
+        small = sum(self._lengths) * k <= MEDIUM_WORK or chosen == list(self._order[:k])
         plain = work() if small else await self._context.runtime.offload(work)
         if plain is None:
             plain = await self._search()
@@ -431,7 +429,7 @@ def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[
 def decode_small(piece: Piece, shards: Mapping[int, bytes]) -> Plain | None:
     """Returns the verified plaintext of a part of one stripe, or None if these shards are too few or wrong."""
     part, length = piece.part, piece.shape.block_bytes(0)
-    usable = sorted(p for p in shards if p < part.k + part.m and len(shards[p]) == length)
+    usable = [p for p in range(part.k + part.m) if len(shards.get(p, b"")) == length]
     if len(usable) < part.k or piece.shape.stripes != 1:
         return None
     plain, digests = assemble(piece, {p: [memoryview(shards[p])] for p in usable[: part.k]})

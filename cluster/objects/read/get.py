@@ -17,6 +17,7 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.base.ids import DataId
+from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_WORK
 from cluster.erasure.geometry import Geometry
 from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
@@ -26,7 +27,6 @@ from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, decode_small
 from cluster.objects.read.fallback import FallbackReader
 from cluster.objects.read.tiered import ColdObject, open_copy
-from cluster.objects.settings import SMALL_WORK
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref
 from cluster.objects.spill.registers import find_register, locate_version
@@ -131,19 +131,20 @@ class StoredObject:
             return ReadyBytes(b"")
         if version.body is not None and not version.body.count:
             return ReadyBytes(memoryview(await self._body())[start:stop])
-        pieces: list[Piece] = []
         tried: set[DataId] = set()
         try:
             pieces, owners = await self.cut(start, stop)
-            tried.update(piece.part.data_id for piece in pieces)
+            tried = {piece.part.data_id for piece in pieces}
             shards, self._shards = self._shards, None
+            if len(pieces) == 1 and pieces[0].held_bytes <= SMALL_WORK:
+                ref = owners.get(pieces[0].part.data_id, self._ref)
+                load = _load_piece(self._context, ref, pieces[0], shards)
+                return ReadyBytes(*(await self._context.waits.measure(load)).buffers)
             reader: Reader = await open_pieces(self._context, self._ref, pieces, owners, shards)
         except UnavailableError:
             if (other := await self._reopen(tried, stop, start)) is None:
                 raise
             reader = other
-        if len(pieces) == 1 and stop - start <= SMALL_WORK:
-            return reader
         return FallbackReader(reader, start, partial(self._reopen, tried, stop))
 
     async def cut(self, start: int, stop: int) -> tuple[list[Piece], dict[DataId, RegisterRef]]:
@@ -157,7 +158,8 @@ class StoredObject:
             if low < high:
                 ranges.append((part, low, high))
             offset += part.size
-        shared = await read_shared_parts(context, (part for part, _, _ in ranges))
+        references = [part for part, _, _ in ranges if part.shared is not None]
+        shared = await read_shared_parts(context, references) if references else {}
         pieces = [
             cut_piece(context, part if part.shared is None else shared[part.shared], low, high)
             for part, low, high in ranges
@@ -232,8 +234,8 @@ async def open_pieces(
 class ReadyBytes:
     """A model.Reader over bytes that are already in memory, such as those of an inline object."""
 
-    def __init__(self, data: bytes | memoryview) -> None:
-        self._left = [memoryview(data)] if data else []
+    def __init__(self, *buffers: bytes | memoryview) -> None:
+        self._left = list(map(memoryview, filter(None, buffers)))
 
     async def next(self) -> Sequence[memoryview] | None:
         """See Reader."""
@@ -405,19 +407,35 @@ class PartsReader:
 
     async def _load(self, piece: Piece) -> "_Loaded":
         shards, self._shards = self._shards, None
-        if shards and (plain := decode_small(piece, shards)) is not None:
-            return _Loaded(_requested_bytes(piece, plain))
         data_id = piece.part.data_id
-        owner = owner_row(self._shared.get(data_id, self._ref).row)
         known = self._digests[1] if self._digests[0] == data_id else None
-        memory = ChunkBuffer()
-        if piece.held_bytes > SMALL_WORK:  # smaller shards are stored in the index
-            lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
-            pooled = self._context.buffers.take_buffer(piece.held_bytes)
-            memory = ChunkBuffer(pooled, piece.part.k, lengths)
-        stripes, digests = await ChunkRead(self._context, owner, piece).run(known, memory)
-        self._digests = (data_id, digests)
-        return _Loaded(_requested_bytes(piece, stripes), memory.reusable)
+        ref = self._shared.get(data_id, self._ref)
+        loaded = await _load_piece(self._context, ref, piece, shards, known)
+        self._digests = (data_id, loaded.digests)
+        return loaded
+
+
+async def _load_piece(
+    context: StoreContext,
+    ref: RegisterRef,
+    piece: Piece,
+    shards: Mapping[int, bytes] | None,
+    digests: bytes | None = None,
+) -> "_Loaded":
+    """Reads and verifies a piece of at most a chunk. The caller must have reserved its memory, unless it is small."""
+    if shards and (plain := decode_small(piece, shards)) is not None:
+        return _Loaded(_requested_bytes(piece, plain))
+    k, size = piece.part.k, piece.held_bytes
+    lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
+    if size > SMALL_WORK:
+        memory = ChunkBuffer(context.buffers.take_buffer(size), k, lengths)
+    elif piece.part.size > k * ROW_SHARD_BYTES:
+        memory = ChunkBuffer(memoryview(bytearray(k * sum(lengths))), k, lengths)
+    else:
+        memory = ChunkBuffer()  # rows of the index bring their own memory
+    plain, digests = await ChunkRead(context, owner_row(ref.row), piece).run(digests, memory)
+    pooled = memory.reusable if size > SMALL_WORK else None
+    return _Loaded(_requested_bytes(piece, plain), pooled, digests)
 
 
 def _requested_bytes(piece: Piece, stripes: Plain) -> list[memoryview]:
@@ -433,10 +451,11 @@ def _requested_bytes(piece: Piece, stripes: Plain) -> list[memoryview]:
 
 
 class _Loaded(msgspec.Struct, frozen=True):
-    """The requested bytes of a piece, and the pooled buffer that holds them, if any."""
+    """The requested bytes of a piece, the pooled buffer that holds them, and the stripe digests of its part."""
 
     buffers: list[memoryview]
     pooled: memoryview | None = None
+    digests: bytes | None = None
 
 
 class _Run:

@@ -10,9 +10,9 @@ import trio
 
 from cluster.base.errors import CorruptError, OverloadedError, UnavailableError
 from cluster.base.ids import DataId
+from cluster.base.path_sizes import SMALL_WORK
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Reader
-from cluster.objects.settings import SMALL_WORK
 from cluster.objects.tier_format import Frames, unpack_outlines
 from cluster.objects.tier_storage import TIER_BYTES, TIER_OPERATIONS, TierUnavailableError
 from cluster.register.records import PartOutline, Tiered, Version

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import UploadId
+from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.layout.document import Layout
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import refusal_error
@@ -37,7 +38,7 @@ from cluster.register.mutations import (
     check_preconditions,
 )
 from cluster.register.proposer import Committed
-from cluster.register.records import INLINE_LIMIT, BodyId, BodyRef, Part, Version
+from cluster.register.records import BodyId, BodyRef, Part, Version
 
 _COUNT_SECONDS = 60.0  # time limit for counting a part, even after its client has disconnected
 # Older promises are requested again. A fence or another writer may have voided them, which is harmless to a PREPARE,

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import QuorumError, StorageFullError
+from cluster.base.path_sizes import MEDIUM_WORK, SMALL_WORK
 from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob
 from cluster.erasure.codec import codec_for
@@ -28,7 +29,6 @@ from cluster.objects.buffers import ClientWindow, Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Digest, PutRequest, Seal
 from cluster.objects.read.source import body_source
-from cluster.objects.settings import SMALL_WORK
 from cluster.objects.write.intake import Intake, Received
 from cluster.objects.write.moved_shards import follow_moves
 from cluster.objects.write.refused import give_up_body
@@ -37,7 +37,6 @@ from cluster.objects.write.target_choice import Target, TargetChoice
 from cluster.register.keys import object_key, owner_row
 from cluster.register.records import Part
 
-_SPLIT_WORK = 1024 * 1024  # larger chunks are hashed and encoded by two threads
 _OnReceived = Callable[[int, Seal], Awaitable[None]] | None
 
 
@@ -162,7 +161,7 @@ class _BodyHasher:
     """The digests of one body. It ensures that each byte is hashed once, even if a later attempt stores it again."""
 
     def __init__(self, digests: Sequence[Digest]) -> None:
-        self.slowest, self.others = digests[:1], digests[1:]
+        self.digests = digests
         self._size = 0  # bytes that were hashed
 
     def take_new(self, data: memoryview, at: int) -> memoryview:
@@ -305,27 +304,25 @@ class _Body:
         hasher, data = self._hasher, lease.buffer[:filled]
         new = hasher.take_new(data, self._size)
         self._size += filled
-        if filled > _SPLIT_WORK:
-            slowest = partial(self._offload_hashing, hasher.slowest, new)
-            await run_together(slowest, partial(self._store, lease, data, hasher.others, new))
-        else:
-            await self._store(lease, data, [*hasher.slowest, *hasher.others], new)
-
-    async def _offload_hashing(self, digests: Sequence[Digest], new: memoryview) -> None:
-        await self._context.runtime.offload(partial(_update, digests, new))
-
-    async def _store(
-        self, lease: Lease, data: memoryview, digests: Sequence[Digest], new: memoryview
-    ) -> None:
-        """Encodes the stripes in `data` and queues their blocks. The same thread feeds `new` to the digests."""
+        offload = self._context.runtime.offload
+        rest = hasher.digests[1:] if filled > MEDIUM_WORK else hasher.digests
 
         def work() -> list[list[Blob]]:
-            _update(digests, new)
+            _update(rest, new)
             return self._encode(data, lease.beside)
 
-        is_small = len(data) <= SMALL_WORK
-        blocks = work() if is_small else await self._context.runtime.offload(work)
-        await self._staging.write(blocks, lease)
+        async def store() -> None:
+            await self._staging.write(
+                work() if filled <= SMALL_WORK else await offload(work), lease
+            )
+
+        async def hash_slowest() -> None:
+            await offload(partial(_update, hasher.digests[:1], new))
+
+        if filled > MEDIUM_WORK:
+            await run_together(hash_slowest, store)
+        else:
+            await store()
 
     def _encode(self, data: memoryview, parity_buffer: memoryview) -> list[list[Blob]]:
         """Returns the blocks for each position. Data blocks are views of `data`, except in a short last stripe.

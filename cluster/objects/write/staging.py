@@ -7,7 +7,6 @@ out to be full than the body's code allows for (see `data_shards`).
 from collections import deque
 from collections.abc import Callable, Sequence
 
-import attrs
 import trio
 from msgspec.structs import replace
 
@@ -25,22 +24,15 @@ from cluster.transport.mux.stream import Waiter
 class _Shard:
     """The bounded queue of blocks for one drive, which a dedicated task drains."""
 
-    def __init__(self, position: int, stage: Stage, capacity: int) -> None:
+    def __init__(self, position: int, stage: Stage) -> None:
         self.position = position
         self.stage = stage
         self.queue: deque[tuple[Sequence[Blob], Lease]] = deque()
         self.scope = trio.CancelScope()
-        self.is_dropped = False
         self.is_complete = False  # all blocks are in the queue
         self._has_written = False
-        self._capacity = capacity
         self._writing = False
         self._wake = Waiter()
-
-    @property
-    def has_capacity(self) -> bool:
-        """Whether another chunk can be queued."""
-        return len(self.queue) < self._capacity
 
     def put(self, blocks: Sequence[Blob], lease: Lease) -> None:
         """Queues blocks, and holds the lease that backs them until they are written."""
@@ -88,7 +80,6 @@ class _Shard:
 
     def drop(self) -> None:
         """Drops the drive from this PUT, and releases its queue."""
-        self.is_dropped = True
         if self.queue and self._writing:
             self.queue.popleft()[1].abandon()
         while self.queue:
@@ -97,45 +88,41 @@ class _Shard:
         self.stage.abort()
 
 
-@attrs.define(eq=False)
 class Staging:
     """The shard writes of one body, for one task. It must call `write` before `close`, and `abort` after any error."""
 
-    _context: StoreContext
-    _layout: Layout
-    _target: Target
-    _header: ShardHeader
-    _size_hint: int = attrs.field(default=0, init=False)  # of a shard
-    _shards: list[_Shard] = attrs.field(factory=list, init=False)
-    _digests: bytes = attrs.field(default=b"", init=False)
-    _written: int = attrs.field(default=0, init=False)  # bitmaps of positions
-    _durable: int = attrs.field(default=0, init=False)
-    _usable: int = attrs.field(default=0, init=False)  # positions that another attempt may use
-    _full: int = attrs.field(default=0, init=False)  # positions that are out of space
-    _first_at: float = attrs.field(default=0.0, init=False)  # when the first shard was durable
-    _changed: Waiter = attrs.field(factory=Waiter, init=False)
-    _has_tasks: bool = attrs.field(default=False, init=False)
+    def __init__(
+        self, context: StoreContext, layout: Layout, target: Target, header: ShardHeader
+    ) -> None:
+        self._context, self._layout, self._target, self._header = context, layout, target, header
+        self._needed = needed_shards(header.k, target.code.k, target.code.n, target.lost)
+        self._size_hint = 0  # of a shard
+        self._shards: list[_Shard] = []  # those that have not been dropped
+        self._digests = b""
+        self._active = self._written = self._durable = 0  # bitmaps of positions
+        self._usable = 0  # positions that another attempt may use
+        self._full = target.full  # positions that are out of space
+        self._first_at = 0.0  # when the first shard was durable
+        self._changed = Waiter()
+        self._is_over: Callable[[], bool] | None = None  # what the caller waits for
+        self._has_tasks = False
 
     def open(self, size_hint: int) -> None:
         """Opens a shard of about `size_hint` bytes on every usable drive. Raises StorageFullError or QuorumError."""
-        header, self._size_hint, self._full = self._header, size_hint, self._target.full
+        self._size_hint = size_hint
         for position, drive in enumerate(self._target.drives):
             if drive.state not in ANSWERING or self._target.avoid >> position & 1:
                 continue
-            own = ShardHeader(
-                data_id=header.data_id, owner=header.owner, position=position, k=header.k,
-                m=header.m, block=header.block, codec=header.codec, home=header.home,
-            )  # fmt: skip
             try:
-                stage = drive.open_stage(own, size_hint)
+                stage = drive.open_stage(replace(self._header, position=position), size_hint)
             except DriveFullError:
                 self._note_full(position)
             except DriveError:
                 pass
             else:
-                self._shards.append(_Shard(position, stage, self._context.settings.queue_chunks))
-        self._usable = sum(1 << shard.position for shard in self._shards)
-        self._require(self._usable)
+                self._shards.append(_Shard(position, stage))
+                self._active |= 1 << position
+        self._require_done(self._active)
 
     @property
     def failed(self) -> Target:
@@ -144,13 +131,8 @@ class Staging:
         return replace(self._target, avoid=lost | self._full, full=self._full)
 
     @property
-    def _needed(self) -> int:
-        target = self._target
-        return needed_shards(self._header.k, target.code.k, target.code.n, target.lost)
-
-    @property
     def _can_succeed(self) -> bool:
-        return self._needed <= len(self._active) and not self._is_too_full
+        return self._needed <= len(self._shards) and not self._is_too_full
 
     @property
     def _is_too_full(self) -> bool:
@@ -161,39 +143,53 @@ class Staging:
         self._full |= 1 << position
         self._context.full_drives.note_refusal(self._target.drives[position], self._size_hint)
 
-    @property
     def _is_spread(self) -> bool:
         if self._context.settings.ack == "shards":
             return True
         of_node = self._layout.machines
         positions = self._target.partition.positions
         machines = [of_node[position.node] for position in positions]
-        return is_spread(self._durable, self._active_positions(), machines, self._header.k)
+        return is_spread(self._durable, self._active, machines, self._header.k)
 
     async def write(self, blocks: Sequence[Sequence[Blob]], lease: Lease) -> None:
         """Queues the next blocks of every position. Raises QuorumError or StorageFullError if too few drives remain."""
         settings = self._context.settings
-        if not all(shard.has_capacity for shard in self._active):
-            with trio.move_on_after(settings.overflow_seconds):
-                while not all(shard.has_capacity for shard in self._active):
-                    await self._changed.sleep()
-            with trio.move_on_after(settings.stage_seconds):
-                while self._count_with_capacity() < self._needed <= len(self._active):
-                    await self._changed.sleep()
-        for shard in self._active:
-            if shard.has_capacity:
+
+        def count_ready() -> int:
+            return len([one for one in self._shards if len(one.queue) < settings.queue_chunks])
+
+        if count_ready() < len(self._shards):
+            await self._wait(lambda: count_ready() == len(self._shards), settings.overflow_seconds)
+            await self._wait(
+                lambda: not count_ready() < self._needed <= len(self._shards),
+                settings.stage_seconds,
+            )
+        for shard in self._shards:
+            if len(shard.queue) < settings.queue_chunks:
                 shard.put(blocks[shard.position], lease)
             else:
-                shard.drop()
-        self._usable = self._active_positions()
-        self._require(self._usable)
+                self._drop(shard)
+        self._require_done(self._active)
         if not self._has_tasks:  # started any earlier, they would only wait for their blocks
             self._has_tasks = True
-            for shard in self._active:
+            for shard in self._shards:
                 self._context.nursery.start_soon(self._write_shard, shard)
 
-    def _count_with_capacity(self) -> int:
-        return sum(shard.has_capacity for shard in self._active)
+    async def _wait(self, is_over: Callable[[], bool], seconds: float) -> bool:
+        """Waits at most `seconds` for a condition on the shards, and returns whether it holds."""
+        if not is_over():
+            with trio.move_on_after(seconds):
+                self._is_over = is_over
+                try:
+                    while not is_over():
+                        await self._changed.sleep()
+                finally:
+                    self._is_over = None
+        return is_over()
+
+    def _note_change(self) -> None:
+        if self._is_over is not None and self._is_over():
+            self._changed.wake()
 
     async def wait_written(self) -> None:
         """Waits until D drives have written their first blocks. Until then, the caller can still make another attempt.
@@ -202,10 +198,11 @@ class Staging:
         """
         settings = self._context.settings
         await self._wait_for_enough(lambda: self._written, settings.retry_seconds)
-        with trio.move_on_after(settings.admission_seconds):
-            while self._active_positions() & ~self._written and self._can_succeed:
-                await self._changed.sleep()
-        self._require_done(self._written & self._active_positions())
+        await self._wait(
+            lambda: not self._active & ~self._written or not self._can_succeed,
+            settings.admission_seconds,
+        )
+        self._require_done(self._written & self._active)
 
     async def close(self, digests: bytes, limit_seconds: float) -> int:
         """Makes the shards durable, and returns a bitmap of the positions that are.
@@ -215,30 +212,26 @@ class Staging:
         """
         settings = self._context.settings
         self._digests = digests
-        for shard in self._active:
+        for shard in self._shards:
             shard.complete()
         await self._wait_for_enough(lambda: self._durable, limit_seconds)
         self._require_done(self._durable)
-        if self._durable.bit_count() < len(self._active):
-            spent = trio.current_time() - self._first_at
-            grace = max(2 * spent, settings.straggler_min_seconds)
-            deadline = trio.current_time() + settings.straggler_max_seconds
-            with trio.move_on_after(min(grace, settings.straggler_max_seconds)):
-                while self._durable.bit_count() < len(self._active):
-                    await self._changed.sleep()
-            with trio.move_on_at(deadline):
-                while not self._is_spread:
-                    await self._changed.sleep()
+        if not self._active & ~self._durable:
+            return self._durable
+        began, most = trio.current_time(), settings.straggler_max_seconds
+        grace = max(2 * (began - self._first_at), settings.straggler_min_seconds)
+        await self._wait(lambda: not self._active & ~self._durable, min(grace, most))
+        await self._wait(self._is_spread, max(0.0, began + most - trio.current_time()))
         self._require_done(self._durable)  # a late drive may have proved to be full
         now = trio.current_time()
-        for shard in self._active:
+        for shard in self._shards:
             if self._durable >> shard.position & 1:
                 continue
             shard.scope.deadline = now + settings.straggler_feed_seconds
             if shard.queue:
                 # If another request needs the memory, the shard is dropped and left to repair. A shard that is already
                 # being synced is nearly durable, so it gets more time.
-                since = now + settings.straggler_max_seconds if shard.is_whole else now
+                since = now + most if shard.is_whole else now
                 self._context.buffers.offer(shard, shard.free_memory, since=since, is_costly=True)
         return self._durable
 
@@ -250,11 +243,9 @@ class Staging:
         """
         code, lost = self._target.code, self._target.lost
         give_up = trio.current_time() + self._context.settings.stage_seconds
-        while True:
-            with trio.move_on_after(seconds):
-                while done().bit_count() < self._needed and self._can_succeed:
-                    await self._changed.sleep()
-                return
+        while not await self._wait(
+            lambda: done().bit_count() >= self._needed or not self._can_succeed, seconds
+        ):
             k = data_shards(code.k, code.m, live=done().bit_count(), full=0, lost=lost)
             if k is not None or trio.current_time() >= give_up:
                 return
@@ -262,14 +253,12 @@ class Staging:
     def abort(self) -> None:
         """Drops all shards."""
         for shard in self._shards:
-            shard.drop()
+            self._drop(shard)
 
-    @property
-    def _active(self) -> list[_Shard]:
-        return [shard for shard in self._shards if not shard.is_dropped]
-
-    def _active_positions(self) -> int:
-        return sum(1 << shard.position for shard in self._active)
+    def _drop(self, shard: _Shard) -> None:
+        self._shards = [other for other in self._shards if other is not shard]
+        self._active &= ~(1 << shard.position)
+        shard.drop()
 
     def _require_done(self, done: int) -> None:
         """Raises an error if fewer than D positions are done, and records which positions the next attempt may use.
@@ -277,12 +266,8 @@ class Staging:
         Normally these are all that have not failed. If those would have been enough, some were too slow, and only the
         positions that are done may be used.
         """
-        active = self._active_positions()
-        self._usable = done if self._can_succeed else active
-        self._require(done)
-
-    def _require(self, positions: int) -> None:
-        have = positions.bit_count()
+        self._usable = done if self._can_succeed else self._active
+        have = done.bit_count()
         if self._is_too_full:
             count, n = self._full.bit_count(), self._target.code.n
             raise StorageFullError(f"{count} of {n} drives are out of space for this object")
@@ -292,26 +277,25 @@ class Staging:
             raise QuorumError(self._needed, have, "can take shards")
 
     async def _write_shard(self, shard: _Shard) -> None:
-        bit, is_done = 1 << shard.position, False
+        bit = 1 << shard.position
         try:
             with shard.scope:
                 while await shard.wait_for_blocks() and not shard.is_whole:
                     await shard.write_first()
                     self._written |= bit
-                    self._changed.wake()
+                    self._note_change()
                 await shard.close(self._digests)
                 if not self._durable:
                     self._first_at = trio.current_time()
                 self._durable |= bit
-                is_done = True
         except DriveError as error:
             if isinstance(error, DriveFullError):
                 self._note_full(shard.position)
         finally:
-            if not is_done:
-                shard.drop()
+            if not self._durable & bit:
+                self._drop(shard)
             self._context.buffers.withdraw(shard)
-            self._changed.wake()
+            self._note_change()
 
 
 def is_spread(durable: int, expected: int, machines: Sequence[str], k: int) -> bool:

@@ -14,6 +14,7 @@ import cluster.engine.index.sqlite as sqlite_module
 import cluster.engine.rows.common_prefixes as roll_up_module
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
+from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.engine.index import queries
 from cluster.engine.index.rows import (
     Batch,
@@ -36,7 +37,6 @@ from cluster.engine.rows.common_prefixes import roll_up
 from cluster.register.counts import NO_COUNTS, Counts
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, GONE, LIVE, ScanRow, Skip
-from cluster.register.records import INLINE_LIMIT
 from tests.drives.memory.index import MemoryIndex
 
 BUCKET = BucketId(bytes(16))

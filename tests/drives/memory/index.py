@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
+from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.drives.drive import Backlog
 from cluster.engine.index.losses import NO_LOSSES, Losses
 from cluster.engine.index.rows import (
@@ -28,7 +29,6 @@ from cluster.register.anti_entropy import FIRST_ROW, RowAt
 from cluster.register.counts import NO_COUNTS, Counts, add_counts
 from cluster.register.keys import AFTER_ALL, AFTER_SYSTEM, bucket_of
 from cluster.register.messages import CHOSEN, ScanRow, Skip
-from cluster.register.records import INLINE_LIMIT
 
 MAX_POSITIONS = 32  # of a set
 

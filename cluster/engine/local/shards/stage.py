@@ -7,6 +7,7 @@ from pathlib import Path
 import trio
 
 from cluster.base.ids import ClusterId
+from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_SHARD_BYTES
 from cluster.drives.drive import FULL, STAGING, Blob, DriveError, DriveFullError, DriveState
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_ops import FileOps
@@ -15,9 +16,7 @@ from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.shards.files import ShardWriter, shard_path
 from cluster.engine.local.shards.group_sync import GroupSync
 from cluster.engine.rows.shards import ShardKey, ShardRows
-from cluster.engine.rows.small_shards import FIRST_LEVEL_ROW_BYTES
 from cluster.erasure.shard_format import ShardHeader
-from cluster.register.records import SMALL_SHARD_BYTES
 
 
 def is_row_shard(first: int, lengths: Sequence[int]) -> bool:
@@ -208,7 +207,7 @@ class LocalStage:
     async def _commit(self, row: ShardRow, body: bytes | None) -> None:
         try:
             await self._rows.add(row, body, self._remove_file)
-            if body is not None and len(body) > FIRST_LEVEL_ROW_BYTES:
+            if body is not None and len(body) > ROW_SHARD_BYTES:
                 self._discard_later(self._discard_former_file)
             else:
                 self._release()

@@ -1,0 +1,23 @@
+"""The sizes in bytes at which a PUT or a GET takes another path (ADR 98). Each limit is inclusive.
+
+tests/e2e/test_path_sizes.py stores and reads objects on both sides of every constant in this module.
+"""
+
+# -- Where the bytes are stored. These three belong to the formats.
+
+# An object is stored inline, beside its record on all n drives of its partition.
+INLINE_LIMIT = 4 << 10
+# A shard is a row of the index in every store, which saves the two syncs of a file.
+ROW_SHARD_BYTES = 16 << 10
+# A shard of one block travels with the messages of its record. In a cluster it is a row, too (ADR 75).
+SMALL_SHARD_BYTES = 64 << 10
+
+# -- How a request handles them.
+
+# A body costs less than the means of handling a large one. It is hashed and coded without a thread, is read without the
+# buffer pool, leaves with the head of its response, and is kept for a second run of its PUT (ADR 33).
+SMALL_WORK = 64 << 10
+# A chunk is hashed and coded by one thread instead of two, and is decoded without any. A copy reads its source first.
+MEDIUM_WORK = 1 << 20
+# A PUT runs on a cached bucket record. A longer one would outlast the promises that validate the record (ADR 34).
+MAX_CACHED_BUCKET_BYTES = 4 << 20
