@@ -1,6 +1,8 @@
 """Compares `storectl migrate` with `rclone sync`: both copy from one MinIO into a new node, in turn.
 
-Run it with `python -m tests.bench.migration [PAIRS]`, after `make interop` has installed MinIO.
+`storectl migrate` also copies from the drives of that MinIO, which is idle meanwhile.
+
+Run it with `python -m tests.bench.migration [ROUNDS [DRIVES]]`, after `make interop` has installed MinIO.
 """
 
 import os
@@ -19,6 +21,7 @@ from tests.e2e.client import Client
 from tests.e2e.node import running_node
 from tests.interop.minio_server import running_minio
 from tests.migrate.stores import connect, migration, put_parts
+from tests.migrate.volumes import as_source, drives_in
 
 # The name of a bucket, and the number and size of its objects.
 DATA = (("small", 1500, 8 << 10), ("medium", 200, 1 << 20), ("large", 4, 64 << 20))
@@ -62,12 +65,19 @@ def measure(command):
     return elapsed, sum(after[:2]) - sum(before[:2])
 
 
-def main(pairs):
-    tools, samples = {"storectl migrate": migration, "rclone sync": rclone}, {}
-    with tempfile.TemporaryDirectory() as root, running_minio(Path(root, "minio")) as minio:
+def main(rounds=3, drive_count=1):
+    def from_drives(_, node, bucket):
+        return migration(as_source(drives_in(Path(root, "minio"))), node, bucket)
+
+    tools = {"storectl migrate": migration, "from the drives": from_drives, "rclone sync": rclone}
+    drives, samples = [f"data{number}" for number in range(drive_count)], {}
+    with (
+        tempfile.TemporaryDirectory() as root,
+        running_minio(Path(root, "minio"), drives=drives, MINIO_CI_CD="on") as minio,
+    ):
         for bucket, count, size in DATA:
             fill(minio, bucket, count, size)
-        for name, command in [*tools.items()] * pairs:
+        for name, command in [*tools.items()] * rounds:
             with tempfile.TemporaryDirectory(dir=root) as own, running_node(Path(own)) as node:
                 for bucket, *_ in DATA:
                     figures = measure(command(minio, node, bucket))
@@ -81,4 +91,4 @@ def main(pairs):
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]) if sys.argv[1:] else 3)
+    main(*map(int, sys.argv[1:]))

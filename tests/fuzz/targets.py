@@ -1,6 +1,6 @@
 """The table of all fuzz targets."""
 
-from tests.fuzz import bodies, heads, identities, minio, peers
+from tests.fuzz import bodies, heads, identities, minio, peers, volumes
 from tests.fuzz.harness import FuzzTarget
 
 TARGETS = {
@@ -17,6 +17,8 @@ TARGETS = {
     "minio-export": FuzzTarget(minio.import_export, minio.export_seeds),
     "minio-policy": FuzzTarget(minio.translate, minio.policy_seeds, 20 << 10),
     "minio-message": FuzzTarget(minio.decrypt, minio.message_seeds, 40 << 10),
+    "minio-xl-meta": FuzzTarget(volumes.read_key, volumes.xl_meta_seeds),
+    "minio-own-file": FuzzTarget(volumes.read_own_file, volumes.own_file_seeds),
     "peer-framing": FuzzTarget(peers.receive_call_frames, peers.call_frame_seeds),
     "peer-mux": FuzzTarget(peers.receive_mux_frames, peers.mux_frame_seeds),
     "peer-greeting": FuzzTarget(peers.receive_hello, peers.hello_seeds, 256),

@@ -4,6 +4,8 @@ Beside its drives, each sample has what MinIO answered about its buckets (`expec
 (`iam.zip`). The data is periodic, so that the archives are small.
 """
 
+import base64
+import hashlib
 import io
 import json
 import random
@@ -55,6 +57,7 @@ def upload(s3, key, sizes, **arguments):
 
 def fill_store(minio, s3):
     """Creates the buckets plain, versioned, suspended, locked and empty, and the identities."""
+    s3.meta.events.register("before-sign.s3", _add_md5)
     for bucket in ("plain", "versioned", "suspended", "empty"):
         s3.create_bucket(Bucket=bucket)
     s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
@@ -81,6 +84,14 @@ def fill_store(minio, s3):
     quota = json.dumps({"quota": 1 << 30, "quotatype": "hard"}).encode()
     call_admin(minio, "PUT", "set-bucket-quota", "bucket=plain", quota)
     _add_identities(minio)
+
+
+def _add_md5(request, **_):
+    """Older releases require the header for locks and settings."""
+    if body := request.body:
+        data = body if isinstance(body, bytes) else body.getvalue()
+        del request.headers["Content-MD5"]
+        request.headers["Content-MD5"] = base64.b64encode(hashlib.md5(data).digest()).decode()
 
 
 def _fill_plain(s3):

@@ -7,6 +7,8 @@ import tarfile
 from pathlib import Path
 from types import SimpleNamespace
 
+import xxhash
+
 from tests.migrate.stores import snapshot
 
 SAMPLES = Path(__file__).parent / "samples"
@@ -87,3 +89,9 @@ def write_file_mode(drive):
         os.utime(drive / name, (1_600_000_000, 1_600_000_000))
     (drive / "files" / "a").mkdir()
     return etags
+
+
+def with_checksum(xl_meta):
+    """Returns an xl.meta with the checksum that its changed content needs."""
+    end = 13 + int.from_bytes(xl_meta[9:13])
+    return xl_meta[:end] + b"\xce" + xxhash.xxh64_digest(xl_meta[13:end])[4:] + xl_meta[end + 5 :]

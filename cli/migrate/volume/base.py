@@ -2,7 +2,7 @@
 
 import abc
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import attrs
@@ -42,10 +42,10 @@ class VolumeKey:
 
 @attrs.frozen
 class ErasureSet:
-    """The drives that were found of a set of `size` drives. Those that MinIO was still filling are `healing`."""
+    """The drives that were found of a set of `size`, with their positions. MinIO was still filling `healing`."""
 
     size: int
-    drives: Sequence[Path]
+    drives: Mapping[Path, int]
     healing: Collection[Path] = ()
 
     def may_have(self, holders: Collection[Path]) -> bool:

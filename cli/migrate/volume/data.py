@@ -11,7 +11,7 @@ from typing import BinaryIO, NamedTuple
 import attrs
 
 from cli.migrate.volume.files import open_regular
-from cli.migrate.volume.gaps import GAP_DATA, GapError, as_gap
+from cli.migrate.volume.gaps import GAP_DATA, GAP_ETAG, GapError, as_gap
 from cli.migrate.volume.highwayhash import HIGHWAY_BYTES, highway_hash
 from cli.migrate.volume.parity import interpolate_shard
 from cli.migrate.volume.xl_meta import XlLayout
@@ -84,14 +84,17 @@ class StripedData:
 
         `checkpoint` is called for each block, and may raise an exception.
         """
-        md5s = self._md5s(checkpoint)
-        of_parts = hashlib.md5(b"".join(md5s), usedforsecurity=False).hexdigest()
-        if etag in {b"".join(md5s).hex(), f"{of_parts}-{len(md5s)}"}:
+        if etag in (etags := self.etags(checkpoint)):
             return self
         careful = attrs.evolve(self, hashes_all=True)
-        return self if StripedData._md5s(careful, checkpoint) == md5s else careful
+        confirmed = careful.etags(checkpoint)
+        # The checksums cover each shard, but not its place among the others.
+        if etag not in confirmed and self.layout.data_shards > 1:
+            raise GapError(GAP_ETAG)
+        return self if confirmed == etags else careful
 
-    def _md5s(self, checkpoint: Callable[[], None]) -> list[bytes]:
+    def etags(self, checkpoint: Callable[[], None]) -> tuple[str, str]:
+        """Returns the ETags that the data would have after a PUT and after a multipart upload. Raises GapError."""
         md5s = []
         for start, stop in pairwise(accumulate(self.part_sizes, initial=0)):
             digest = hashlib.md5(usedforsecurity=False)
@@ -100,7 +103,8 @@ class StripedData:
                     checkpoint()
                     digest.update(piece)
             md5s.append(digest.digest())
-        return md5s
+        joined = b"".join(md5s)
+        return joined.hex(), f"{hashlib.md5(joined, usedforsecurity=False).hexdigest()}-{len(md5s)}"
 
 
 class _PartReader:
@@ -151,7 +155,7 @@ class _PartReader:
 
 
 def _read_exactly(file: BinaryIO, size: int, at: int) -> bytes:
-    data = os.pread(file.fileno(), size, at)
-    if len(data) < size:
+    is_short = os.fstat(file.fileno()).st_size < at + size
+    if is_short or len(data := os.pread(file.fileno(), size, at)) < size:
         raise GapError(GAP_DATA)
     return data

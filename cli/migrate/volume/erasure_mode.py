@@ -109,7 +109,7 @@ def _candidates(within: ErasureSet, path: str) -> Iterator[_Candidate]:
     for (version_id, mtime_ns, _), held in copies.items():
         outcome: ListedVersion | str | None
         try:
-            outcome = _agreed(held, within.size, path)
+            outcome = _agreed(held, within, path)
         except gaps.GapError as error:
             outcome = str(error)
         if outcome is None:
@@ -117,26 +117,28 @@ def _candidates(within: ErasureSet, path: str) -> Iterator[_Candidate]:
         yield _Candidate(version_id, mtime_ns, outcome)
 
 
-def _agreed(held: Mapping[Path, XlVersion], set_size: int, path: str) -> ListedVersion | None:
+def _agreed(held: Mapping[Path, XlVersion], within: ErasureSet, path: str) -> ListedVersion | None:
     """Returns the version that these drives have, or None if they are too few. Raises GapError."""
     first = next(iter(held.values()))
-    if 2 * len(held) < set_size:
+    if 2 * len(held) < within.size:
         return None
     if first.layout is None:
         mtime_ms = first.mtime_ns // 10**6
         return ListedVersion(version_id=first.version_id, mtime_ms=mtime_ms, is_marker=True)
-    shards = {one.shard: HeldShard(one.shard, drive, one.inline_at) for drive, one in held.items()}
-    if len(shards) < first.layout.data_shards:
+    if len(held) < first.layout.data_shards:
         return None
+    if len(numbers := first.layout.shard_numbers) != within.size:
+        raise gaps.GapError(gaps.GAP_METADATA)
+    shards = [HeldShard(numbers[within.drives[one]], one, held[one].inline_at) for one in held]
     # Tags and locks change in place, so a drive may have the right data and old metadata.
     votes: dict[frozenset[tuple[str, bytes]], list[XlVersion]] = {}
     for one in held.values():
         shown = (item for item in one.metadata.items() if not item[0].startswith("x-minio-"))
         votes.setdefault(frozenset(shown), []).append(one)
     most = max(votes.values(), key=len)
-    if 2 * len(most) < set_size or 2 * len(most) <= len(held):
+    if 2 * len(most) < within.size or 2 * len(most) <= len(held):
         raise gaps.GapError(gaps.GAP_QUORUM)
-    data = StripedData(path, first.layout, sorted(shards.values()))
+    data = StripedData(path, first.layout, sorted(shards))
     return describe_stored(first.version_id, first.mtime_ns, most[0].metadata, data)
 
 

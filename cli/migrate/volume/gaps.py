@@ -16,6 +16,10 @@ GAP_TIERED = f"MinIO has moved the data of this version to a remote tier. {THROU
 GAP_FORMAT = f"This is stored in a version of MinIO's format that is unknown here. {THROUGH_MINIO}"
 GAP_METADATA = "The metadata of this object is damaged. Restore the object from a backup."
 GAP_DATA = "The data of this version is damaged or missing. Add any drives that were left out, or restore it from a backup."
+GAP_ETAG = (
+    "The shards of this version are intact, but do not yield its ETag, so nothing confirms that they belong together. "
+    f"That is normal after `minio --no-compat`. {THROUGH_MINIO}"
+)
 GAP_QUORUM = "Too few drives agree on this version. Add any drives that were left out, or restore it from a backup."
 GAP_SPECIAL = (
     "This is a symbolic link or a special file, which is never read. Replace it by a regular file or directory, or "

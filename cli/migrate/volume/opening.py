@@ -66,7 +66,7 @@ def open_volume(paths: Sequence[Path]) -> Volume:
     if any(one.id != first.id or "fs" in {one.format, first.format} for one in others):
         raise ConfigError("the drives belong to several MinIO deployments: name those of only one")
     if first.format == "fs":
-        return FileVolume(first.id, [ErasureSet(1, [*formats])])
+        return FileVolume(first.id, [ErasureSet(1, dict.fromkeys(formats, 0))])
     drives = {one.xl.this: path for path, one in formats.items()}
     if len(drives) < len(formats):
         raise ConfigError("two of the directories are copies of one drive: name only one of them")
@@ -97,7 +97,7 @@ def _read_format(path: Path) -> _Format:
 
 
 def _set_of(ids: Sequence[str], drives: Mapping[str, Path]) -> ErasureSet:
-    found = [drives[one] for one in dict.fromkeys(ids) if one in drives]
+    found = {drives[one]: position for position, one in enumerate(ids) if one in drives}
     marker = f"{MINIO_DIRECTORY}/buckets/.healing.bin"
     return ErasureSet(len(ids), found, [one for one in found if os.path.lexists(one / marker)])
 

@@ -101,7 +101,7 @@ class _Listing:
     _page: deque[VolumeKey] = attrs.field(factory=deque)
 
     async def next(self) -> ListedKey | None:
-        while self._page or await _in_thread(self._read_page):
+        while len(self._page) or await _in_thread(self._read_page):
             found = self._page.popleft()
             for finding in found.findings:
                 self._report(finding)

@@ -38,7 +38,10 @@ class _Object(_Marker, frozen=True, kw_only=True):
     coding: int = msgspec.field(name="EcAlgo")
     hashing: int = msgspec.field(name="CSumAlgo")
     data_shards: _Shard = msgspec.field(name="EcM")
-    shard: _Shard = msgspec.field(name="EcIndex")
+    # The field EcIndex also names this drive's shard, but is wrong after an object was copied onto itself.
+    distribution: Annotated[tuple[_Shard, ...], msgspec.Meta(max_length=32)] = msgspec.field(
+        name="EcDist"
+    )
     block_bytes: Annotated[int, msgspec.Meta(ge=1 << 16, le=10 << 20)] = msgspec.field(
         name="EcBSize"
     )
@@ -61,6 +64,7 @@ class XlLayout(msgspec.Struct, frozen=True):
     """How the data of a version is divided, which is the same on all drives."""
 
     directory: str
+    shard_numbers: tuple[int, ...]  # from 0, for each position in the set
     data_shards: int
     block_bytes: int
     part_numbers: tuple[int, ...]
@@ -74,25 +78,25 @@ class XlVersion:
     Attributes:
         metadata: That of the client and that of MinIO, with names in lower case.
         layout: None for a delete marker.
-        shard: Which shard the drive has, from 0.
-        inline_at: The offset of that shard in xl.meta, unless it has files of its own.
+        inline_at: The offset of the drive's shard in xl.meta, unless it has files of its own.
     """
 
     version_id: str
     mtime_ns: int
     metadata: Mapping[str, bytes]
     layout: XlLayout | None = None
-    shard: int = 0
     inline_at: int | None = None
 
 
 def parse_xl_meta(file: BinaryIO) -> list[XlVersion]:
     """Verifies the checksum, and returns the versions, oldest first. Inline data is skipped. Raises GapError."""
     with as_gap():
+        limit = min(file.seek(0, io.SEEK_END), MAX_METADATA_FILE_BYTES)
+        file.seek(0)
         _require(file.read(4) == _MAGIC)
         if file.read(4) != _VERSION:
             raise GapError(GAP_FORMAT)
-        table = _string(file)
+        table = _string(file, limit)
         _require(_number(file) == xxhash.xxh64_intdigest(table) & 0xFFFFFFFF)
         entries = io.BytesIO(table)
         if max(_number(entries), _number(entries)) > _NEWEST_ENCODING:
@@ -122,10 +126,12 @@ def _version_of(entry: _Entry, inline: Mapping[bytes, int]) -> XlVersion:
         name.lower(): _string(io.BytesIO(raw)) for name, raw in sorted((found.user or {}).items())
     }
     directory = str(uuid.UUID(bytes=found.directory))
-    layout = XlLayout(directory, found.data_shards, found.block_bytes, numbers, sizes)
+    shards = tuple(one - 1 for one in found.distribution)
+    _require(sorted(shards) == [*range(len(shards))])
+    layout = XlLayout(directory, shards, found.data_shards, found.block_bytes, numbers, sizes)
     is_inline = "x-minio-internal-inline-data" in system and len(sizes) == 1
     inline_at = inline.get(version_id.encode()) if is_inline else None
-    return XlVersion(version_id, found.mtime_ns, user | system, layout, found.shard - 1, inline_at)
+    return XlVersion(version_id, found.mtime_ns, user | system, layout, inline_at)
 
 
 def _inline_offsets(file: BinaryIO) -> dict[bytes, int]:
