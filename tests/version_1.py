@@ -4,7 +4,7 @@ from contextlib import aclosing
 
 from msgspec.structs import replace
 
-from cluster.base.wire import MAX_HLC
+from cluster.base.clock import MAX_HLC
 from cluster.drives.drive import STAGING
 from cluster.erasure.profile import Profile
 from cluster.layout.document import Code, DriveRef, Partition, Pool, Position

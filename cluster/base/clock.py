@@ -7,10 +7,12 @@ wall clock if a node once started with a wrong date, so hybrid times must only b
 
 import struct
 from collections.abc import Callable
+from typing import Annotated
 
 import msgspec
 
 _PACKED = struct.Struct(">QQ")
+MAX_HLC = (1 << 48) - 1
 MAX_LOGICAL = (1 << 16) - 1
 MAX_PROPOSER = (1 << 64) - 1
 BALLOT_BYTES = _PACKED.size  # packed
@@ -21,9 +23,9 @@ MAX_SKEW_MS = 30_000
 class Ballot(msgspec.Struct, frozen=True, order=True, array_like=True, gc=False):
     """A totally ordered proposal number. Ballots are unique (I1), because each process picks a random `proposer`."""
 
-    hlc: int  # hybrid time in ms, 48 bits
-    logical: int  # 16 bits
-    proposer: int  # 64 bits
+    hlc: Annotated[int, msgspec.Meta(ge=0, le=MAX_HLC)]  # hybrid time in ms
+    logical: Annotated[int, msgspec.Meta(ge=0, le=MAX_LOGICAL)]
+    proposer: Annotated[int, msgspec.Meta(ge=0)]  # MessagePack has no integer above MAX_PROPOSER
 
     def pack(self) -> bytes:
         """Returns 16 bytes that sort like the ballot: hlc48 ‖ logical16 ‖ proposer64."""

@@ -10,13 +10,12 @@ from typing import Annotated, Generic, TypeVar
 
 import msgspec
 
-from cluster.base.clock import MAX_LOGICAL, Ballot, HybridClock
+from cluster.base.clock import MAX_HLC, MAX_LOGICAL, Ballot, HybridClock
 from cluster.base.ids import ClusterId, NodeId
 
 _T = TypeVar("_T")
 
 MAX_TIMEOUT_MS = 48 * 3600 * 1000  # twice the longest PUT
-MAX_HLC = (1 << 48) - 1
 # The year 6429. No system clock can be set that far ahead, and merging such a time could exhaust the ballots.
 LAST_PLAUSIBLE_HLC = MAX_HLC // 2
 

@@ -2,10 +2,9 @@
 
 from collections.abc import Collection, Sequence
 
-from cluster.base.clock import Ballot
+from cluster.base.clock import MAX_HLC, Ballot
 from cluster.base.errors import StaleBucketError, UnavailableError
 from cluster.base.ids import DataId, RowKey, data_id_hlc
-from cluster.base.wire import MAX_HLC
 from cluster.healing.settings import healing_ref
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table

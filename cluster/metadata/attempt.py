@@ -274,7 +274,8 @@ class Attempt:
         """
         drives = self._members.drives
         # Sharing one message object lets it be sent only once to each node.
-        chosen = Learn(row=self._row, ballot=sent.ballot, set_id=sent.set_id, is_bulk=sent.is_bulk)
+        chosen = Learn(row=self._row, ballot=sent.ballot, set_id=sent.set_id)
+        chosen = chosen.routed(is_bulk=sent.is_bulk)
         for drive in drives:
             drive.submit(chosen, ignore_reply)
 
@@ -283,7 +284,7 @@ class Attempt:
             accepted = self._proposer.accepted
             if accepted.bit_count() < len(drives):
                 complete = self._members.complete_positions(accepted)
-                learn = replace(chosen, acceptors=complete)
+                learn = replace(chosen, acceptors=complete).routed(is_bulk=sent.is_bulk)
                 for index, drive in enumerate(drives):
                     if accepted >> index & 1:
                         drive.submit(learn, ignore_reply)

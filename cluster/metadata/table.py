@@ -411,8 +411,7 @@ class Table:
             epoch=members.epoch,
             bucket_epoch=ref.bucket_epoch,
             set_id=ref.set_id,
-            is_bulk=True,
-        )
+        ).routed(is_bulk=True)
         return EarlyPrepare(members, self.timer, message)
 
     async def validate(self, ref: RegisterRef) -> EarlyPrepare:

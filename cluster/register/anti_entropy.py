@@ -5,35 +5,57 @@ introduce no new data and their results never reach a client. `set_id` is as in 
 """
 
 import enum
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Sequence
+from typing import Annotated, NamedTuple, TypeAlias
 
 import msgspec
 
 from cluster.base.clock import Ballot
-from cluster.base.ids import BucketId, DataId, RowKey
-from cluster.register.records import BodyId, KeyState
+from cluster.base.ids import RowKey
+from cluster.base.wire import Uint48, Wire
+from cluster.register.fields import (
+    MAX_PAGE_ROWS,
+    MAX_POSITIONS,
+    PackedBallot,
+    WireBodies,
+    WireBodyId,
+    WireBucket,
+    WireBuckets,
+    WireBytes,
+    WireDataId,
+    WireDataIds,
+    WireInt,
+    WireInts,
+    WireLimit,
+    WirePosition,
+    WireRow,
+)
+from cluster.register.records import KeyState
 from cluster.register.remote_bodies import ReferenceCheck
 
 FIRST_ROW = RowKey(b"")
+_MAX_SYNC_BYTES = 4 << 20  # per page; an oversized row is sent with the bodies that fit
 
 
 class RowAt(NamedTuple):
     """A register at a ballot."""
 
-    row: RowKey
+    row: WireRow
     ballot: Ballot
 
 
-class GetBallots(msgspec.Struct, frozen=True, kw_only=True):
+NamedRows: TypeAlias = Annotated[Sequence[RowAt], msgspec.Meta(max_length=1024)]
+
+
+class GetBallots(Wire, frozen=True, kw_only=True, tag=9):
     """Requests the durable ballots of these rows. A drive that is below a given ballot records the row as missing."""
 
-    rows: Sequence[RowAt]
-    epoch: int
-    set_id: int = -1
+    rows: NamedRows
+    epoch: WireInt
+    set_id: WireInt = -1
 
 
-class Purge(msgspec.Struct, frozen=True, kw_only=True):
+class Purge(Wire, frozen=True, kw_only=True, tag=10):
     """Deletes chosen tombstones whose rows are still at the given ballots, durably before the reply.
 
     It may be sent only after GetBallots has shown all n drives at or above these ballots (I9). The tombstones must also
@@ -41,12 +63,12 @@ class Purge(msgspec.Struct, frozen=True, kw_only=True):
     applies to every row of the drive.
     """
 
-    rows: Sequence[RowAt]
-    epoch: int
-    set_id: int = -1
+    rows: NamedRows
+    epoch: WireInt
+    set_id: WireInt = -1
 
 
-class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
+class Install(Wire, frozen=True, kw_only=True, eq=False, tag=11):
     """Installs a state copied from other drives. It is not a proposal, so promises and floors do not apply.
 
     `version` is the value that the receiving drive returned in HeldBallots or MissingRows before the state was read.
@@ -54,49 +76,49 @@ class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     purged in between. Only a drive that is copying the partition installs states that are not known to be chosen.
     """
 
-    row: RowKey
+    row: WireRow
     ballot: Ballot
-    epoch: int
-    version: int
+    epoch: WireInt
+    version: WireInt
     state: KeyState
     chosen: bool
-    bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
-    set_id: int = -1
+    bodies: WireBodies = msgspec.field(default_factory=dict)
+    set_id: WireInt = -1
     # Level 3: the inline data that no drive has any more. The state is installed without it.
-    lost: Sequence[BodyId] = ()
+    lost: Sequence[WireBodyId] = ()
     # Level 3: every copy of the row is corrupt. A drive that lacks the row stores it as corrupt too (I12).
     is_corrupt: bool = False
 
 
-class Sync(msgspec.Struct, frozen=True, kw_only=True):
+class Sync(Wire, frozen=True, kw_only=True, tag=12):
     """Requests the rows in [start, stop) with their bodies: at most `limit` rows, and about `max_bytes`.
 
     In this and the other range requests, a `stop` of None means that the range has no upper bound.
     """
 
-    start: RowKey
-    stop: RowKey | None
-    limit: int
-    max_bytes: int
-    epoch: int
+    start: WireRow
+    stop: WireRow | None
+    limit: WireLimit
+    max_bytes: Annotated[int, msgspec.Meta(ge=1, le=_MAX_SYNC_BYTES)]
+    epoch: WireInt
     fences: bool = False  # whether to return all bucket fences as well
     # In the survey for a forced recovery, non-voting drives answer as well.
     is_survey: bool = False
-    set_id: int = -1
-    partitions: Sequence[int] = ()  # if not empty, only the rows of these are returned
+    set_id: WireInt = -1
+    partitions: WireInts = ()  # if not empty, only the rows of these are returned
 
 
-class ListMissing(msgspec.Struct, frozen=True, kw_only=True):
+class ListMissing(Wire, frozen=True, kw_only=True, tag=13):
     """Requests up to `limit` rows in [start, stop) that are missing, corrupt or not known to be chosen.
 
     The range separates the system registers from the rows of the set.
     """
 
-    limit: int
-    epoch: int
-    start: RowKey = FIRST_ROW
-    stop: RowKey | None = None
-    set_id: int = -1
+    limit: Annotated[int, msgspec.Meta(ge=0, le=MAX_PAGE_ROWS)]  # 0 asks for the version alone
+    epoch: WireInt
+    start: WireRow = FIRST_ROW
+    stop: WireRow | None = None
+    set_id: WireInt = -1
     only_corrupt: bool = False  # level 3: for display, which must not postpone undecided rows
 
     def covers(self, row: RowKey, set_id: int) -> bool:
@@ -105,39 +127,39 @@ class ListMissing(msgspec.Struct, frozen=True, kw_only=True):
         return is_inside and self.set_id in {-1, set_id}
 
 
-class RaiseFloor(msgspec.Struct, frozen=True, kw_only=True):
+class RaiseFloor(Wire, frozen=True, kw_only=True, tag=14):
     """Makes the drive refuse every ballot up to `floor` in all registers, durably before the reply."""
 
     floor: Ballot
-    epoch: int
+    epoch: WireInt
 
 
-class ListHints(msgspec.Struct, frozen=True, kw_only=True):
+class ListHints(Wire, frozen=True, kw_only=True, tag=17):
     """Requests the chosen rows that the drive at `position` missed, from up to `limit` hints in (after, stop).
 
     The range must cover only one set's rows, because the same drive has a different position in the system set. If
     `drive` is given, it stands for that drive's position in the partition of each row.
     """
 
-    position: int  # index among the drives that hold these registers
-    after: RowKey
-    stop: RowKey | None  # None if the range has no upper bound
-    limit: int
-    epoch: int
-    set_id: int = -1
-    drive: bytes = b""
+    position: WirePosition  # index among the drives that hold these registers
+    after: WireRow
+    stop: WireRow | None  # None if the range has no upper bound
+    limit: WireLimit
+    epoch: WireInt
+    set_id: WireInt = -1
+    drive: WireBytes = b""
 
 
-class DropHints(msgspec.Struct, frozen=True, kw_only=True):
+class DropHints(Wire, frozen=True, kw_only=True, tag=18):
     """Drops the hints for the drive at `position`, which now has these rows at or above these ballots.
 
     `places` is the number of drives that hold the registers.
     """
 
-    position: int
-    places: int
-    rows: Sequence[RowAt]
-    epoch: int
+    position: WirePosition
+    places: Annotated[int, msgspec.Meta(ge=1, le=MAX_POSITIONS)]
+    rows: NamedRows
+    epoch: WireInt
 
 
 class RowKind(enum.IntEnum):
@@ -150,19 +172,19 @@ class RowKind(enum.IntEnum):
     STRAY_PART = 3
 
 
-class ListRows(msgspec.Struct, frozen=True, kw_only=True):
+class ListRows(Wire, frozen=True, kw_only=True, tag=19):
     """Requests the rows of one kind in [start, stop). The drive examines at most `limit` rows."""
 
     kind: RowKind
-    start: RowKey
-    stop: RowKey | None
-    limit: int
-    epoch: int
-    before_ms: int = 0  # hybrid time
-    set_id: int = -1  # if it is not given, the rows of all sets are returned
+    start: WireRow
+    stop: WireRow | None
+    limit: WireLimit
+    epoch: WireInt
+    before_ms: Uint48 = 0  # hybrid time
+    set_id: WireInt = -1  # if it is not given, the rows of all sets are returned
 
 
-class DropUnneeded(msgspec.Struct, frozen=True, kw_only=True):
+class DropUnneeded(Wire, frozen=True, kw_only=True, tag=20):
     """Removes rows from the drive's missing rows, up to these ballots, because they are no longer needed.
 
     The rows were purged by a quorum, or are parts of closed uploads. A part row at or below its ballot is also deleted,
@@ -170,124 +192,128 @@ class DropUnneeded(msgspec.Struct, frozen=True, kw_only=True):
     it still belongs to a closed upload and is deleted again.
     """
 
-    rows: Sequence[RowAt]
-    epoch: int
+    rows: NamedRows
+    epoch: WireInt
 
 
-class DropFences(msgspec.Struct, frozen=True, kw_only=True):
+class DropFences(Wire, frozen=True, kw_only=True, tag=23):
     """Drops the fences of deleted buckets, durably before the reply, if the drive refuses all eras before `era`.
 
     It may be sent only when no drive of the set has a row of these buckets, and all refuse the earlier eras.
     """
 
-    buckets: Sequence[BucketId]
-    era: int
-    epoch: int
+    buckets: WireBuckets
+    era: WireInt
+    epoch: WireInt
 
 
-class ListMissingShards(msgspec.Struct, frozen=True, kw_only=True):
+class ListMissingShards(Wire, frozen=True, kw_only=True, tag=24):
     """Requests the entries of the drive's repair queue (its missing and corrupt shards) after the data id `after`."""
 
-    after: DataId
-    limit: int
-    epoch: int
-    set_id: int = -1  # that of the shards
+    after: WireDataId
+    limit: WireLimit
+    epoch: WireInt
+    set_id: WireInt = -1  # that of the shards
 
 
-class ListShards(msgspec.Struct, frozen=True, kw_only=True):
+class ListShards(Wire, frozen=True, kw_only=True, tag=43):
     """Requests about `limit` bodies after `after` whose shards the drive stores for these partitions (level 2)."""
 
-    after: DataId
-    limit: int
-    epoch: int
-    partitions: Sequence[int]
+    after: WireDataId
+    limit: WireLimit
+    epoch: WireInt
+    partitions: WireInts = ()
 
 
-class FindLacking(msgspec.Struct, frozen=True, kw_only=True):
+class FindLacking(Wire, frozen=True, kw_only=True, tag=25):
     """Asks for which of these bodies the drive's shard is missing or corrupt."""
 
-    data: Sequence[DataId]
-    epoch: int
+    data: WireDataIds
+    epoch: WireInt
     is_survey: bool = False  # as in Sync
 
 
-class DropMissingShards(msgspec.Struct, frozen=True, kw_only=True):
+class DropMissingShards(Wire, frozen=True, kw_only=True, tag=26):
     """Removes bodies that no record refers to any more from the repair queue, durably before the reply."""
 
-    data: Sequence[DataId]
-    epoch: int
+    data: WireDataIds
+    epoch: WireInt
 
 
-class ListChecks(msgspec.Struct, frozen=True, kw_only=True):
+class ListChecks(Wire, frozen=True, kw_only=True, tag=27):
     """Requests reference checks for bodies after `after` that lie in this drive's set, but whose records do not."""
 
-    after: DataId
-    limit: int
-    epoch: int
+    after: WireDataId
+    limit: WireLimit
+    epoch: WireInt
 
 
-class ReadHoldings(msgspec.Struct, frozen=True, kw_only=True):
+class ReadHoldings(Wire, frozen=True, kw_only=True, tag=42):
     """Asks how far a drive has followed the layout (level 2). With `sizes`, it also adds up its totals."""
 
-    epoch: int
+    epoch: WireInt
     sizes: bool = False
 
 
 # -- replies
 
 
-class HoldingsReport(msgspec.Struct, frozen=True):
+class HoldingsReport(Wire, frozen=True, tag=42):
     """The reply to ReadHoldings."""
 
-    floor_ms: int  # hybrid time; neither the drive nor those whose promises it has taken over have promised more
-    stale: Sequence[int]  # the partitions whose old rows it has yet to delete
+    floor_ms: WireInt  # hybrid time; neither the drive nor those whose promises it has taken over have promised more
+    stale: WireInts  # the partitions whose old rows it has yet to delete
     has_old_tags: bool  # it has yet to tag its rows after a split
     # For each of the `sets`, the bytes of the objects whose records it has, before erasure coding.
-    sets: Sequence[int] = ()
-    set_bytes: Sequence[int] = ()
-    versions: int = 0  # in all sets, with delete markers and uploads
+    sets: WireInts = ()
+    set_bytes: WireInts = ()
+    versions: WireInt = 0  # in all sets, with delete markers and uploads
     is_recoded: bool = False  # none of its states refers to a body with an outdated code
     # The size of the outdated bodies that the drive's node has yet to recode for it, or -1 if it is still counting.
-    outdated_bytes: int = -1
-    stuck: int = 0  # the rows in which it has found such a body that is unreadable or does not fit
+    outdated_bytes: WireInt = -1
+    stuck: WireInt = (
+        0  # the rows in which it has found such a body that is unreadable or does not fit
+    )
 
 
-class HeldBallots(msgspec.Struct, frozen=True):
+class HeldBallots(Wire, frozen=True, tag=14):
     """The reply to GetBallots, in the order of the request, with None for a corrupt row.
 
     `version` is to be passed in an Install whose state is read after this reply.
     """
 
     ballots: Sequence[Ballot | None]
-    version: int
+    version: WireInt
 
 
 class SyncRow(NamedTuple):
     """One row of a SyncPage, still encoded."""
 
-    row: RowKey
-    ballot: bytes | None  # packed; None if the row is corrupt, which does not mean absent
+    row: WireRow
+    ballot: PackedBallot | None  # packed; None if the row is corrupt, which does not mean absent
     flags: int
     encoded: bytes
-    bodies: dict[BodyId, bytes]  # as many as fit; the others can be read with ReadBody
+    bodies: dict[WireBodyId, bytes]  # as many as fit; the others can be read with ReadBody
 
 
 class BucketFence(NamedTuple):
     """A bucket's fence. `is_swept` means that the bucket is deleted and this drive has no rows of it left."""
 
-    bucket: BucketId
+    bucket: WireBucket
     bucket_epoch: int
     dead: bool
     is_swept: bool = False
 
 
-class SyncPage(msgspec.Struct, frozen=True):
+class SyncPage(Wire, frozen=True, tag=15):
     """The reply to Sync. It holds all rows from `start` up to `next`, or up to `stop` if `next` is None."""
 
     rows: Sequence[SyncRow]
-    next: RowKey | None
+    next: WireRow | None
     gc_floor: Ballot
-    ceiling_ms: int  # upper bound of all that the drive promised or accepted under earlier layouts
+    ceiling_ms: (
+        WireInt  # upper bound of all that the drive promised or accepted under earlier layouts
+    )
     fences: Sequence[BucketFence]
 
 
@@ -297,52 +323,52 @@ class MissingRow(NamedTuple):
     If `chosen` is false, the drive has accepted the state at that ballot, but does not know whether it was chosen.
     """
 
-    row: RowKey
+    row: WireRow
     ballot: Ballot | None
     chosen: bool = True
 
 
-class MissingRows(msgspec.Struct, frozen=True):
+class MissingRows(Wire, frozen=True, tag=16):
     """The reply to ListMissing. `version` is to be passed in an Install whose state is read after this reply."""
 
     rows: Sequence[MissingRow]
-    version: int
+    version: WireInt
 
 
-class RowPage(msgspec.Struct, frozen=True):
+class RowPage(Wire, frozen=True, tag=19):
     """The reply to ListRows and ListHints. `next` is where the next page starts, or None after the last page."""
 
-    rows: Sequence[RowAt]
-    next: RowKey | None
+    rows: NamedRows
+    next: WireRow | None
 
 
 class MissingShard(NamedTuple):
     """An entry of the repair queue: a body whose shard the drive lacks, and the register that refers to it."""
 
-    data_id: DataId
-    owner: RowKey
+    data_id: WireDataId
+    owner: WireRow
     home: int | None  # the register's set, or None if that is the set of the shard
 
 
-class MissingShardPage(msgspec.Struct, frozen=True):
+class MissingShardPage(Wire, frozen=True, tag=20):
     """The reply to ListMissingShards and ListShards. `next` is where the next page starts, or None after the last page."""
 
     repairs: Sequence[MissingShard]
-    next: DataId | None
+    next: WireDataId | None
 
 
-class Lacking(msgspec.Struct, frozen=True):
+class Lacking(Wire, frozen=True, tag=21):
     """The reply to FindLacking."""
 
-    data: Sequence[DataId]
+    data: WireDataIds
 
 
-class CheckPage(msgspec.Struct, frozen=True):
+class CheckPage(Wire, frozen=True, tag=22):
     """The reply to ListChecks. `next` is where the next page starts, or None after the last page."""
 
     checks: Sequence[ReferenceCheck]
-    next: DataId | None
+    next: WireDataId | None
 
 
-class RowChanged(msgspec.Struct, frozen=True):
+class RowChanged(Wire, frozen=True, tag=17):
     """The reply to an Install whose row has changed since the state was read. The sender must read it again."""

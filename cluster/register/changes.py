@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
-from cluster.register.anti_entropy import RowAt
+from cluster.base.wire import Wire
+from cluster.register.anti_entropy import NamedRows, RowAt
 from cluster.register.records import ChangeKind, KeyState, PendingChange, Version, encode_state
 
 
@@ -89,13 +90,13 @@ class Announcement(msgspec.Struct, frozen=True):
     observer: Callable[[PendingChange], None] | None = None
 
 
-class DropChanges(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
+class DropChanges(Wire, frozen=True, kw_only=True, eq=False, dict=True, tag=41):
     """Announces that the changes of each row, up to a ballot at which it was chosen, are in their queues.
 
     Like LEARN, it states a fact, so every drive obeys it in any epoch. Losing it can only cause duplicates.
     """
 
-    rows: Sequence[RowAt]
+    rows: NamedRows
 
     def apply(self, named: RowAt, state: KeyState) -> tuple[KeyState, bytes] | None:
         """Returns the result of `without_changes` for one of the rows, and its encoding.

@@ -8,7 +8,13 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from cluster.base.ids import BucketId, RowKey
+from cluster.base.ids import RowKey
+from cluster.base.wire import Wire
+from cluster.register.fields import (
+    WireBuckets,
+    WireInt,
+    WireInts,
+)
 from cluster.register.keys import BUCKET_ID_BYTES, SPILL_ROW_BYTES, is_object, is_segment, is_spill
 from cluster.register.records import KeyState
 
@@ -30,16 +36,16 @@ class Counts(msgspec.Struct, frozen=True, array_like=True, gc=False):
 NO_COUNTS = Counts()
 
 
-class ReadCounts(msgspec.Struct, frozen=True, kw_only=True):
+class ReadCounts(Wire, frozen=True, kw_only=True, tag=40):
     """Requests a voting drive's totals for these buckets, including all states that it has accepted so far."""
 
-    buckets: Sequence[BucketId]
-    epoch: int
-    set_id: int = -1
-    partitions: Sequence[int] = ()  # by default, all of the set in which the drive votes
+    buckets: WireBuckets
+    epoch: WireInt
+    set_id: WireInt = -1
+    partitions: WireInts = ()  # by default, all of the set in which the drive votes
 
 
-class DriveCounts(msgspec.Struct, frozen=True):
+class DriveCounts(Wire, frozen=True, tag=40):
     """The reply to ReadCounts, in the order of the request.
 
     `hints` is a sample of the drive's hints. Each is a bitmap of the positions that have missed a row, and whose totals
@@ -48,9 +54,9 @@ class DriveCounts(msgspec.Struct, frozen=True):
     """
 
     counts: Sequence[Counts]
-    hints: Sequence[int]
-    hinted: Sequence[int] = ()  # the partition of each hint; version 1.0 does not send it
-    tagged_mask: int = 0
+    hints: WireInts
+    hinted: WireInts = ()  # the partition of each hint; version 1.0 does not send it
+    tagged_mask: WireInt = 0
 
 
 def counted_bytes(key: bytes, size: int, attributes: bytes = b"") -> int:

@@ -8,18 +8,18 @@ or 0 for system registers. A drive that may not vote replies NotVoting, and neve
 only set that the drive has at feature level 1. A request for a range concerns all of the set's partitions in which the
 drive votes.
 
-`is_bulk` is not transmitted. It marks the messages of a write that has data, so that they follow its path (ADR 76).
+The messages are encoded as they are declared. Their tags must never be changed or reused.
 """
 
 import enum
 import functools
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeAlias
+from typing import Self, TypeAlias
 
 import msgspec
 
 from cluster.base.clock import Ballot
-from cluster.base.ids import BucketId, RowKey
+from cluster.base.wire import Wire
 from cluster.register.anti_entropy import (
     CheckPage,
     DropFences,
@@ -50,20 +50,41 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.changes import DropChanges
 from cluster.register.counts import DriveCounts, ReadCounts
+from cluster.register.fields import (
+    PackedBallot,
+    WireBodies,
+    WireBodyId,
+    WireBucket,
+    WireBytes,
+    WireInt,
+    WireLimit,
+    WirePosition,
+    WireRow,
+)
 from cluster.register.records import BodyId, KeyState, Register, encode_state
 
 _FEW_PACKETS = 3 * 1200  # bytes
 
 
-class Prepare(msgspec.Struct, frozen=True, kw_only=True):
+class _BesideAccept(Wire, frozen=True, dict=True):
+    """A small message that takes the path of its write's ACCEPT (ADR 76). `is_bulk` is no field, and is not sent."""
+
+    is_bulk = False
+
+    def routed(self, *, is_bulk: bool) -> Self:
+        """Sets `is_bulk` of a new message, and returns the message."""
+        vars(self)["is_bulk"] = is_bulk
+        return self
+
+
+class Prepare(_BesideAccept, frozen=True, kw_only=True, tag=1):
     """Paxos phase 1: asks the drive to promise to accept nothing below `ballot`, and to return its accepted state."""
 
-    row: RowKey
+    row: WireRow
     ballot: Ballot
-    epoch: int
-    bucket_epoch: int
-    set_id: int = -1
-    is_bulk: bool = False
+    epoch: WireInt
+    bucket_epoch: WireInt
+    set_id: WireInt = -1
 
 
 class StoredState(msgspec.Struct, frozen=True):
@@ -75,20 +96,20 @@ class StoredState(msgspec.Struct, frozen=True):
     names_data: bool
 
 
-class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
+class Accept(Wire, frozen=True, kw_only=True, eq=False, dict=True, tag=2):
     """Paxos phase 2: asks the drive to accept `state` at `ballot`.
 
     `bodies` holds the body rows that the state introduces, or all of its body rows after a NeedBodies reply.
     """
 
-    row: RowKey
+    row: WireRow
     ballot: Ballot
-    epoch: int
-    bucket_epoch: int
+    epoch: WireInt
+    bucket_epoch: WireInt
     base: Ballot  # ballot of the state that this one was derived from
     state: KeyState
-    bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
-    set_id: int = -1
+    bodies: WireBodies = msgspec.field(default_factory=dict)
+    set_id: WireInt = -1
 
     @functools.cached_property
     def stored(self) -> StoredState:
@@ -105,34 +126,33 @@ class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
         return self.stored.names_data or size > _FEW_PACKETS
 
 
-class Learn(msgspec.Struct, frozen=True, kw_only=True):
+class Learn(_BesideAccept, frozen=True, kw_only=True, tag=3):
     """Announces that the state at `ballot` is chosen. The drive stores hints for the positions not in `acceptors`."""
 
-    row: RowKey
+    row: WireRow
     ballot: Ballot
     # Bitmap of the partition's positions. -1 means that more drives may still accept, so no hints are stored yet.
-    acceptors: int = -1
-    set_id: int = -1
-    is_bulk: bool = False
+    acceptors: WireInt = -1
+    set_id: WireInt = -1
 
 
-class Query(msgspec.Struct, frozen=True, kw_only=True):
+class Query(Wire, frozen=True, kw_only=True, tag=4):
     """Requests the accepted state once it is durable. With `bodies`, the newest version's body row is included."""
 
-    row: RowKey
-    epoch: int
-    bucket_epoch: int
+    row: WireRow
+    epoch: WireInt
+    bucket_epoch: WireInt
     bodies: bool = False
-    set_id: int = -1
+    set_id: WireInt = -1
     with_shards: bool = False  # level 2; see Value
 
 
-class ReadBody(msgspec.Struct, frozen=True, kw_only=True):
+class ReadBody(Wire, frozen=True, kw_only=True, tag=5):
     """Requests one body row of a register."""
 
-    row: RowKey
-    body: BodyId
-    epoch: int
+    row: WireRow
+    body: WireBodyId
+    epoch: WireInt
 
 
 # Flags of a stored row. CHOSEN: it is known to be chosen. LIVE: it has a newest version that is not a delete marker.
@@ -168,7 +188,7 @@ _PATTERNS = {
 }
 
 
-class Scan(msgspec.Struct, frozen=True, kw_only=True):
+class Scan(Wire, frozen=True, kw_only=True, tag=6):
     """Requests the rows in [start, stop) in byte order, including those not known to be chosen.
 
     A `stop` of None means that the range has no upper bound. A row that `skip` omits from one drive's page may appear
@@ -178,39 +198,39 @@ class Scan(msgspec.Struct, frozen=True, kw_only=True):
     witness row: the first one that is live or not known to be chosen.
     """
 
-    start: RowKey
-    stop: RowKey | None
-    limit: int
-    epoch: int
-    bucket_epoch: int
-    delimiter: bytes = b""
-    prefix_len: int = 0
+    start: WireRow
+    stop: WireRow | None
+    limit: WireLimit
+    epoch: WireInt
+    bucket_epoch: WireInt
+    delimiter: WireBytes = b""
+    prefix_len: WireInt = 0
     skip: Skip = Skip.NOTHING
-    set_id: int = -1
+    set_id: WireInt = -1
 
 
-class ScanUploads(msgspec.Struct, frozen=True, kw_only=True):
+class ScanUploads(Wire, frozen=True, kw_only=True, tag=7):
     """Requests the object rows of a bucket that have open uploads, in byte order."""
 
-    bucket: BucketId
-    start: RowKey
-    limit: int
-    epoch: int
-    bucket_epoch: int
-    set_id: int = -1
+    bucket: WireBucket
+    start: WireRow
+    limit: WireLimit
+    epoch: WireInt
+    bucket_epoch: WireInt
+    set_id: WireInt = -1
 
 
-class Fence(msgspec.Struct, frozen=True, kw_only=True):
+class Fence(Wire, frozen=True, kw_only=True, tag=8):
     """Makes the drive answer this bucket's requests below `bucket_epoch` with StaleBucket, durably before the reply.
 
     With EVERY_BUCKET, it refuses the requests of earlier eras instead (see cluster.register.eras).
     """
 
-    bucket: BucketId
-    bucket_epoch: int
+    bucket: WireBucket
+    bucket_epoch: WireInt
     dead: bool = False  # the bucket is deleted: its rows and data may be dropped
     # If set, the reply is a vote: like an ACCEPT, it is Done only from a voter in this layout epoch (I2).
-    epoch: int = 0
+    epoch: WireInt = 0
 
 
 Request = (
@@ -244,42 +264,42 @@ Request = (
 )
 
 
-class Promise(msgspec.Struct, frozen=True):
+class Promise(Wire, frozen=True, tag=1):
     """The drive will accept nothing below the promised ballot. `register` is its accepted state."""
 
     register: Register
 
 
-class Nack(msgspec.Struct, frozen=True):
+class Nack(Wire, frozen=True, tag=2):
     """A refusal because the ballot is too low. Only a ballot above `low` can succeed."""
 
     low: Ballot
 
 
-class Accepted(msgspec.Struct, frozen=True):
+class Accepted(Wire, frozen=True, tag=3):
     """The state was accepted and is durable. `commit_seq` is the sequence number of the drive's commit."""
 
-    commit_seq: int
+    commit_seq: WireInt
 
 
-class NeedBodies(msgspec.Struct, frozen=True):
+class NeedBodies(Wire, frozen=True, tag=4):
     """The drive missed an earlier ACCEPT and lacks body rows of the state. The sender must resend with all of them."""
 
 
-class Expired(msgspec.Struct, frozen=True):
+class Expired(Wire, frozen=True, tag=5):
     """Refused by the age rule (I8): the operation or its data is too old."""
 
 
-class Value(msgspec.Struct, frozen=True):
+class Value(Wire, frozen=True, tag=6):
     """The reply to Query."""
 
     register: Register
-    bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
+    bodies: WireBodies = msgspec.field(default_factory=dict)
     # By position, the shards of the newest version's `small_part` that are in the drive's index.
-    shards: Mapping[int, bytes] = {}
+    shards: Mapping[WirePosition, bytes] = {}
 
 
-class Body(msgspec.Struct, frozen=True):
+class Body(Wire, frozen=True, tag=7):
     """The reply to ReadBody. `data` is None if this drive does not have the body row."""
 
     data: bytes | None
@@ -291,9 +311,9 @@ class ScanRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     Each drive returns up to a thousand rows per page, so they are constructed and compared without running Python code.
     """
 
-    row: RowKey
+    row: WireRow
     # The packed ballot, or None if the row is corrupt on this drive. Corrupt rows are never skipped.
-    ballot: bytes | None
+    ballot: PackedBallot | None
     flags: int
     encoded: bytes
     rolled_up: bool = False  # whether the row is the witness of a common prefix
@@ -309,21 +329,21 @@ class ScanRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return bool(self.flags & LIVE)
 
 
-class Page(msgspec.Struct, frozen=True):
+class Page(Wire, frozen=True, tag=8):
     """The reply to a scan. It holds all rows from `start` up to `next`, or up to `stop` if `next` is None.
 
     It may have fewer rows than were requested, or none, although more follow.
     """
 
     rows: Sequence[ScanRow]
-    next: RowKey | None
+    next: WireRow | None
 
 
-class Done(msgspec.Struct, frozen=True):
+class Done(Wire, frozen=True, tag=9):
     """The request was carried out durably, or there was nothing to do."""
 
 
-class NotVoting(msgspec.Struct, frozen=True):
+class NotVoting(Wire, frozen=True, tag=10):
     """The drive is rebuilding or faulty, or the row is corrupt.
 
     This reply does not count towards a quorum, and does not mean that the row is absent.
@@ -332,19 +352,19 @@ class NotVoting(msgspec.Struct, frozen=True):
     reason: str
 
 
-class StaleEpoch(msgspec.Struct, frozen=True):
+class StaleEpoch(Wire, frozen=True, tag=11):
     """The request's layout epoch differs from the drive's, which is `epoch`."""
 
-    epoch: int
+    epoch: WireInt
 
 
-class StaleBucket(msgspec.Struct, frozen=True):
+class StaleBucket(Wire, frozen=True, tag=12):
     """The bucket is fenced at a higher epoch. The sender must look the bucket up again."""
 
-    bucket_epoch: int
+    bucket_epoch: WireInt
 
 
-class Failed(msgspec.Struct, frozen=True):
+class Failed(Wire, frozen=True, tag=13):
     """The drive failed, is unreachable or is overloaded. The request may or may not have taken effect."""
 
     reason: str

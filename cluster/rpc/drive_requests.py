@@ -14,7 +14,7 @@ from cluster.register.messages import Failed, Page, Reply, Request, Withdraw, ig
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.framing import MAX_MESSAGE
-from cluster.rpc.register_codec import fit_page, pack_reply, unpack_request
+from cluster.rpc.register_codec import check_row_keys, fit_bounds, fit_page
 from cluster.transport.mux.stream import Waiter
 
 _GATHER_SECONDS = 0.003  # how long an answer waits for those of the node's other drives
@@ -48,7 +48,7 @@ class Caller(msgspec.Struct, frozen=True):
             await self.answer(answers[half:])
         else:
             one = answers[0]
-            failed = pack_reply(Failed(f"the answer has {len(message)} bytes"))
+            failed = Failed(f"the answer has {len(message)} bytes")
             await self.answer([rpc.Answer(one.number, one.state, failed)])
 
 
@@ -132,8 +132,7 @@ class RegisterAnswers:
         if isinstance(reply, Page):
             reply = fit_page(reply, rpc.MAX_BATCH)
         state = None if drive is None else drive.state
-        packed = reply if isinstance(reply, rpc.ShardStored) else pack_reply(reply)
-        self._answers.append(rpc.Answer(number, state, packed))
+        self._answers.append(rpc.Answer(number, state, fit_bounds(reply)))
         pending.discard(number)
         self._reads.pop(number, None)
         self._is_due = self._is_due or not pending
@@ -148,7 +147,8 @@ def _unpack(operation: rpc.RegisterCall) -> Request | ShardHeader | rpc.Withdraw
             raise WireError("a withdrawal must not ask for an answer")
         return request
     if not isinstance(request, rpc.StoreShard):
-        return unpack_request(request)
+        check_row_keys(request)
+        return request
     if len(operation.drives) != 1 or operation.drives[0][1] is None:
         raise WireError("a shard must go to one drive, and ask for an answer")
     return request.shard.header

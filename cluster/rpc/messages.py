@@ -41,9 +41,10 @@ from cluster.drives.drive import (
 )
 from cluster.erasure.shard_format import CRC_BYTES, ShardHeader, block_crcs
 from cluster.membership.gossip import Rumors
+from cluster.register.fields import MAX_ROW
+from cluster.register.messages import Reply, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc.framing import MAX_MESSAGE
-from cluster.rpc.register_codec import MAX_ROW, ReplyTwin, RequestTwin
 from cluster.transport.base import Traffic
 
 MAX_BLOCK = 256 << 10  # bytes of one block
@@ -136,7 +137,7 @@ class RegisterCall(Wire, frozen=True):
     drives: Annotated[
         tuple[tuple[Bytes16, Uint63 | None], ...], msgspec.Meta(min_length=1, max_length=256)
     ]
-    request: RequestTwin | StoreShard | WithdrawRead
+    request: Request | StoreShard | WithdrawRead
 
 
 class Submit(Wire, frozen=True, tag=1):
@@ -304,7 +305,7 @@ class Answer(Wire, frozen=True):
 
     number: Uint63  # the number given in RegisterCall
     state: DriveState | None  # None: the node has no such drive
-    reply: ReplyTwin | ShardStored
+    reply: Reply | ShardStored
 
 
 class Answers(Wire, frozen=True, tag=1):

@@ -10,12 +10,11 @@ from cluster.base.wire import WireError
 from cluster.drives.drive import DriveState
 from cluster.register.messages import WITHDRAWN, Accept, Failed, Learn, Query, Request
 from cluster.rpc import messages as rpc
-from cluster.rpc.register_codec import pack_request, unpack_reply
+from cluster.rpc.register_codec import check_row_keys, fit_bounds
 
 StreamRequest: TypeAlias = Request | rpc.StoreShard | rpc.WithdrawRead
 # Gets a Reply, or else ShardStored if the request is a StoreShard.
 OnAnswer: TypeAlias = Callable[[Any], None]
-_NOT_PACKED = (rpc.StoreShard, rpc.WithdrawRead)
 _CACHED_SECONDS = 0.02  # the answer to a younger Query is probably on its way
 
 
@@ -108,10 +107,7 @@ class OpenOperations:
                 drives.append((operation.drive, number))
         self._unsent = self._next
         return [
-            rpc.RegisterCall(
-                tuple(drives),
-                request if isinstance(request, _NOT_PACKED) else pack_request(request),
-            )
+            rpc.RegisterCall(tuple(drives), fit_bounds(request))
             for request, drives in groups.values()
         ]
 
@@ -121,7 +117,7 @@ class OpenOperations:
         if operation is not None:
             reply = answer.reply
             if not isinstance(reply, rpc.ShardStored):
-                reply = unpack_reply(reply)
+                check_row_keys(reply)
             elif not isinstance(operation.request, rpc.StoreShard):
                 raise WireError("ShardStored is not a valid answer to a register message")
             self._remove(answer.number)

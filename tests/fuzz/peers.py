@@ -12,12 +12,7 @@ from cluster.node.join import messages as join
 from cluster.node.join.tokens import Token, TokenError, decode_token, encode_token
 from cluster.rpc import messages as rpc
 from cluster.rpc.framing import FrameReader, FramingError, frame_message
-from cluster.rpc.register_codec import (
-    pack_reply,
-    pack_request,
-    unpack_reply,
-    unpack_request,
-)
+from cluster.rpc.register_codec import check_row_keys
 from cluster.transport.base import Traffic
 from cluster.transport.greeting import GreetingError, Hello, unpack_hello
 from cluster.transport.mux.frames import Kind, Mux, MuxError
@@ -102,11 +97,11 @@ def receive_hello(data):
 
 
 def rpc_seeds():
-    submits = [rpc.Submit((rpc.RegisterCall(((ID, 0),), pack_request(one)),)) for one in REQUESTS]
+    submits = [rpc.Submit((rpc.RegisterCall(((ID, 0),), one),)) for one in REQUESTS]
     for request in (*submits, *requests(ID, Random(0))):
         yield rpc.REQUESTS.encode(rpc.RequestMessage(HEADER, request))
     for reply in REPLIES:
-        answers = rpc.Answers((rpc.Answer(0, None, pack_reply(reply)),))
+        answers = rpc.Answers((rpc.Answer(0, None, reply),))
         yield rpc.REPLIES.encode(rpc.ReplyMessage(HEADER, answers))
     yield rpc.STAGES.encode(rpc.StageBlocks((4,), b"crc!"))
     yield rpc.STAGES.encode(rpc.StageClose(ID))
@@ -117,11 +112,11 @@ def decode_rpc(data):
     with suppress(WireError):
         request = rpc.REQUESTS.decode(data).request
         for call in request.operations if isinstance(request, rpc.Submit) else ():
-            unpack_request(call.request)
+            check_row_keys(call.request)
         return True
     with suppress(WireError):
         for answer in getattr(rpc.REPLIES.decode(data).reply, "answers", ()):
-            unpack_reply(answer.reply)
+            check_row_keys(answer.reply)
         return True
     with suppress(WireError):
         rpc.STAGES.decode(data)

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.base.clock import BALLOT_ZERO, MAX_LOGICAL, MAX_PROPOSER, Ballot
+from cluster.base.clock import BALLOT_ZERO, MAX_HLC, MAX_LOGICAL, MAX_PROPOSER, Ballot
 from cluster.base.ids import BucketId, DataId, OpId, RowKey, UploadId
-from cluster.base.wire import MAX_HLC, Header, StrictCodec, WireError
+from cluster.base.wire import Header, StrictCodec, WireError
 from cluster.drives.drive import DriveState
 from cluster.erasure.shard_format import DIGEST_BYTES
 from cluster.layout.document import BLOCK_BYTES
@@ -49,6 +49,7 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.changes import DropChanges
 from cluster.register.counts import Counts, DriveCounts, ReadCounts
+from cluster.register.fields import MAX_ROW
 from cluster.register.messages import (
     CHOSEN,
     LIVE,
@@ -92,16 +93,7 @@ from cluster.register.records import (
 )
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc import messages as rpc
-from cluster.rpc.register_codec import (
-    MAX_ROW,
-    ReplyTwin,
-    RequestTwin,
-    fit_page,
-    pack_reply,
-    pack_request,
-    unpack_reply,
-    unpack_request,
-)
+from cluster.rpc.register_codec import check_row_keys, fit_bounds, fit_page
 from s3.bodies.decoding import MAX_PUT_BYTES
 
 ROW = RowKey(b"b" * 16 + b"okey")
@@ -203,19 +195,21 @@ REPLIES = [
     StaleBucket(5),
     Failed("gone ✓"),
 ]  # fmt: skip
-request_codec = StrictCodec(RequestTwin, 1 << 20)
-reply_codec = StrictCodec(ReplyTwin, 1 << 20)
+request_codec = StrictCodec(messages.Request, 1 << 20)
+reply_codec = StrictCodec(messages.Reply, 1 << 20)
 
 
 def there_and_back(message):
-    if type(message) in messages.Request.__args__:
-        return unpack_request(request_codec.decode(request_codec.encode(pack_request(message))))
-    return unpack_reply(reply_codec.decode(reply_codec.encode(pack_reply(message))))
+    codec = request_codec if isinstance(message, messages.Request) else reply_codec
+    received = codec.decode(codec.encode(fit_bounds(message)))
+    check_row_keys(received)
+    return received
 
 
 def fields(message):
-    """Accept and Install compare by identity."""
-    return type(message), {name: getattr(message, name) for name in message.__struct_fields__}
+    """Accept and Install compare by identity, and every sequence arrives as a list."""
+    values = msgspec.structs.astuple(message)
+    return type(message), [list(value) if type(value) is tuple else value for value in values]
 
 
 @pytest.mark.parametrize("message", REQUESTS + REPLIES, ids=lambda m: type(m).__name__)
@@ -227,8 +221,8 @@ def test_every_message_has_a_number_and_its_bytes_are_pinned():
     """A failure means a change of format, which must be one that docs/formats/changes.md allows."""
     assert {type(m) for m in REQUESTS} == set(messages.Request.__args__)
     assert {type(m) for m in REPLIES} == set(messages.Reply.__args__)
-    stream = b"".join(request_codec.encode(pack_request(m)) for m in REQUESTS)
-    stream += b"".join(reply_codec.encode(pack_reply(m)) for m in REPLIES)
+    stream = b"".join(request_codec.encode(m) for m in REQUESTS)
+    stream += b"".join(reply_codec.encode(m) for m in REPLIES)
     assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "886dcde5ecf774a2"
 
 
@@ -330,15 +324,11 @@ WHOLE = [
     rpc.REQUESTS.encode(
         rpc.RequestMessage(
             HEADER,
-            rpc.Submit(
-                tuple(rpc.RegisterCall(((b"d" * 16, 0),), pack_request(m)) for m in REQUESTS)
-            ),
+            rpc.Submit(tuple(rpc.RegisterCall(((b"d" * 16, 0),), m) for m in REQUESTS)),
         )
     ),
     rpc.REPLIES.encode(
-        rpc.ReplyMessage(
-            HEADER, rpc.Answers(tuple(rpc.Answer(0, None, pack_reply(m)) for m in REPLIES))
-        )
+        rpc.ReplyMessage(HEADER, rpc.Answers(tuple(rpc.Answer(0, None, m) for m in REPLIES)))
     ),
 ]
 
@@ -349,10 +339,10 @@ def read_untrusted(data):
             message = codec.decode(data)
             if codec is rpc.REQUESTS and isinstance(message.request, rpc.Submit):
                 for operation in message.request.operations:
-                    unpack_request(operation.request)
+                    check_row_keys(operation.request)
             if codec is rpc.REPLIES and isinstance(message.reply, rpc.Answers):
                 for answer in message.reply.answers:
-                    unpack_reply(answer.reply)
+                    check_row_keys(answer.reply)
         except WireError:
             pass
 

@@ -14,7 +14,6 @@ from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.framing import FramingError
-from cluster.rpc.register_codec import pack_request
 from cluster.rpc.server import DriveServer
 from cluster.transport.base import TransportError
 from tests.contracts.benches import LocalBench, MemoryBench
@@ -56,9 +55,7 @@ def requests(drive, rng):
     shard = rpc.ShardName(
         rng.choice([b"d" * 16, rng.randbytes(16)]), ROW, 0, 4, 2, 65536, "isa_l_rs_cauchy/8"
     )
-    yield rpc.Submit(
-        tuple(rpc.RegisterCall(((drive, 0),), pack_request(r)) for r in rng.sample(REQUESTS, 2))
-    )
+    yield rpc.Submit(tuple(rpc.RegisterCall(((drive, 0),), r) for r in rng.sample(REQUESTS, 2)))
     yield rpc.OpenStage(drive, shard, 100)
     write = rpc.WriteShard(
         drive, shard, 100, (10,), block_crcs(shard.header, 0, [bytes(10)]), bytes(16)

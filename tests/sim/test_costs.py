@@ -17,7 +17,6 @@ from cluster.register.messages import Accepted
 from cluster.rpc import messages as rpc
 from cluster.rpc.drive_requests import Caller
 from cluster.rpc.node import RemoteNode
-from cluster.rpc.register_codec import unpack_reply, unpack_request
 from tests.sim.bucket_policies import LONG, send
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
@@ -78,7 +77,7 @@ def counting(monkeypatch):
     def counted(self, word, seconds):
         kinds = {type(word).__name__}
         if isinstance(word, rpc.Submit):
-            kinds = {type(unpack_request(o.request)).__name__ for o in word.operations}
+            kinds = {type(o.request).__name__ for o in word.operations}
         elif isinstance(word, rpc.TransferShards):
             kinds = {type(operation).__name__ for operation in word.operations}
         calls.update(kinds & COUNTED)
@@ -252,7 +251,7 @@ def test_the_drives_of_a_node_answer_a_request_in_one_message(monkeypatch):
     sizes, answer = [], Caller.answer
 
     def counted(self, answers):
-        sizes.append(sum(isinstance(unpack_reply(one.reply), Accepted) for one in answers))
+        sizes.append(sum(isinstance(one.reply, Accepted) for one in answers))
         return answer(self, answers)
 
     async def work(store, bucket, measure):

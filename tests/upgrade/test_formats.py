@@ -1,5 +1,7 @@
 """The stored and transmitted types have changed only as docs/formats/changes.md allows."""
 
+import re
+
 import pytest
 
 from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
@@ -22,6 +24,12 @@ def find_bad_additions(known: set[str], added: set[str]) -> list[str]:
     return bad
 
 
+def find_relaxed(current: set[str]) -> set[str]:
+    """Returns the lines that the defaults of array fields may replace. Such a field is still always sent."""
+    defaults = (re.match(r"(\w+\.\d+\.\w+) defaults to", line) for line in current)
+    return {f"{found[1]} is required" for found in defaults if found}
+
+
 @pytest.mark.slow
 def test_the_formats_are_those_that_were_frozen():
     current, known = find_current_formats(), set()
@@ -29,7 +37,8 @@ def test_the_formats_are_those_that_were_frozen():
         added = read_formats(level)
         assert not find_bad_additions(known, added), RULES
         known |= added
-    assert not sorted(known - current), f"these were changed or removed; {RULES}"
+    removed = known - current - find_relaxed(current)
+    assert not sorted(removed), f"these were changed or removed; {RULES}"
     assert not sorted(current - known), f"these need a new feature level; {RULES}"
     assert not [line for line in current if " is closed array" in line], RULES
 

@@ -11,9 +11,9 @@ from functools import partial
 import attrs
 from msgspec.structs import replace
 
+from cluster.base.clock import MAX_HLC
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import data_id_hlc
-from cluster.base.wire import MAX_HLC
 from cluster.healing.settings import healing_ref
 from cluster.healing.tiering.tasks import find_referrer, settle
 from cluster.metadata.table import RegisterRef
