@@ -63,7 +63,7 @@ from cluster.register.fields import (
 )
 from cluster.register.records import BodyId, KeyState, Register, encode_state
 
-_FEW_PACKETS = 3 * 1200  # bytes
+FEW_PACKETS = 3 * 1200  # bytes
 
 
 class _BesideAccept(Wire, frozen=True, dict=True):
@@ -123,7 +123,7 @@ class Accept(Wire, frozen=True, kw_only=True, eq=False, dict=True, tag=2):
     def is_bulk(self) -> bool:
         """Whether the state refers to shards, or the message is longer than a few packets."""
         size = len(self.stored.encoded) + sum(map(len, self.bodies.values()))
-        return self.stored.names_data or size > _FEW_PACKETS
+        return self.stored.names_data or size > FEW_PACKETS
 
 
 class Learn(_BesideAccept, frozen=True, kw_only=True, tag=3):

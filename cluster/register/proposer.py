@@ -22,6 +22,7 @@ from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.changes import Announcement, add_change
 from cluster.register.eras import any_revision, refuses_only_revision
 from cluster.register.messages import (
+    FEW_PACKETS,
     Accept,
     Accepted,
     Expired,
@@ -176,9 +177,10 @@ class Proposer:
         op = self.operation
         # The promises that led to the first ACCEPT have validated a cached bucket record.
         asked = op.bucket_epoch if self.first_accept is None else any_revision(op.bucket_epoch)
-        return Send(
-            Prepare(row=op.row, ballot=ballot, epoch=epoch, bucket_epoch=asked, set_id=op.set_id)
+        prepare = Prepare(
+            row=op.row, ballot=ballot, epoch=epoch, bucket_epoch=asked, set_id=op.set_id
         )
+        return Send(prepare.routed(is_bulk=sum(map(len, op.bodies.values())) > FEW_PACKETS))
 
     def on_reply(self, index: int, reply: Reply, *, to: Ballot) -> Step | None:
         """Handles the reply of drive `index` to the message with ballot `to`. Returns None if more are needed."""

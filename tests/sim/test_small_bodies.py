@@ -111,7 +111,7 @@ def test_messages_with_data_take_the_path_of_shards_and_small_ones_do_not():
         client.value = 2, 100
         assert await paths_of(client.put) == {Traffic.CALLS: write}
         client.value = 3, 4096
-        assert (await paths_of(client.put))[Traffic.SHARDS] == {"Accept", "Learn"}
+        assert await paths_of(client.put) == {Traffic.SHARDS: write}
 
     simulate(in_world(work), seed=0)
 
