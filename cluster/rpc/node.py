@@ -343,6 +343,7 @@ class RemoteNode:
     def _after_ping(self, sent_at: float) -> None:
         if not self.is_up:
             self._transport.disconnect_silent(self.peer, sent_at)
+            self._streams[Traffic.SHARDS].fail(self.reason)
         if self._clock_read_at < sent_at:
             self.wall_clock = None
         for stream in self._streams.values():

@@ -141,12 +141,14 @@ class OpenOperations:
                 self._remove(number).reply(Failed(reason))
 
     def forget(self, before: float) -> None:
-        """Expires the operations submitted before the given time, without replying, since their callers gave up."""
+        """Expires the operations submitted before the given time. Only shards get a reply, since rounds have a timer."""
         while self._open:
             number = next(iter(self._open))
             if self._open[number].since >= before:
                 break
-            self._remove(number)
+            operation = self._remove(number)
+            if isinstance(operation.request, rpc.StoreShard):
+                operation.reply(Failed("the node did not confirm the shard in time"))
 
     def _remove(self, number: int) -> _Operation:
         operation = self._open.pop(number)

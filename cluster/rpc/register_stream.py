@@ -58,7 +58,7 @@ def traffic_for(request: StreamRequest) -> Traffic:
     """Returns SHARDS if the request or its reply may exceed a few packets, and CALLS otherwise."""
     if isinstance(request, Query):
         is_bulk = request.with_shards
-    elif isinstance(request, Prepare | Accept | Learn):
+    elif isinstance(request, (Prepare, Accept, Learn)):
         is_bulk = request.is_bulk
     elif isinstance(request, _PAGES):
         is_bulk = request.limit >= _BULK_ROWS
@@ -67,7 +67,7 @@ def traffic_for(request: StreamRequest) -> Traffic:
     elif isinstance(request, _BODY_BATCHES):
         is_bulk = len(request.data) >= _BULK_ROWS
     else:
-        is_bulk = isinstance(request, rpc.StoreShard | ReadBody | Install)
+        is_bulk = isinstance(request, (rpc.StoreShard, ReadBody, Install))
     return Traffic.SHARDS if is_bulk else Traffic.CALLS
 
 

@@ -3,6 +3,7 @@
 Each RPC has its own stream and is executed at most once.
 """
 
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
@@ -120,7 +121,7 @@ class DriveServer:
         self._drives, self._clock, self._runtime = drives, clock, runtime
         self._settings = settings if settings is not None else ServingSettings()
         self._find_drive: FindDrive = find_drive or (lambda drive: drives().get(drive))
-        self._guards: dict[NodeId, ReplayGuard] = {}
+        self._guards = defaultdict[NodeId, ReplayGuard](ReplayGuard)
         self._active_calls = 0
 
     async def handle(self, peer: NodeId, stream: CallStream) -> None:
@@ -209,7 +210,7 @@ class DriveServer:
             return refused
         if header.source != peer:
             return CallRefused(Refusal.MALFORMED, f"the header names node {header.source}")
-        guard = self._guards.setdefault(peer, ReplayGuard())
+        guard = self._guards[peer]
         if isinstance(message.request, rpc.Ping) and message.request.is_from_gateway:
             self.gateway_starts += not guard.knows(header.start)
         if not guard.is_new(header.start, header.number):

@@ -19,7 +19,7 @@ from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
-from cluster.transport.base import PeerDownError, StreamBrokenError
+from cluster.transport.base import StreamBrokenError
 from cluster.transport.mux.stream import Waiter
 
 WRITE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
@@ -164,17 +164,13 @@ async def store_small_shard(node: RemoteNode, drive: DriveId, request: rpc.Store
         answer = reply
         answered.wake()
 
-    try:
-        with trio.move_on_after(node.settings.call_seconds), node.while_up():
-            await trio.lowlevel.checkpoint_if_cancelled()
-            node.submit(drive, request, on_answer)
-            if answer is None:
-                await answered.sleep()
-    except PeerDownError as error:
-        raise DriveError(str(error)) from error
+    await trio.lowlevel.checkpoint_if_cancelled()
+    node.submit(drive, request, on_answer)
+    if answer is None:
+        await answered.sleep()  # the stream fails the operation if it expires or the node goes down
     if isinstance(answer, Failed):
         raise DriveError(answer.reason)
     if not isinstance(answer, rpc.ShardStored):
-        raise DriveError(f"node {node.name} did not confirm the shard in time")
+        raise DriveError(f"{type(answer).__name__} is not a valid answer to a shard")
     if answer.failure is not None:
         raise rpc.ERRORS[answer.failure.kind](answer.failure.reason)

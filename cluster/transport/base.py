@@ -19,6 +19,8 @@ class Traffic(enum.Enum):
     CALLS = "calls"
     SHARDS = "shards"
 
+    __hash__ = object.__hash__  # Enum's own is Python code, and every register operation needs it
+
 
 class Medium(enum.Enum):
     """The network protocol of a connection."""

@@ -12,6 +12,7 @@ from cluster.base.ids import ClusterId, DriveId, NodeId, RowKey
 from cluster.base.wire import LAST_PLAUSIBLE_HLC, Refusal
 from cluster.drives.drive import DriveError, DriveState
 from cluster.engine.index.rows import Batch, HeadRow, pack_bodies
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.messages import (
     CHOSEN,
     LIVE,
@@ -378,3 +379,21 @@ async def test_a_ping_tells_how_far_the_clock_of_a_peer_is_ahead(pair):
     await trio.sleep(2)
     assert pair.node.wall_clock.offset_ms == pytest.approx(-20_000, abs=500)
     assert len(pair.node.drives) == len(pair.bare)
+
+
+@pytest.mark.parametrize(("is_node_down", "seconds"), [(False, 32), (True, 4)])
+def test_the_write_of_a_small_shard_fails_if_no_answer_comes(is_node_down, seconds):
+    @between_two_nodes()
+    async def test(pair):
+        node = pair.caller(feature_level=lambda: SECOND_LEVEL)
+        pair.nursery.start_soon(node.run)
+        await node.wait_up()
+        drive = RemoteDrive(node, pair.bare[0].drive_id)
+        await ask(drive, replace(QUERY, with_shards=True))  # opens the stream
+        pair.bare[0].faults.hung = True
+        if is_node_down:
+            pair.network.partition(HERE, THERE)
+        with trio.fail_after(seconds), pytest.raises(DriveError):
+            await drive.open_stage(header(), 1).close(bytes(16), [b"x"])
+
+    test()

@@ -33,6 +33,7 @@ class DedicatedStream(CallStream):
         """`tls` must wrap `tcp`. `on_end` is called when the stream of an RPC is closed."""
         self._socket, self._on_end = tcp.socket, on_end
         self._tls, self._incoming, self._outgoing = tls.session, tls.incoming, tls.outgoing
+        self._has_input = tls.has_input
         self._is_kept = self._is_receiving = False
         self.is_in_use = False
         self.idle_since = trio.current_time()
@@ -139,9 +140,6 @@ class DedicatedStream(CallStream):
                 else:
                     raise self._lost("the peer has closed it")
         return b""
-
-    def _has_input(self) -> bool:
-        return bool(self._incoming.pending or self._tls.pending())
 
     async def _receive_records(self, *, wait: bool, expected: int = 0) -> None:
         """Passes the next bytes from the socket to TLS. The peer is certain to send `expected` more bytes."""

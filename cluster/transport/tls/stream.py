@@ -99,11 +99,15 @@ class TlsStream(Stream):
             if not await self._receive_records():
                 return b""
 
+    def has_input(self) -> bool:
+        """Returns whether received bytes have yet to be read. Asking is much cheaper than a read that fails."""
+        return bool(self.incoming.pending or self.session.pending())
+
     def _read(self, limit: int) -> bytes:
         """Decrypts the complete records that have arrived."""
         pieces, size = [], 0
         try:
-            while size < limit and not self._has_ended:
+            while size < limit and not self._has_ended and self.has_input():
                 pieces.append(self.session.read(min(RECORD_BYTES, limit - size)))
                 size += len(pieces[-1])
                 self._has_ended = not pieces[-1]
