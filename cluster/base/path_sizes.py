@@ -21,3 +21,10 @@ SMALL_WORK = 64 << 10
 MEDIUM_WORK = 1 << 20
 # A PUT runs on a cached bucket record. A longer one would outlast the promises that validate the record (ADR 34).
 MAX_CACHED_BUCKET_BYTES = 4 << 20
+
+# -- How they travel between nodes.
+
+# The rounds of a write without shards use the connection for small RPCs, which costs by the packet (ADR 76).
+FEW_PACKETS = 3 * 1200
+# The shards of an RPC use the multiplexed connection, where they share system calls, and no dedicated one (ADR 32).
+MULTIPLEXED_SHARD_BYTES = (64 << 10) - 1

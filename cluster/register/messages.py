@@ -19,6 +19,7 @@ from typing import Self, TypeAlias
 import msgspec
 
 from cluster.base.clock import Ballot
+from cluster.base.path_sizes import FEW_PACKETS
 from cluster.base.wire import Wire
 from cluster.register.anti_entropy import (
     CheckPage,
@@ -62,8 +63,6 @@ from cluster.register.fields import (
     WireRow,
 )
 from cluster.register.records import BodyId, KeyState, Register, encode_state
-
-FEW_PACKETS = 3 * 1200  # bytes
 
 
 class _BesideAccept(Wire, frozen=True, dict=True):

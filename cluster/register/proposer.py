@@ -16,13 +16,13 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import OpId, RowKey
+from cluster.base.path_sizes import FEW_PACKETS
 from cluster.layout.quorum import Electorate
 from cluster.register.acceptor import ROW_DAMAGED
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.changes import Announcement, add_change
 from cluster.register.eras import any_revision, refuses_only_revision
 from cluster.register.messages import (
-    FEW_PACKETS,
     Accept,
     Accepted,
     Expired,

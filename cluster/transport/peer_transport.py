@@ -10,6 +10,7 @@ import attrs
 import trio
 
 from cluster.base.ids import NodeId
+from cluster.base.path_sizes import MULTIPLEXED_SHARD_BYTES
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
 from cluster.transport.acceptor import PeerAcceptor, join_address
@@ -46,8 +47,6 @@ from cluster.transport.tls.identity import PeerCredentials
 from cluster.transport.tls.keyring import Keyring
 
 _RETURN_SECONDS = 10.0  # how often the preferred protocol is tried again after a fallback
-# Streams with fewer bytes are cheaper on the multiplexed connection, where they share system calls.
-_DEDICATED_BYTES = 64 << 10
 # A longer stream waits for a new dedicated connection, because the multiplexer would limit it to one window for each
 # round trip.
 _LONG_STREAM_BYTES = 4 * STREAM_WINDOW
@@ -121,7 +120,7 @@ class PeerTransport:
         if self._is_closed:  # services may outlive the transport during shutdown
             await trio.lowlevel.checkpoint()
             raise PeerDownError("the node is stopping")
-        if size >= _DEDICATED_BYTES and not self.is_cut_off:
+        if size > MULTIPLEXED_SHARD_BYTES and not self.is_cut_off:
             stream = self._pool.take(peer) or await self._add_dedicated(peer, size)
             if stream is not None:
                 return stream
