@@ -19,6 +19,7 @@ class Migration:
         is_quick: Versions that the target already has are not examined.
         verifies: The data of all versions is read from both sides and compared.
         is_dry_run: Nothing is changed.
+        shares_targets: The target has the notification targets of the source, under the same names.
         is_from_minio: The source is MinIO, where ACLs have no effect and policies have another meaning.
     """
 
@@ -30,6 +31,7 @@ class Migration:
     is_quick: bool = False
     verifies: bool = False
     is_dry_run: bool = False
+    shares_targets: bool = False
     is_from_minio: bool = False
     transfers: trio.Semaphore = attrs.field(
         init=False,

@@ -143,7 +143,7 @@ async def migrate_store(
                 for name in names:
                     await migrate_bucket(run, name)
             except RemoteError as error:
-                interruption = f"{error}. {_RESUME}", exits.UNREACHABLE
+                interruption = f"{str(error).rstrip('.')}. {_RESUME}", exits.UNREACHABLE
             nursery.cancel_scope.cancel()
         if minio is not None and interruption is None:  # last, as a bucket may exceed its quota
             await import_quotas(run, names, minio.state)

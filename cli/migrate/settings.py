@@ -107,7 +107,7 @@ async def _copy_setting(run: Migration, name: str, setting: str) -> None:
     if found is None:
         if setting in _DELETABLE and await _read_target(run, name, setting) is not None:
             await _remove(run, name, setting)
-    elif setting in _NOT_PORTABLE:
+    elif setting in _NOT_PORTABLE and not (setting == "notification" and run.shares_targets):
         _report(run, name, setting, "This setting names other systems, and is not copied.")
     elif setting == "policy" and run.is_from_minio:
         await _translate_policy(run, name, found.text)

@@ -66,8 +66,8 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
 
 def _make_import(server: MinioServer, volumes: Sequence[Path]) -> VolumeImport:
     root_user = server.environment.get("STORECTL_ROOT_ACCESS_KEY", "minioadmin")
-    directory = [partial(_plan, one) for one in server.provisions if one.subject == "ldap"]
-    return VolumeImport(volumes, root_user, directory)
+    needed = (one for one in server.provisions if one.subject.startswith(("ldap", "target ")))
+    return VolumeImport(volumes, root_user, [partial(_plan, one) for one in needed])
 
 
 def _plan(provision: Provision, state: Path) -> list[PlanStep]:

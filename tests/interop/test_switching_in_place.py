@@ -1,27 +1,34 @@
 """`storectl server` takes the place of a real MinIO on its volumes, and gives it back."""
 
+import json
 import random
 import re
+import subprocess
+import time
 from contextlib import closing, contextmanager
 
 import pytest
 
+from storectl.__main__ import STORECTL_COMMAND
 from tests.e2e.client import Client
-from tests.interop.minio_server import running_minio
-from tests.migrate.sample_store import WITHOUT_KMS, fill_store
+from tests.identity.slapd import PEOPLE, READER, READER_PASSWORD, running_slapd
+from tests.interop.minio_server import PROGRAM, running_minio
+from tests.migrate.sample_store import WITHOUT_KMS, call_admin, fill_store
 from tests.migrate.stores import connect, migrate, put_parts
 from tests.migrate.volumes import as_source, contents, drives_in
 from tests.minio_api.importing import ImportingServer
+from tests.notifications.receivers import Receiver
 from tests.waiting import block_until
 
 pytestmark = pytest.mark.interop
 KEYS = 150
+SHORT_DAYS = {"STORECTL_S3_LIFECYCLE_DAY_SECONDS": "1"}
 
 
 @contextmanager
-def minio_on(root, drives="data"):
+def minio_on(root, drives="data", **variables):
     """Yields MinIO and a client, and stops it as a container would be stopped."""
-    with running_minio(root, drives=[drives], **WITHOUT_KMS) as minio:
+    with running_minio(root, drives=[drives], **WITHOUT_KMS, **variables) as minio:
         with closing(connect(minio)) as s3:
             yield minio, s3
         minio.process.terminate()
@@ -60,6 +67,15 @@ def kill_half_way(server):
     assert "has stopped" not in server.log.read_text()
 
 
+def kill_removal(server):
+    command = [*STORECTL_COMMAND, "node", "remove-minio-files", "--yes", *server.drives]
+    with subprocess.Popen(command) as process:
+        while all((server.drives[0] / f"many/{number}").exists() for number in range(7)):
+            assert process.poll() is None
+            time.sleep(0.001)
+        process.kill()
+
+
 @pytest.mark.parametrize(("drives", "workers"), [("data", "1"), ("data{1...4}", "2")])
 def test_an_import_that_is_killed_half_way_ends_with_equal_stores(tmp_path, drives, workers):
     with minio_on(tmp_path, drives) as (minio, s3):
@@ -83,6 +99,7 @@ def test_an_import_that_is_killed_half_way_ends_with_equal_stores(tmp_path, driv
     with minio_on(tmp_path, drives) as (minio, s3):
         assert (contents(s3), access_of_all(minio)) == (expected, access)
     with server.serving():
+        kill_removal(server)
         server.remove_minio("--yes").check_returncode()
     assert server.minio_files() == {}
     with server.serving(), closing(connect(server)) as s3:
@@ -94,8 +111,16 @@ def test_a_minio_that_runs_or_has_written_is_noticed(tmp_path):
     with minio_on(tmp_path) as (_, s3):
         s3.create_bucket(Bucket="bucket")
         s3.put_object(Bucket="bucket", Key="first")
-        assert "MinIO is still running" in server.refusal()
-    with server.serving():
+        s3.create_bucket(Bucket="expiring")
+        s3.put_object(Bucket="expiring", Key="key")
+        rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+        s3.put_bucket_lifecycle_configuration(
+            Bucket="expiring", LifecycleConfiguration={"Rules": [rule]}
+        )
+        log = server.refusal(**SHORT_DAYS)
+        assert "MinIO is still running" in log
+        assert "ObjectsExpired" not in log
+    with server.serving("ObjectsExpired", **SHORT_DAYS):
         assert server.ask("PUT", "/bucket/ours")[0] == 200
 
     with minio_on(tmp_path) as (_, s3):
@@ -113,6 +138,47 @@ def test_a_minio_that_runs_or_has_written_is_noticed(tmp_path):
     (tmp_path / "data/.storectl").rename(tmp_path / "data/.storectl.old")
     with server.serving():
         assert keys_of(server) == [b"theirs"]
+
+
+def test_webhooks_quotas_and_the_users_of_a_directory_work_as_before(tmp_path):
+    server = ImportingServer([tmp_path / "data"])
+    with Receiver() as hook, running_slapd(tmp_path / "slapd") as slapd:
+        variables = {
+            "MINIO_NOTIFY_WEBHOOK_ENABLE_HOOK": "on",
+            "MINIO_NOTIFY_WEBHOOK_ENDPOINT_HOOK": hook.url,
+            "MINIO_IDENTITY_LDAP_SERVER_ADDR": f"127.0.0.1:{slapd.port}",
+            "MINIO_IDENTITY_LDAP_SERVER_INSECURE": "on",
+            "MINIO_IDENTITY_LDAP_LOOKUP_BIND_DN": READER,
+            "MINIO_IDENTITY_LDAP_LOOKUP_BIND_PASSWORD": READER_PASSWORD,
+            "MINIO_IDENTITY_LDAP_USER_DN_SEARCH_BASE_DN": PEOPLE,
+            "MINIO_IDENTITY_LDAP_USER_DN_SEARCH_FILTER": "(uid=%s)",
+        }
+        with minio_on(tmp_path, **variables) as (minio, s3):
+            for name in ("bucket", "full"):
+                s3.create_bucket(Bucket=name)
+                s3.put_object(Bucket=name, Key="old", Body=bytes(5000))
+            rule = {"QueueArn": "arn:minio:sqs::HOOK:webhook", "Events": ["s3:ObjectCreated:*"]}
+            s3.put_bucket_notification_configuration(
+                Bucket="bucket", NotificationConfiguration={"QueueConfigurations": [rule]}
+            )
+            quota = json.dumps({"quota": 1000, "quotatype": "hard"}).encode()
+            call_admin(minio, "PUT", "set-bucket-quota", "bucket=full", quota)
+            add_directory_user(minio, slapd, tmp_path)
+        with server.serving(**variables):
+            assert server.ask("GET", "/full/old") == (200, bytes(5000))
+            assert server.ask("PUT", "/full/new", bytes(5000))[0] != 200
+            assert server.ask("PUT", "/bucket/new", key="of-ann")[0] == 200
+            assert [one["s3"]["object"]["key"] for one in hook.records(1)] == ["new"]
+
+
+def add_directory_user(minio, slapd, home):
+    host = minio.endpoint.replace("://", f"://{minio.access_key}:{minio.secret_key}@")
+    ldap = [PROGRAM.parents[2] / "interop/bin/mc", "idp", "ldap"]
+    for arguments in (
+        ("policy", "attach", "old", "readwrite", "--user", slapd.add_person("ann")),
+        ("accesskey", "create", "old", "ann", "--access-key=of-ann", "--secret-key=of-ann-secret"),
+    ):
+        subprocess.run([*ldap, *arguments], env={"MC_HOST_old": host, "HOME": home}, check=True)
 
 
 def keys_of(server):

@@ -150,7 +150,10 @@ class _Worker:
                 await trio.sleep(_PROGRESS_SECONDS)
 
         source = VolumeSource(volume, access_key=self._job.root_user)
-        run = Migration(source=source, target=SocketS3(directory), report=report, is_quick=True)
+        target = SocketS3(directory)
+        run = Migration(
+            source=source, target=target, report=report, is_quick=True, shares_targets=True
+        )
         minio = MinioImport(read_identities(volume, report), directory)
         interruption = trio.run(lambda: migrate_store(run, (), minio, progress=send_progress))
         if interruption is not None:

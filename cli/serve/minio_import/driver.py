@@ -65,7 +65,7 @@ class MinioFilesRemain(msgspec.Struct, frozen=True):
 
 @attrs.frozen
 class VolumeImport:
-    """The import of the directories of `server`. `planners` declare what the identities depend on."""
+    """The import of the directories of `server`. `planners` declare what identities and buckets refer to."""
 
     _volumes: Sequence[Path]
     _root_user: str
@@ -129,7 +129,9 @@ class VolumeImport:
                 for step in plan(directory):
                     step.run()
         except AdminError as error:
-            raise ConfigError(f"MinIO's users cannot be imported yet: {error}") from error
+            raise ConfigError(
+                f"the import needs what a MINIO_* variable declares: {error}"
+            ) from error
 
 
 @attrs.define
