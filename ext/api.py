@@ -15,6 +15,7 @@ from cluster.node.coordinator import Coordinator
 from cluster.node.queries import ProcessQuery
 from cluster.node.running import Node
 from ext.site import AdminSite, ListenerSite, S3PathHandler, S3PortSite
+from s3.dialect import S3Dialect
 from s3.operations import S3Operation
 from s3.request import DefaultCors
 from s3.service import FrontPage, HostClaim
@@ -39,6 +40,7 @@ class Extension:
         s3_hosts: Takes over host names of the S3 port. It is called once in every process, and returns a HostClaim.
         s3_front_page: Answers a GET of the path / on the S3 port that has neither a signature nor a query, or returns
             None to leave it to S3.
+        s3_dialect: Translates the requests that only another server accepts. A node can have only one.
         ignores_public_acls: Every new bucket starts with the Block Public Access setting IgnorePublicAcls.
         default_cors: Decides on the requests of browsers that concern no bucket with CORS rules.
         keeps_raw_metadata: Metadata beyond ASCII from a form is stored as UTF-8, and not as an encoded word.
@@ -65,6 +67,7 @@ class Extension:
     s3_services: Mapping[str, S3PathHandler] = attrs.field(factory=dict)
     s3_hosts: Callable[[S3PortSite], HostClaim] | None = None
     s3_front_page: FrontPage | None = None
+    s3_dialect: S3Dialect | None = None
     ignores_public_acls: bool = False
     default_cors: DefaultCors | None = None
     keeps_raw_metadata: bool = False

@@ -18,7 +18,7 @@ import httpcore2
 import trio
 
 from s3.errors import S3Error
-from s3.protocol.messages import Headers, RequestHead
+from s3.protocol.messages import OWN_USER_AGENT, Headers, RequestHead
 from s3.protocol.unsupported import MINIO_PATHS
 from s3.protocol.xml import Element, document, element, parse_xml  # noqa: TID251 - it parses responses, not requests
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
@@ -187,7 +187,7 @@ class RemoteS3:
         url, items, payload = urlsplit(self.url), request.encode_headers(), UNSIGNED_PAYLOAD
         if isinstance(request.body, bytes):
             payload = hashlib.sha256(request.body).hexdigest()
-        items.append((b"host", url.netloc.encode()))
+        items += (b"host", url.netloc.encode()), (b"user-agent", OWN_USER_AGENT)
         path = self._path(request)
         query = "&".join(f"{name}={quote(text, safe='')}" for name, text in request.query.items())
         head = RequestHead(

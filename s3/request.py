@@ -13,6 +13,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Object, Objects
 from s3.bodies.decoding import SignedBody
+from s3.dialect import S3Dialect
 from s3.errors import S3Error, invalid_argument
 from s3.policies.language import NO_GRANTS, Grants
 from s3.policies.principals import role_arn
@@ -136,6 +137,7 @@ class DefaultCors(Protocol):
 
 
 DEFAULT_S3_REGION = "us-east-1"  # S3's default region
+DELEGATED_SCOPE = "delegated"  # stands for the scope of a signature; see s3.delegation
 EXPECTED_OWNER = b"x-amz-expected-bucket-owner"
 EXPECTED_SOURCE_OWNER = b"x-amz-source-expected-bucket-owner"
 LARGE_COPIES, SMALL_COPIES, COPIES_PER_TIER = 4, 16, 16
@@ -177,6 +179,7 @@ class Context:
     find_registered: FindRegistered = _nothing_registered
     ignores_public_acls: bool = False  # new buckets start with IgnorePublicAcls
     default_cors: DefaultCors | None = None
+    dialect: S3Dialect | None = None
     keeps_raw_metadata: bool = False  # of forms; see s3.browsers.form_upload
     actions: Sequence[str] = ()  # the IAM actions of the operations that extensions add
     contributions: Sequence[object] = ()  # what extensions offer to each other
@@ -299,6 +302,11 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
             )
 
     @property
+    def is_delegated(self) -> bool:
+        """Whether the request comes through another interface than the S3 port, such as the console."""
+        return self.verified.scope == DELEGATED_SCOPE
+
+    @property
     def headers(self) -> Headers:
         """The request headers."""
         return self.head.headers
@@ -341,10 +349,19 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
 
 async def parse_large_body(context: Context, parse: Callable[[bytes], _T], body: bytes) -> _T:
     """Parses a request body. A large one is parsed in a thread, so that other requests can continue."""
+    if context.dialect is not None:
+        parse = partial(_parse_in_dialect, context.dialect, parse)
     if len(body) <= _LONG_BYTES:
         return parse(body)
     async with context.long_parses:
         return await context.offload(partial(parse, body))
+
+
+def _parse_in_dialect(dialect: S3Dialect, parse: Callable[[bytes], _T], body: bytes) -> _T:
+    try:
+        return parse(body)
+    except S3Error:
+        return parse(dialect.repair_document(body))
 
 
 async def find_bucket(

@@ -57,7 +57,15 @@ from s3.protocol.router import (
 from s3.protocol.unsupported import advice_for_path, refuse_unsupported
 from s3.protocol.xml import DECLARATION, XML_TYPE, element
 from s3.query_protocol import signed_service
-from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
+from s3.request import (
+    ANONYMOUS,
+    DELEGATED_SCOPE,
+    Context,
+    Credential,
+    Credentials,
+    Identity,
+    S3Request,
+)
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import session_token_of, with_headers_of_query
 from s3.signatures.sigv4 import UNSIGNED, UNSIGNED_PAYLOAD, Verified
@@ -249,7 +257,7 @@ class S3Service:
             raise S3Error("NotImplemented", "Only the S3 port serves forms and preflight requests.")
         # The scope makes policies that require Signature Version 4 accept the request.
         verified = Verified(
-            access_key=identity.access_key, presigned=False, signature="", scope="delegated",
+            access_key=identity.access_key, presigned=False, signature="", scope=DELEGATED_SCOPE,
             payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
         )  # fmt: skip
         return await self._run(head, route, body, verified, identity, identify, trace)
@@ -293,6 +301,11 @@ class S3Service:
         if route.operation == NOT_IMPLEMENTED:
             raise S3Error("NotImplemented" if identity.access_key else "AccessDenied")
         require_https(head)
+        dialect = context.dialect
+        if dialect and dialect.may_differ(head, route) and verified.scope != DELEGATED_SCOPE:
+            get_bucket = partial(self._bucket_lookup.get, is_signed=bool(identity.access_key))
+            head, route = await dialect.translate(head, route, context.objects, get_bucket)
+            trace.route, trace.headers = route, head.headers
         operation = self._operations[route.operation]
         refuse_unsupported(head, operation.accepts)
         target = operation.target_of(route)

@@ -11,6 +11,9 @@ from cluster.node.running import Node
 from ext.api import Extension
 from ext.minio.bucket_list import MINIO_LIST_BUCKETS
 from ext.minio.cors import MinioCors
+from ext.minio.dialect.answers import MINIO_ANSWERS
+from ext.minio.dialect.policies import MINIO_POLICY_OPERATIONS
+from ext.minio.dialect.requests import MinioDialect
 from ext.minio.events import MINIO_EVENTS
 from ext.minio.lifecycle import MINIO_PUT_LIFECYCLE
 from ext.minio.server import MINIO_HEALTH_PREFIX, MinioAdminServer, answer_minio_health
@@ -35,9 +38,11 @@ class MinioSettings(msgspec.Struct, frozen=True):
     Attributes:
         cors_allow_origin: The origins whose pages may use the buckets that have no CORS rules. By default they are
             those in MINIO_API_CORS_ALLOW_ORIGIN, or else all.
+        lenient: Whether odd requests, such as keys with a leading slash, mean what they do on MinIO.
     """
 
     cors_allow_origin: tuple[str, ...] | None = None
+    lenient: bool = True
 
 
 def setup_minio(settings: MinioSettings) -> Extension:
@@ -46,8 +51,10 @@ def setup_minio(settings: MinioSettings) -> Extension:
     origins = settings.cors_allow_origin
     if origins is None:
         origins = tuple((os.environ.get("MINIO_API_CORS_ALLOW_ORIGIN") or "*").split(","))
+    lenient = (*MINIO_ANSWERS, *MINIO_POLICY_OPERATIONS) if settings.lenient else ()
     return Extension(
-        s3_operations=[MINIO_LIST_BUCKETS, MINIO_PUT_LIFECYCLE],
+        s3_operations=[MINIO_LIST_BUCKETS, MINIO_PUT_LIFECYCLE, *lenient],
+        s3_dialect=MinioDialect() if settings.lenient else None,
         default_cors=MinioCors([origin.strip() for origin in origins]),
         keeps_raw_metadata=True,
         contributions=[MINIO_EVENTS],

@@ -6,10 +6,10 @@ import attrs
 from msgspec.structs import replace
 
 from cluster.layout.levels import SECOND_LEVEL
+from ext.minio.dialect.answers import with_handler
 from s3.buckets.lifecycle import LifecycleRule, parse_days, parse_lifecycle, parse_rule
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
-from s3.operations import S3_OPERATIONS
 from s3.ops.bucket_settings import MAX_LIFECYCLE_BYTES, write_lifecycle
 from s3.protocol.documents import SCHEMAS, ElementSchema, parse_boolean
 from s3.protocol.messages import Response
@@ -79,6 +79,4 @@ async def _put_lifecycle(context: Context, request: S3Request) -> Response:
     return await write_lifecycle(context, request, rules)
 
 
-MINIO_PUT_LIFECYCLE = attrs.evolve(
-    next(one for one in S3_OPERATIONS if one.name == "PutBucketLifecycle"), run=_put_lifecycle
-)
+MINIO_PUT_LIFECYCLE = with_handler("PutBucketLifecycle", _put_lifecycle)

@@ -128,7 +128,11 @@ class RequestAccess:
         """See Access."""
         match error:
             case NotFoundError(kind="key" | "version") | PreconditionError(absent=True):
-                return not self._may_list(need)
+                dialect = self._context.dialect
+                is_revealed = (
+                    dialect and dialect.reveals_missing_keys and self.allows(need.reading())
+                )
+                return not (is_revealed or self._may_list(need))
         return False
 
     async def renew(self, identity: Identity) -> None:

@@ -51,8 +51,19 @@ async def _settings_with_policy(request: S3Request) -> BucketSettings:
 
 
 async def put_bucket_policy(context: Context, request: S3Request) -> Response:
-    """PutBucketPolicy. The principals that it names must exist, and it is bound to their ids."""
-    text = (await request.body().read_all(_MAX_BYTES)).decode("utf-8", "replace")
+    """PutBucketPolicy."""
+    return await write_bucket_policy(context, request, await read_bucket_policy(request))
+
+
+async def read_bucket_policy(request: S3Request) -> str:
+    """Returns the body of PutBucketPolicy. Raises S3Error."""
+    return (await request.body().read_all(_MAX_BYTES)).decode("utf-8", "replace")
+
+
+async def write_bucket_policy(context: Context, request: S3Request, text: str) -> Response:
+    """Validates and stores a policy. The principals that it names must exist, and it is bound to their ids."""
+    if len(text) > _MAX_BYTES:
+        raise S3Error("MalformedPolicy", f"The stored policy would exceed {_MAX_BYTES} bytes.")
     try:
         statements = validate_policy(text, context.actions, of_bucket=request.bucket)
     except PolicyError as error:

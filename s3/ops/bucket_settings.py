@@ -52,7 +52,7 @@ async def put_bucket_versioning(context: Context, request: S3Request) -> Respons
     body = await request.body().read_all(_MAX_VERSIONING_BYTES)
     if not body:
         raise S3Error("MissingRequestBodyError")
-    versioning, names_mfa = parse_versioning(body)
+    versioning, names_mfa = await parse_large_body(context, parse_versioning, body)
     bucket = await find_bucket(request)
     if versioning is not Versioning.ENABLED and (reason := _needs_versioning(bucket)):
         raise S3Error(

@@ -74,6 +74,8 @@ def parse_complete(body: bytes) -> list[_Listed]:
         sums = {
             name: value for name in ALGORITHMS if (value := node.get(f"Checksum{name}")) is not None
         }
+        if not all(sums.values()):
+            raise S3Error("InvalidPart", PartNumber=number, ETag=etag)
         listed.append(_Listed(PartChoice(number=int(number), etag=etags(etag)[0]), sums))
     if not listed or len(listed) > MAX_PARTS:
         raise S3Error("MalformedXML")
@@ -297,7 +299,7 @@ def _check_parts(
         if not (part.value or part.default_value):
             continue  # encrypted with a customer's key that was not sent; the ETag identifies the part
         known = {DEFAULT_ALGORITHM.name: part.default_value, part.checksum: part.value}
-        if any(not value or known.get(name) != value for name, value in item.checksums.items()):
+        if any(known.get(name) != value for name, value in item.checksums.items()):
             raise _invalid_part(request, item.choice)
 
 

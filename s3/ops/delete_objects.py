@@ -95,13 +95,13 @@ async def parse_delete_objects(context: Context, request: S3Request) -> DeleteOb
         if trio.current_time() >= slice_ends:  # a long policy may take milliseconds for each key
             await trio.lowlevel.checkpoint()
             slice_ends = trio.current_time() + _SLICE_SECONDS
-        deletions.append(await _authorize(request, entry))
+        deletions.append(await _authorize(context, request, entry))
     # One allowed key makes the request count for the bucket's rate limit.
     allowed = [one.target for one in deletions if isinstance(one, _Deletion)]
     return DeleteObjects(entries, deletions, quiet, needs=allowed[:1])
 
 
-async def _authorize(request: S3Request, entry: _Entry) -> _Deletion | S3Error:
+async def _authorize(context: Context, request: S3Request, entry: _Entry) -> _Deletion | S3Error:
     try:
         key = entry.key.encode("utf-8", "surrogateescape")
         check_key(key)
@@ -109,6 +109,10 @@ async def _authorize(request: S3Request, entry: _Entry) -> _Deletion | S3Error:
         expect = tuple(_CONDITIONS[name](text, name) for name, text in entry.conditions.items())
     except S3Error as error:
         return error
+    if context.dialect is not None and not request.is_delegated:
+        key = await context.dialect.find_key(
+            request.bucket, key, context.objects, request.access.bucket
+        )
     action = "s3:DeleteObject" if version_id is None else "s3:DeleteObjectVersion"
     needs = deletion_needs(Need(action, request.bucket, key, version_id), expect)
     for need in needs:
@@ -120,18 +124,22 @@ async def _authorize(request: S3Request, entry: _Entry) -> _Deletion | S3Error:
 async def delete_objects(context: Context, request: S3Request, parsed: DeleteObjects) -> Response:
     """DeleteObjects."""
     entries, quiet = parsed.entries, parsed.quiet
+    keys = [
+        one.key.decode() if isinstance(one, _Deletion) else entry.key
+        for entry, one in zip(entries, parsed.deletions, strict=True)
+    ]
     outcomes = await _delete_all(context, request, parsed.deletions)
     xml = ""
-    for entry, outcome in zip(entries, outcomes, strict=True):
-        names = element("Key", entry.key) + element("VersionId", entry.version_id)
+    for key, entry, outcome in zip(keys, entries, outcomes, strict=True):
+        names = element("Key", key) + element("VersionId", entry.version_id)
         if isinstance(outcome, S3Error):
             xml += f"<Error>{names}{element('Code', outcome.code)}{element('Message', outcome.message)}</Error>"
         elif not quiet:
             xml += f"<Deleted>{names}{_marker(outcome)}</Deleted>"
     response = xml_response("DeleteResult", xml)
     response.deleted = [
-        (entry.key, entry.version_id)
-        for entry, outcome in zip(entries, outcomes, strict=True)
+        (key, entry.version_id)
+        for key, entry, outcome in zip(keys, entries, outcomes, strict=True)
         if not isinstance(outcome, S3Error)
     ]
     return response

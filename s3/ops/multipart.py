@@ -60,7 +60,11 @@ _PAGE = 1000
 
 def upload_id(request: S3Request) -> UploadId:
     """Parses the upload id in the query. Raises S3Error NoSuchUpload for a malformed one."""
-    text = request.query.get("uploadId") or ""
+    return parse_upload_id(request.query.get("uploadId") or "")
+
+
+def parse_upload_id(text: str) -> UploadId:
+    """Parses an upload id. Raises S3Error NoSuchUpload for a malformed one."""
     if not re.fullmatch(r"[0-9a-f]{32}", text):
         raise S3Error("NoSuchUpload", UploadId=text)
     return UploadId(bytes.fromhex(text))

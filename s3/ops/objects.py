@@ -211,7 +211,7 @@ async def _selection(
     """Selects the bytes to send (start, stop), the response headers and the status. Raises S3Error."""
     version = found.version
     meta = decode(version.attributes)
-    headers = _common_headers(request, bucket, version, _overrides(request), context.now())
+    headers = _common_headers(request, bucket, version, _overrides(context, request), context.now())
     part = request.query.get("partNumber")
     wanted = applicable_range(request.headers, version)
     headers += expiry_headers(bucket, request.key, version)
@@ -244,22 +244,23 @@ async def _selection(
     return *span, headers, 206
 
 
-def _overrides(request: S3Request) -> dict[str, str]:
+def _overrides(context: Context, request: S3Request) -> dict[str, str]:
     """Returns the response headers that the response-* query parameters override. Raises S3Error."""
     if not request.query.pairs:
         return {}
-    overrides = {}
-    if not request.identity.access_key and any(
-        name in _OVERRIDES for name, _ in request.query.pairs
-    ):
-        raise S3Error(
-            "InvalidRequest",
-            "Request specific response headers cannot be used for anonymous GET requests.",
-        )
+    overrides, dialect = {}, context.dialect
     for name, header in _OVERRIDES.items():
         value = request.query.get(name)
         if value is None:
             continue
+        if not (
+            request.identity.access_key
+            or (dialect and dialect.allows_unsigned_override(header, value))
+        ):
+            raise S3Error(
+                "InvalidRequest",
+                "Request specific response headers cannot be used for anonymous GET requests.",
+            )
         if _NOT_IN_HEADERS.search(value):
             raise invalid_argument(name, value)
         overrides[header] = value

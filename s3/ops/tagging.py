@@ -1,5 +1,7 @@
 """Operations on the tags of objects and buckets."""
 
+from functools import partial
+
 from msgspec.structs import replace
 
 from s3.authorization.arguments import tag_arguments
@@ -12,7 +14,7 @@ from s3.ops.updates import write_attributes, write_settings
 from s3.protocol.messages import Response
 from s3.protocol.version_ids import version_headers
 from s3.protocol.xml import xml_response
-from s3.request import Context, Parsed, S3Request, find_bucket
+from s3.request import Context, Parsed, S3Request, find_bucket, parse_large_body
 
 _MAX_BODY_BYTES = 256 * 1024
 
@@ -31,9 +33,9 @@ class PutTags(Parsed, frozen=True):
     tags: dict[str, str]
 
 
-async def parse_put_tags(_context: Context, request: S3Request) -> PutTags:
+async def parse_put_tags(context: Context, request: S3Request) -> PutTags:
     """Parses PutObjectTagging. Raises S3Error."""
-    tags = parse_tagging(await request.body().read_all(_MAX_BODY_BYTES), MAX_OBJECT_TAGS)
+    tags = await _read_tags(context, request, MAX_OBJECT_TAGS)
     return PutTags(tags, needs=[request.target.given(tag_arguments(tags))])
 
 
@@ -72,10 +74,15 @@ async def get_bucket_tagging(_context: Context, request: S3Request) -> Response:
 
 async def put_bucket_tagging(context: Context, request: S3Request) -> Response:
     """PutBucketTagging."""
-    tags = parse_tagging(await request.body().read_all(_MAX_BODY_BYTES), MAX_BUCKET_TAGS)
+    tags = await _read_tags(context, request, MAX_BUCKET_TAGS)
     return await write_settings(context, request, lambda s: replace(s, tags=tags), 204)
 
 
 async def delete_bucket_tagging(context: Context, request: S3Request) -> Response:
     """DeleteBucketTagging."""
     return await write_settings(context, request, lambda s: replace(s, tags={}), 204)
+
+
+async def _read_tags(context: Context, request: S3Request, limit: int) -> dict[str, str]:
+    body = await request.body().read_all(_MAX_BODY_BYTES)
+    return await parse_large_body(context, partial(parse_tagging, limit=limit), body)

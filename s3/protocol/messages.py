@@ -12,6 +12,7 @@ import msgspec
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.objects.model import Reader
 
+OWN_USER_AGENT = b"storectl"  # of the requests that s3.remote sends
 # These headers describe how a request is transferred and signed, and say nothing about an object.
 _TRANSFER_HEADERS = frozenset({
     b"accept", b"accept-encoding", b"amz-sdk-invocation-id", b"amz-sdk-request", b"authorization", b"connection",

@@ -155,7 +155,7 @@ _first_store()  # now, because tests run inside an event loop
 class Store:
     """A fresh copy of the store behind a gateway. The one access key is that of a user with these grants."""
 
-    def __init__(self, grants=EVERYTHING, **settings):
+    def __init__(self, grants=EVERYTHING, extension=None, **settings):
         first, ids = _first_store()
         self.objects = attrs.evolve(
             first, **{k: copy.copy(v) for k, v in attrs.asdict(first, recurse=False).items()}
@@ -168,10 +168,12 @@ class Store:
             now=lambda: NOW,
             offload=trio.to_thread.run_sync,
             key_encryption_keys=NamedKeys(),
+            dialect=extension and extension.s3_dialect,
         )
         self.gateway = S3Service(
             context, settings=S3ServiceSettings(base_domains=("s3.test",), **settings), credentials=self.keys,
             health=FixedHealth(), rng=random.Random(1), emit=self.events.append,
+            operations=extension.s3_operations if extension else (),
         )  # fmt: skip
 
     def grant(self, grants):

@@ -1,0 +1,1 @@
+"""The odd requests that MinIO accepts, and the answers that its clients expect (ADR 97)."""

@@ -1,0 +1,169 @@
+"""Gives the bucket policy of an application the meaning that it has on MinIO, where it binds only unsigned requests.
+
+The stored policy says so by a condition, and is thus enforced alike by all nodes, with or without the extension. Unlike
+the translation of a migration, this one can be undone for GetBucketPolicy. Clients compare what they read with what they
+wrote, and `mc anonymous set none` removes only the statements that it recognizes.
+"""
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from ext.minio.dialect.answers import with_handler
+from ext.minio.translation import as_sorted_list, with_implied_actions
+from s3.buckets.settings import settings_of
+from s3.ops.bucket_policy import (
+    delete_bucket_policy,
+    get_bucket_policy,
+    read_bucket_policy,
+    write_bucket_policy,
+)
+from s3.policies.conditions import PolicyError
+from s3.policies.language import ARN, Statement, parse_policy, refuse_duplicates
+from s3.protocol.messages import OWN_USER_AGENT, Response
+from s3.request import Context, Need, S3Request, find_bucket
+
+_Json = dict[str, Any]
+_SIGNER = "aws:PrincipalAccount"  # a key that only signed requests have
+_FOR_VERSIONS = "MinioDenyCoversVersions"  # the Sid of the statements that are added
+# A policy that tests such a key is meant for signed requests.
+_KEYS_OF_SIGNERS = (
+    "aws:principal",
+    "aws:userid",
+    "aws:username",
+    "jwt:",
+    "ldap:",
+    "s3:authtype",
+    "s3:signature",
+)
+_FIELDS = {
+    name.lower(): name
+    for name in ("Version", "Id", "Statement", "Sid", "Effect", "Principal", "Action", "NotAction", "Resource", "Condition")
+}  # fmt: skip
+
+
+async def _put_policy(context: Context, request: S3Request) -> Response:
+    text = await read_bucket_policy(request)
+    document = None if _is_from_storectl(request) else _normalize(text, request.bucket)
+    if document is None:
+        return await write_bucket_policy(context, request, text)
+    if not document["Statement"]:
+        await request.access.require([Need("s3:DeleteBucketPolicy", request.bucket)])
+        return await delete_bucket_policy(context, request)
+    stored = _for_unsigned(document, request.bucket)
+    return await write_bucket_policy(
+        context, request, text if stored == json.loads(text) else _encode(stored)
+    )
+
+
+async def _get_policy(context: Context, request: S3Request) -> Response:
+    response = await get_bucket_policy(context, request)
+    text = settings_of(await find_bucket(request)).policy
+    if (
+        _SIGNER in text
+        and not _is_from_storectl(request)
+        and (stored := _normalize(text, request.bucket))
+    ):
+        given = [
+            _without_condition(one)
+            for one in stored["Statement"]
+            if one.get("Sid") != _FOR_VERSIONS
+        ]
+        original = stored | {"Statement": given}
+        if original != stored and _for_unsigned(original, request.bucket) == stored:
+            response.body = _encode(original).encode()
+    return response
+
+
+def _is_from_storectl(request: S3Request) -> bool:
+    """The console, `apply` and `migrate` read and write policies as they are enforced."""
+    return request.is_delegated or request.headers.raw(b"user-agent") == OWN_USER_AGENT
+
+
+def _normalize(text: str, bucket: str) -> _Json | None:
+    """Returns a policy with the names of fields and the resources that AWS demands, or None if it is malformed."""
+    try:
+        document = json.loads(
+            text,
+            object_pairs_hook=lambda pairs: refuse_duplicates(
+                [(_FIELDS.get(n.lower(), n), v) for n, v in pairs]
+            ),
+        )
+    except (ValueError, RecursionError):
+        return None
+    match document:
+        case {"Statement": list(statements)} if all(isinstance(one, dict) for one in statements):
+            return {**document, "Statement": [_within_bucket(one, bucket) for one in statements]}
+    return None
+
+
+def _within_bucket(statement: _Json, bucket: str) -> _Json:
+    given, own = statement.get("Resource"), ARN + bucket
+    resources = given if isinstance(given, list) else [given]
+    others = [one for one in resources if one not in (f"{ARN}*", f"{own}*")]
+    if len(others) == len(resources):
+        return statement
+    return statement | {"Resource": [*others, own, f"{own}/*"]}
+
+
+def _for_unsigned(document: _Json, bucket: str) -> _Json:
+    """Limits a policy that was written for MinIO to unsigned requests. Returns any other policy unchanged.
+
+    The Allows are limited, too, because they would otherwise give signed callers what the Denies withhold.
+    """
+    try:
+        if not _is_for_minio(parse_policy(_encode(document), of_bucket=bucket)):
+            return document
+    except PolicyError:
+        return document
+    statements = list(document["Statement"])
+    for one in document["Statement"]:
+        named = as_sorted_list(one.get("Action"))
+        if (
+            one["Effect"] == "Deny"
+            and (actions := with_implied_actions(named, are_exempt=False)) != named
+        ):
+            statements.append(one | {"Sid": _FOR_VERSIONS, "Action": actions})
+    return document | {"Statement": list(map(_with_condition, statements))}
+
+
+def _is_for_minio(statements: Sequence[Statement]) -> bool:
+    """Returns whether a policy has a Deny, and tells no callers apart, and either opens its bucket or closes it to all.
+
+    Other policies that only deny, such as one that demands HTTPS, have no effect on MinIO, and are meant as in AWS.
+    """
+    for one in statements:
+        if not (one.principals and one.principals.everybody) or one.principals.excluded:
+            return False
+        if any(condition.key.startswith(_KEYS_OF_SIGNERS) for condition in one.conditions):
+            return False
+    denials = [one for one in statements if not one.allow]
+    return 0 < len(denials) < len(statements) or any(
+        not one.conditions and (one.names("s3:GetObject") or one.names("s3:ListBucket"))
+        for one in denials
+    )
+
+
+def _with_condition(statement: _Json) -> _Json:
+    condition = statement.get("Condition", {})
+    return statement | {
+        "Condition": condition | {"Null": condition.get("Null", {}) | {_SIGNER: "true"}}
+    }
+
+
+def _without_condition(statement: _Json) -> _Json:
+    result = dict(statement)
+    condition = dict(result.pop("Condition", {}))
+    if others := {key: value for key, value in condition.pop("Null", {}).items() if key != _SIGNER}:
+        condition["Null"] = others
+    return result | {"Condition": condition} if condition else result
+
+
+def _encode(document: _Json) -> str:
+    return json.dumps(document, separators=(",", ":"))
+
+
+MINIO_POLICY_OPERATIONS = (
+    with_handler("GetBucketPolicy", _get_policy),
+    with_handler("PutBucketPolicy", _put_policy),
+)
