@@ -1,8 +1,8 @@
 import pytest
 
 from tests.admin.callers import LISTENING
+from tests.certificates import make_files
 from tests.e2e.node import running_node
-from tests.s3.http.test_tls import make_files
 
 
 @pytest.fixture(scope="module")

@@ -21,7 +21,7 @@ from tests.admin.callers import (
     signed_in,
     with_token,
 )
-from tests.s3.http.test_tls import make_files
+from tests.certificates import make_files
 
 pytestmark = pytest.mark.e2e
 PASSWORD = "correct horse battery"

@@ -26,11 +26,11 @@ from tests.bench.measure import (
     reset_peak_rss,
 )
 from tests.bench.report import Row, json_line
+from tests.certificates import make_files
 from tests.e2e.client import Client
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.forking import ROOT as HERE
 from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.s3.http.test_tls import make_files
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 DRIVES = 6

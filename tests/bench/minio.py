@@ -13,9 +13,9 @@ from pathlib import Path
 import attrs
 
 from tests.bench.core import DRIVES, LoadedNode
+from tests.certificates import make_files
 from tests.e2e.client import Client
 from tests.e2e.cluster import READY_SECONDS, free_port
-from tests.s3.http.test_tls import make_files
 
 PROGRAM = Path(".cache/minio/bin/minio")  # `make bench PEER=minio` installs it
 ADDRESS = "198.18.0.1"  # of the range for benchmarks (RFC 2544)

@@ -15,7 +15,7 @@ from cluster.state.backup import Backup, note_backup
 from cluster.state.config import Config
 from cluster.state.directory import StateDirectory
 from cluster.transport.tls.identity import make_authority
-from tests.s3.http.test_tls import make_files
+from tests.certificates import make_files
 
 MOUNTS = parse_mounts(
     r"""1 0 8:1 / / rw - ext4 /dev/sda1 rw

@@ -190,7 +190,12 @@ class NodeProcess:
 
 @contextlib.contextmanager
 def running_node(
-    root: Path, *, drives: int = 6, arguments: tuple[str, ...] = (), wrapper: tuple[str, ...] = ()
+    root: Path,
+    *,
+    drives: int = 6,
+    arguments: tuple[str, ...] = (),
+    wrapper: tuple[str, ...] = (),
+    extensions: str = "",
 ) -> Iterator[NodeProcess]:
     """A started node on fresh directories below `root`; killed at the end, if it still runs."""
     node = NodeProcess(
@@ -199,6 +204,7 @@ def running_node(
         "AK" + secrets.token_hex(9).upper(),
         secrets.token_hex(20),
         arguments,
+        settings=NO_RESERVE | ({"STORECTL_NODE_EXTENSIONS": extensions} if extensions else {}),
         wrapper=wrapper,
     )
     for number in range(1, drives + 1):

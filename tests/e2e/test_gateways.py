@@ -17,10 +17,10 @@ import pytest
 from cli import exits
 from cli.serve.supervisor import GATEWAY_NAME, STORAGE_NAME, find_children
 from tests.bench.measure import tcp_connections
+from tests.certificates import make_files
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
-from tests.s3.http.test_tls import make_files
 
 pytestmark = pytest.mark.e2e
 

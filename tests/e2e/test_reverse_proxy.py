@@ -15,9 +15,9 @@ import botocore.session
 import pytest
 from botocore.config import Config
 
+from tests.certificates import make_files
 from tests.e2e.node import READY_SECONDS, running_node
 from tests.programs import require
-from tests.s3.http.test_tls import make_files
 
 pytestmark = pytest.mark.e2e
 

@@ -15,6 +15,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
 
 from cli import exits
 from ext.grpc.standard import MAX_ANONYMOUS_CALLS
+from tests.certificates import make_files
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.grpc_api.client import (
     GRPC_LISTENER,
@@ -27,7 +28,6 @@ from tests.grpc_api.client import (
 )
 from tests.grpc_api.schema import DESCRIPTOR, run_protoc
 from tests.metrics.scraping import ADMIN_LISTENER, Scraper
-from tests.s3.http.test_tls import make_files
 from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e

@@ -8,9 +8,9 @@ import warnings
 from pathlib import Path
 
 from cluster.admin.api.ldap import LdapSettings
+from tests.certificates import make_files
 from tests.e2e.cluster import free_port
 from tests.programs import require
-from tests.s3.http.test_tls import make_files
 from tests.waiting import block_until
 
 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of pyasn1

@@ -12,12 +12,12 @@ from urllib.parse import urlsplit
 import attrs
 import pytest
 
+from tests.certificates import make_files
 from tests.e2e.cluster import READY_SECONDS
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.interop.applications import OBJECT_ACTIONS, declare_application
 from tests.postgres.server import OWNER
 from tests.programs import require
-from tests.s3.http.test_tls import make_files
 
 pytestmark = pytest.mark.interop
 FINGERPRINT = "select count(*), md5(string_agg(id || note, '' order by id)) from notes"

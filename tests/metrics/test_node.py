@@ -24,6 +24,7 @@ from ext.notifications.api import AddTarget, TargetSettings
 from s3.service import Failure
 from storectl import __version__
 from tests.admin.callers import signed_in
+from tests.certificates import make_files
 from tests.e2e.client import Client
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.e2e.test_expiry import RULES
@@ -44,7 +45,6 @@ from tests.metrics.scraping import (
 )
 from tests.notifications.receivers import Receiver, rules_xml
 from tests.replication.sites import replicate_to_itself
-from tests.s3.http.test_tls import make_files
 from tests.tier.processes import move_to_a_tier
 from tests.waiting import block_until
 from tests.web.processes import serve_a_logged_website, web_configuration

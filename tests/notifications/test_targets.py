@@ -24,6 +24,7 @@ from cluster.admin.api import iam
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import CreateAccount, RemoveAccount
 from ext.notifications import api
+from tests.certificates import make_files
 from tests.docs.test_docs import ROOT
 from tests.e2e.client import Client
 from tests.e2e.cluster import free_port
@@ -34,7 +35,6 @@ from tests.identity.clients import allowing, aws_client
 from tests.notifications.receivers import Receiver, key_in, rules_xml, running_server
 from tests.programs import require
 from tests.replication.sites import create_versioned, rule, set_rules
-from tests.s3.http.test_tls import make_files
 from tests.tier.processes import add_tier, transition_rule
 from tests.waiting import block_until
 

@@ -23,6 +23,7 @@ from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.admin.api.tiers import AddTier, TierLocation
 from cluster.state.secrets import KeyPair
 from ext.notifications.api import AddTarget, TargetSettings, target_arn
+from tests.certificates import make_files
 from tests.e2e.cluster import free_port
 from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess
@@ -30,7 +31,6 @@ from tests.grpc_api.client import new_token
 from tests.metrics.scraping import fetch
 from tests.notifications.receivers import Receiver
 from tests.replication.sites import ON, add_remote, create_versioned, rule, set_rules
-from tests.s3.http.test_tls import make_files
 from tests.soak.changes import change_code_and_back, rotate_secrets
 
 ENCRYPTED, TIERED, REPLICATED, EXPIRING = "encrypted", "tiered", "replicated", "expiring"
