@@ -52,7 +52,7 @@ _ONLY_HERE = (
 )  # fmt: skip
 _REWRITTEN = (
     "The policy was rewritten to decide only unsigned requests, and to cover versions, as on MinIO. A job that sets "
-    "the original again undoes this, so give it the rewritten one."
+    "the original again can undo this, so give it the rewritten one."
 )
 _UNCHANGED = (
     "What the policy allows to everybody, it also allows to signed requests here. MinIO decided those only by the "

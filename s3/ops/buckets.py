@@ -160,11 +160,13 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
     return CreateBucket(settings, needs=needs)
 
 
-async def create_bucket(context: Context, request: S3Request, parsed: CreateBucket) -> Response:
+async def create_bucket(
+    context: Context, request: S3Request, parsed: CreateBucket, *, may_repeat: bool = True
+) -> Response:
     """CreateBucket.
 
     As in AWS, repeating it succeeds in us-east-1 if the caller already owns the bucket and it has the requested
-    settings.
+    settings, unless `may_repeat` is false.
     """
     settings, owner_id = parsed.settings, request.identity.owner_id
     if settings.acl is not None:
@@ -175,7 +177,8 @@ async def create_bucket(context: Context, request: S3Request, parsed: CreateBuck
         known = await context.objects.get_bucket(request.bucket)
         if bucket_owner_id(known) != owner_id:
             raise S3Error("BucketAlreadyExists", BucketName=request.bucket)
-        if request.region(context) != DEFAULT_S3_REGION or not _has_settings(known, settings):
+        is_repeatable = may_repeat and request.region(context) == DEFAULT_S3_REGION
+        if not (is_repeatable and _has_settings(known, settings)):
             raise S3Error("BucketAlreadyOwnedByYou", BucketName=request.bucket)
     return Response(status=200, headers=[(b"Location", f"/{request.bucket}".encode())])
 

@@ -31,7 +31,7 @@ DIFFERENCES = {
         "deletion of an empty key", "form with a number", "form with a time zone",
     ),
     "we succeed, with the answer of AWS or of HTTP": (
-        "PUT", "PUT /", "DELETE ?replication", "DELETE ?website", "GET with range: bytes=5-2", "PUT in chunks",
+        "DELETE ?replication", "DELETE ?website", "GET with range: bytes=5-2", "PUT in chunks",
         "GET with if-modified-since: Fri, 01 Jan 2100 00:00:00 GMT", "suffix of an empty object",
         "uploads listed by a slash",
     ),

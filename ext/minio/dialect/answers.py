@@ -12,13 +12,14 @@ from s3.errors import S3Error
 from s3.operations import S3_OPERATIONS, S3Operation
 from s3.ops.bucket_policy import get_bucket_policy_status
 from s3.ops.bucket_settings import get_bucket_encryption
+from s3.ops.buckets import CreateBucket, create_bucket
 from s3.ops.complete_upload import CompleteMultipartUpload, complete_multipart_upload
 from s3.ops.copying import CopyObject, copy_object
 from s3.ops.multipart import abort_multipart_upload
 from s3.ops.object_attributes import GetAttributes, get_object_attributes
 from s3.ops.tagging import put_bucket_tagging
 from s3.protocol.checksums import named_algorithm
-from s3.protocol.messages import Response
+from s3.protocol.messages import OWN_USER_AGENT, Response
 from s3.protocol.xml import element, xml_response
 from s3.request import Context, S3Request, find_bucket
 
@@ -28,6 +29,16 @@ _DEFAULT_CHECKSUM = rb"<ChecksumCRC64NVME>.*</ChecksumType>"
 def with_handler(name: str, run: Callable[..., Awaitable[Response]]) -> S3Operation[Any]:
     """Returns a built-in operation with another handler."""
     return attrs.evolve(next(one for one in S3_OPERATIONS if one.name == name), run=run)
+
+
+def is_from_storectl(request: S3Request) -> bool:
+    """Returns whether the client is one of ours, such as the console, `apply` or `migrate`. They expect AWS's ways."""
+    return request.is_delegated or request.headers.raw(b"user-agent") == OWN_USER_AGENT
+
+
+async def _create_bucket(context: Context, request: S3Request, parsed: CreateBucket) -> Response:
+    """Jobs fill a bucket only if they could create it."""
+    return await create_bucket(context, request, parsed, may_repeat=is_from_storectl(request))
 
 
 async def _complete_upload(
@@ -66,7 +77,7 @@ async def _put_tagging(context: Context, request: S3Request) -> Response:
 
 
 async def _get_policy_status(context: Context, request: S3Request) -> Response:
-    if request.is_delegated or settings_of(await find_bucket(request)).policy:
+    if is_from_storectl(request) or settings_of(await find_bucket(request)).policy:
         return await get_bucket_policy_status(context, request)
     return xml_response("PolicyStatus", element("IsPublic", "false"))
 
@@ -76,10 +87,10 @@ async def _abort_upload(context: Context, request: S3Request) -> Response:
     try:
         await abort_multipart_upload(context, request)
     except NotFoundError as error:
-        if error.kind != "upload" or request.is_delegated:
+        if error.kind != "upload" or is_from_storectl(request):
             raise
     except S3Error as error:
-        if error.code != "NoSuchUpload" or request.is_delegated:
+        if error.code != "NoSuchUpload" or is_from_storectl(request):
             raise
     return Response(status=204)
 
@@ -87,7 +98,7 @@ async def _abort_upload(context: Context, request: S3Request) -> Response:
 def _without(pattern: bytes, request: S3Request, response: Response) -> Response:
     """Removes markup from a document. No key can match it, because text is escaped."""
     assert isinstance(response.body, bytes)
-    if not request.is_delegated:
+    if not is_from_storectl(request):
         response.body = re.sub(pattern, b"", response.body)
     return response
 
@@ -96,6 +107,7 @@ MINIO_ANSWERS = (
     with_handler("AbortMultipartUpload", _abort_upload),
     with_handler("CompleteMultipartUpload", _complete_upload),
     with_handler("CopyObject", _copy_object),
+    with_handler("CreateBucket", _create_bucket),
     with_handler("GetBucketEncryption", _get_encryption),
     with_handler("GetBucketPolicyStatus", _get_policy_status),
     with_handler("GetObjectAttributes", _get_attributes),

@@ -9,7 +9,7 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from ext.minio.dialect.answers import with_handler
+from ext.minio.dialect.answers import is_from_storectl, with_handler
 from ext.minio.translation import as_sorted_list, with_implied_actions
 from s3.buckets.settings import settings_of
 from s3.ops.bucket_policy import (
@@ -20,7 +20,7 @@ from s3.ops.bucket_policy import (
 )
 from s3.policies.conditions import PolicyError
 from s3.policies.language import ARN, Statement, parse_policy, refuse_duplicates
-from s3.protocol.messages import OWN_USER_AGENT, Response
+from s3.protocol.messages import Response
 from s3.request import Context, Need, S3Request, find_bucket
 
 _Json = dict[str, Any]
@@ -44,7 +44,7 @@ _FIELDS = {
 
 async def _put_policy(context: Context, request: S3Request) -> Response:
     text = await read_bucket_policy(request)
-    document = None if _is_from_storectl(request) else _normalize(text, request.bucket)
+    document = None if is_from_storectl(request) else _normalize(text, request.bucket)
     if document is None:
         return await write_bucket_policy(context, request, text)
     if not document["Statement"]:
@@ -61,7 +61,7 @@ async def _get_policy(context: Context, request: S3Request) -> Response:
     text = settings_of(await find_bucket(request)).policy
     if (
         _SIGNER in text
-        and not _is_from_storectl(request)
+        and not is_from_storectl(request)
         and (stored := _normalize(text, request.bucket))
     ):
         given = [
@@ -73,11 +73,6 @@ async def _get_policy(context: Context, request: S3Request) -> Response:
         if original != stored and _for_unsigned(original, request.bucket) == stored:
             response.body = _encode(original).encode()
     return response
-
-
-def _is_from_storectl(request: S3Request) -> bool:
-    """The console, `apply` and `migrate` read and write policies as they are enforced."""
-    return request.is_delegated or request.headers.raw(b"user-agent") == OWN_USER_AGENT
 
 
 def _normalize(text: str, bucket: str) -> _Json | None:
