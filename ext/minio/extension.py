@@ -12,7 +12,7 @@ from ext.api import Extension
 from ext.minio.bucket_list import MINIO_LIST_BUCKETS
 from ext.minio.cors import MinioCors
 from ext.minio.dialect.answers import MINIO_ANSWERS
-from ext.minio.dialect.policies import MINIO_POLICY_OPERATIONS
+from ext.minio.dialect.policies import MINIO_BUCKET_POLICIES
 from ext.minio.dialect.requests import MinioDialect
 from ext.minio.events import MINIO_EVENTS
 from ext.minio.lifecycle import MINIO_PUT_LIFECYCLE
@@ -51,7 +51,7 @@ def setup_minio(settings: MinioSettings) -> Extension:
     origins = settings.cors_allow_origin
     if origins is None:
         origins = tuple((os.environ.get("MINIO_API_CORS_ALLOW_ORIGIN") or "*").split(","))
-    lenient = (*MINIO_ANSWERS, *MINIO_POLICY_OPERATIONS) if settings.lenient else ()
+    lenient = (*MINIO_ANSWERS, *MINIO_BUCKET_POLICIES) if settings.lenient else ()
     return Extension(
         s3_operations=[MINIO_LIST_BUCKETS, MINIO_PUT_LIFECYCLE, *lenient],
         s3_dialect=MinioDialect() if settings.lenient else None,

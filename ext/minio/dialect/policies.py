@@ -158,7 +158,7 @@ def _encode(document: _Json) -> str:
     return json.dumps(document, separators=(",", ":"))
 
 
-MINIO_POLICY_OPERATIONS = (
+MINIO_BUCKET_POLICIES = (
     with_handler("GetBucketPolicy", _get_policy),
     with_handler("PutBucketPolicy", _put_policy),
 )
