@@ -15,6 +15,7 @@ from urllib.parse import quote, urlsplit
 
 import attrs
 import httpcore2
+import msgspec
 import trio
 
 from s3.errors import S3Error
@@ -68,7 +69,7 @@ class RemoteRequest:
         if isinstance(self.body, bytes):
             if self.method in {"PUT", "POST"}:
                 headers["content-length"] = str(len(self.body))
-            if self.body:
+            if self.body and not self.is_admin_call:
                 digest = hashlib.md5(self.body, usedforsecurity=False).digest()
                 headers["content-md5"] = base64.b64encode(digest).decode()
         return [(name.encode("latin-1"), text.encode("latin-1")) for name, text in headers.items()]
@@ -80,6 +81,16 @@ class RemoteResponse:
 
     headers: Mapping[str, str]
     body: AsyncIterator[bytes]
+
+
+class _AdminError(msgspec.Struct, rename="pascal"):
+    """An error of MinIO's admin API, which answers in JSON."""
+
+    code: str
+    message: str = ""
+
+
+_ADMIN_ERROR = msgspec.json.Decoder(_AdminError)
 
 
 class _Connection(httpcore2.AsyncHTTP11Connection):
@@ -239,6 +250,9 @@ class RemoteS3:
         try:
             error = parse_xml(body, "Error")
         except S3Error:
+            with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
+                found = _ADMIN_ERROR.decode(body)
+                return RemoteError(self.url, status, found.code, found.message)
             error = Element("Error")
         code = error.get("Code") or f"HTTP {status}"
         if code == "AuthorizationHeaderMalformed":

@@ -7,6 +7,7 @@ keeps them in a private directory, and only the process that runs this module pu
 import importlib
 import sys
 from pathlib import Path
+from types import ModuleType
 
 # The command line that runs storectl in a new process. With -P, the current directory is not searched for modules.
 STORECTL_COMMAND = (sys.executable, "-P", "-m", "storectl")
@@ -14,10 +15,15 @@ STORECTL_COMMAND = (sys.executable, "-P", "-m", "storectl")
 
 def main() -> None:
     """Runs the command that `sys.argv` names, and exits with its status."""
+    import_private("cli.main").main(prog_name="storectl")
+
+
+def import_private(name: str) -> ModuleType:
+    """Puts the private directory on the import path, and imports a module from it."""
     package = Path(__file__).parent
     installed = package / "_server"
     sys.path.insert(0, str(installed if installed.is_dir() else package.parent))  # or a checkout
-    importlib.import_module("cli.main").main(prog_name="storectl")
+    return importlib.import_module(name)
 
 
 if __name__ == "__main__":

@@ -13,9 +13,9 @@ from urllib.parse import unquote
 import attrs
 
 from cluster.base.errors import ConfigError
+from ext.minio.anonymous import ANONYMOUS_MODES, with_anonymous_mode
 from ext.minio.launch.variables import Variables
 from s3.errors import S3Error
-from s3.policies.language import ARN
 from s3.protocol.names import check_bucket_name
 
 _Json = dict[str, Any]
@@ -25,20 +25,6 @@ _BUCKETS, _WEBHOOK, _OPENID = (
     "MINIO_IDENTITY_OPENID",
 )
 _DISCOVERY_SECONDS = 5.0
-# The actions on a bucket and on its objects that each mode of `mc anonymous set` allows to everybody.
-_READ = (["s3:GetBucketLocation", "s3:ListBucket"], ["s3:GetObject"])
-_WRITE = (
-    ["s3:GetBucketLocation", "s3:ListBucketMultipartUploads"],
-    ["s3:AbortMultipartUpload", "s3:DeleteObject", "s3:ListMultipartUploadParts", "s3:PutObject"],
-)
-_MODES = {
-    "": [],
-    "none": [],
-    "private": [],
-    "download": [_READ],
-    "upload": [_WRITE],
-    "public": [_READ, _WRITE],
-}
 
 
 @attrs.frozen
@@ -67,7 +53,7 @@ def provide_buckets(variables: Variables, directories: Sequence[str]) -> Provisi
             check_bucket_name(name)
         except S3Error as error:
             raise ConfigError(f"{_BUCKETS}: {name}: {error.message}") from error
-        if mode not in _MODES:
+        if mode and mode not in ANONYMOUS_MODES:
             raise ConfigError(
                 f"{_BUCKETS}: {item}: the mode must be none, download, upload or public"
             )
@@ -84,16 +70,8 @@ def provide_buckets(variables: Variables, directories: Sequence[str]) -> Provisi
 
 
 def _declare_bucket(name: str, mode: str) -> _Json:
-    statements = [
-        {
-            "Effect": "Allow",
-            "Principal": {"AWS": ["*"]},
-            "Action": sorted({action for rights in _MODES[mode] for action in rights[index]}),
-            "Resource": [f"{ARN}{resource}"],
-        }
-        for index, resource in enumerate((name, f"{name}/*"))
-    ]
-    return {"policy": {"Version": "2012-10-17", "Statement": statements}} if _MODES[mode] else {}
+    policy = with_anonymous_mode({}, name, "", mode or "none")
+    return {"policy": policy} if policy else {}
 
 
 def provide_webhooks(variables: Variables) -> list[Provision]:

@@ -1,0 +1,119 @@
+"""Sends the requests of `mc`, one at a time, with the S3 client that migrations and replication use."""
+
+import functools
+import json
+import os
+import ssl
+import sys
+import time
+from collections.abc import Mapping
+from contextlib import aclosing, suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+import attrs
+import click
+import trio
+
+from cli.mc.aliases import McAlias, mc_directory, require_alias
+from cli.mc.health import ask_health
+from cli.mc.session import McError, mc_options
+from cli.s3_client import S3Answer
+from ext.minio.encryption import NONCE_BYTES, SALT_BYTES, decrypt_message, encrypt_message
+from s3.remote import RemoteError, RemoteRequest, RemoteS3
+
+_PAUSES_SECONDS = (0.25, 0.5, 1.0, 2.0)  # before each further attempt
+
+
+class McClient:
+    """The client of one alias. Its methods block, and raise McError."""
+
+    def __init__(self, alias: McAlias) -> None:
+        try:
+            _ = urlsplit(alias.url).port
+        except ValueError as error:
+            raise McError(f"the URL {alias.url} is invalid: {error}") from error
+        if not alias.access_key:
+            raise McError(f"the alias of {alias.url} has no keys: give them to `mc alias set`")
+        self._token = {"x-amz-security-token": alias.session_token} if alias.session_token else {}
+        self._remote = RemoteS3(
+            alias.url, alias.access_key, alias.secret_key, time.time, tls=_make_tls(alias.url)
+        )
+
+    def send(
+        self, method: str, bucket: str = "", key: str = "", *, accept: str = "", **parts: Any
+    ) -> S3Answer:
+        """Sends a request with the `parts` of a RemoteRequest. The error `accept` is returned, without a body.
+
+        It waits for as long as the server says that it is not ready, as during an import.
+        """
+        request = RemoteRequest(method, bucket, key, **parts)
+        request = attrs.evolve(request, headers={**request.headers, **self._token})
+        pauses = iter(_PAUSES_SECONDS)
+        while True:
+            try:
+                return S3Answer(200, *trio.run(self._call, request))
+            except RemoteError as error:
+                if error.code == accept:
+                    return S3Answer(error.status, {}, b"")
+                may_pass = error.status == 503 or error.code == "ConnectError"
+                if not may_pass or (pause := next(pauses, None)) is None:
+                    raise McError(str(error), error.code) from error
+                time.sleep(pause)
+                if error.status == 503:
+                    self._wait_ready()
+
+    def admin(
+        self, route: str, body: object = b"", *, encrypts: bool = False, decrypts: bool = False,
+        accept: str = "", **query: str,
+    ) -> Any:  # fmt: skip
+        """Calls MinIO's admin API, as in "PUT add-user", with bytes or JSON. Returns the JSON of the answer, or None."""
+        (method, name), secret = route.split(), self._remote.secret_key
+        content = body if isinstance(body, bytes) else json.dumps(body).encode()
+        if encrypts:
+            content = encrypt_message(
+                secret, content, os.urandom(SALT_BYTES), os.urandom(NONCE_BYTES)
+            )
+        send = functools.partial(self.send, method, "minio", f"admin/v3/{name}", is_admin_call=True)
+        if not (answer := send(query=query, body=content, accept=accept).body):
+            return None
+        try:
+            return json.loads(decrypt_message(secret, answer) if decrypts else answer)
+        except ValueError as error:
+            raise McError(f"{self._remote.url} does not answer as MinIO does: {error}") from error
+
+    async def _call(self, request: RemoteRequest) -> tuple[Mapping[str, str], bytes]:
+        async with aclosing(self._remote):
+            try:
+                headers, body = await self._remote.call(request)
+            except RemoteError as error:
+                if (request.method, error.status) != ("HEAD", 400):
+                    raise
+                with suppress(RemoteError):  # only an error with a body names the server's region
+                    await self._remote.call(attrs.evolve(request, method="GET", key=""))
+                headers, body = await self._remote.call(request)
+        if request.method == "POST" and not request.is_admin_call:
+            self._remote.parse(body)  # a slow operation reports its error after status 200
+        return headers, body
+
+    def _wait_ready(self) -> None:
+        reported = ""
+        while (answer := ask_health(self._remote.url))[0] == 503:
+            if answer[1] != reported:
+                print(f"mc: waiting for the server: {(reported := answer[1])}", file=sys.stderr)
+            time.sleep(_PAUSES_SECONDS[-1])
+
+
+alias_argument = click.argument("alias", callback=lambda _, __, name: McClient(require_alias(name)))
+
+
+def _make_tls(url: str) -> ssl.SSLContext:
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if mc_options().is_insecure:
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    elif url.startswith("https:"):
+        tls.load_default_certs()
+        for file in mc_directory().glob("certs/CAs/*"):
+            with suppress(OSError):  # a mounted secret also has directories and keys
+                tls.load_verify_locations(file)
+    return tls

@@ -1,0 +1,241 @@
+"""What an argument of `mc` can name: a local path, or ALIAS/BUCKET/KEY. Both are listed, read and written alike."""
+
+import itertools
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from functools import partial
+from pathlib import Path
+from typing import Any, BinaryIO, NamedTuple
+from urllib.parse import unquote_plus
+
+import attrs
+
+from cli.mc.aliases import find_alias, require_alias
+from cli.mc.client import McClient
+from cli.mc.session import McError
+from cli.s3_client import S3Answer
+from s3.remote import completion_document
+
+_PIECE_BYTES = 16 << 20  # with 10,000 parts, an object has at most 156 GiB
+_COPIED_HEADERS = (
+    "cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires",
+    "x-amz-meta-",
+)  # fmt: skip
+
+
+class McEntry(NamedTuple):
+    """A file, an object or a directory, whose name ends in a slash. The name is relative to what was listed."""
+
+    name: str
+    modified: datetime
+    size: int = 0
+    etag: str = ""
+    storage_class: str = ""
+    headers: Mapping[str, str] = {}
+
+
+@attrs.frozen
+class LocalLocation:
+    """A path. The methods raise OSError or McError."""
+
+    text: str
+
+    def join(self, name: str) -> "LocalLocation":
+        """Returns a path below this one. The name may come from a server, and must not lead elsewhere."""
+        if ".." in name.split("/") or "\0" in name:
+            raise McError(f"{name!r} cannot be the name of a file below {self.text}")
+        return LocalLocation(f"{self.text.removesuffix('/')}/{name}")
+
+    def is_directory(self) -> bool:
+        """Returns whether this is a directory that exists."""
+        return Path(self.text).is_dir()
+
+    def stat(self) -> McEntry | None:
+        """Describes the file, if there is one."""
+        path = Path(self.text)
+        return _describe_file(path, path.name) if path.exists() and not path.is_dir() else None
+
+    def entries(self, *, is_recursive: bool) -> Iterator[McEntry]:
+        """Yields what begins with this path, with names from its last slash on. Links to directories are not entered."""
+        directory, start = os.path.split(self.text)
+        for path in sorted(Path(directory).iterdir()):
+            if not path.name.startswith(start):
+                continue
+            if path.is_file():
+                yield _describe_file(path, path.name)
+            elif path.is_dir() and not is_recursive:
+                yield _describe_file(path, f"{path.name}/")
+            elif path.is_dir() and not path.is_symlink():
+                for one in LocalLocation(f"{path}/").entries(is_recursive=True):
+                    yield one._replace(name=f"{path.name}/{one.name}")
+
+    def read(self, entry: McEntry) -> Iterator[bytes]:
+        """Yields the content in pieces."""
+        with Path(self.text).open("rb") as file:
+            yield from read_in_pieces(file)
+
+    def write(self, pieces: Iterable[bytes], headers: Mapping[str, str]) -> None:
+        """Replaces the file once all of it has arrived."""
+        path = Path(self.text)
+        if self.text.endswith("/"):
+            path.mkdir(parents=True, exist_ok=True)
+            return
+        if path.exists() and not path.resolve().is_file():
+            raise McError(f"{path} is not a regular file: use `mc cat`")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        incomplete = path.with_name(f".mc-{os.urandom(8).hex()}.part")
+        try:
+            with incomplete.open("xb") as file:
+                file.writelines(pieces)
+            incomplete.replace(path)
+        finally:
+            incomplete.unlink(missing_ok=True)
+
+
+@attrs.frozen
+class ServerLocation:
+    """A server, a bucket, a prefix or an object, with the methods of LocalLocation. They raise McError."""
+
+    text: str
+    client: McClient
+
+    @property
+    def bucket(self) -> str:
+        """The bucket, or "" for the whole server."""
+        return self.text.partition("/")[2].partition("/")[0]
+
+    @property
+    def key(self) -> str:
+        """The key or the prefix."""
+        return self.text.partition("/")[2].partition("/")[2]
+
+    def send(self, method: str, **parts: Any) -> S3Answer:
+        """Sends a request for the object. See McClient.send."""
+        if not self.key:
+            raise McError("name an object, as in ALIAS/BUCKET/KEY")
+        return self.client.send(method, self.bucket, self.key, **parts)
+
+    def send_to_bucket(self, method: str, setting: str = "", **parts: Any) -> S3Answer:
+        """Sends a request for the bucket, or for one of its settings."""
+        if not self.bucket:
+            raise McError("name a bucket, as in ALIAS/BUCKET")
+        parts |= {"query": {setting: ""}} if setting else {}
+        return self.client.send(method, self.bucket, **parts)
+
+    def join(self, name: str) -> "ServerLocation":
+        """Returns a location below this one."""
+        return ServerLocation(f"{self.text.removesuffix('/')}/{name}", self.client)
+
+    def is_directory(self) -> bool:
+        """Returns whether this names a server or a bucket, or the caller can list keys below it."""
+        if not self.key:
+            return True
+        query = {"list-type": "2", "max-keys": "1", "prefix": self.join("").key}
+        return b"<Contents>" in self.send_to_bucket("GET", query=query, accept="AccessDenied").body
+
+    def stat(self) -> McEntry | None:
+        """Describes the object, if there is one."""
+        if not self.key or not (found := self.send("HEAD", accept="HTTP 404").headers):
+            return None
+        return McEntry(
+            self.key.rpartition("/")[2], parsedate_to_datetime(found["last-modified"]),
+            int(found["content-length"]), found["etag"].strip('"'),
+            headers={name: text for name, text in found.items() if name.startswith(_COPIED_HEADERS)},
+        )  # fmt: skip
+
+    def entries(self, *, is_recursive: bool) -> Iterator[McEntry]:
+        """Yields the buckets, or what begins with this prefix, with names from its last slash on."""
+        if self.bucket:
+            yield from self._list_keys({} if is_recursive else {"delimiter": "/"})
+            return
+        for one in self.client.send("GET").xml().iter("Bucket"):
+            name = f"{one.findtext('Name')}/"
+            if not is_recursive:
+                yield McEntry(name, datetime.fromisoformat(one.findtext("CreationDate", "")))
+                continue
+            for entry in self.join(name).entries(is_recursive=True):
+                yield entry._replace(name=name + entry.name)
+
+    def read(self, entry: McEntry) -> Iterator[bytes]:
+        """Yields the content of the object that `stat` has described, and fails if that is replaced meanwhile."""
+        for start in range(0, entry.size, _PIECE_BYTES):
+            wanted = {
+                "range": f"bytes={start}-{start + _PIECE_BYTES - 1}",
+                "if-match": f'"{entry.etag}"',
+            }
+            yield self.send("GET", headers=wanted).body
+
+    def write(self, pieces: Iterable[bytes], headers: Mapping[str, str]) -> None:
+        """Stores an object, with one part for each piece if there are several."""
+        rest = iter(pieces)
+        first = list(itertools.islice(rest, 2))
+        if len(first) < 2:
+            self.send("PUT", headers=headers, body=b"".join(first))
+            return
+        begun = self.send("POST", query={"uploads": ""}, headers=headers).xml()
+        upload, parts = {"uploadId": begun.findtext("UploadId", "")}, []
+        with ExitStack() as on_error:
+            on_error.callback(self._abort, upload)
+            for number, piece in enumerate(itertools.chain(first, rest), 1):
+                answer = self.send("PUT", query=upload | {"partNumber": str(number)}, body=piece)
+                parts.append((number, answer.headers["etag"]))
+            self.send("POST", query=upload, body=completion_document(parts))
+            on_error.pop_all()
+
+    def _abort(self, upload: Mapping[str, str]) -> None:
+        with suppress(McError):  # the first error is the one to report
+            self.send("DELETE", query=upload)
+
+    def _list_keys(self, query: dict[str, str]) -> Iterator[McEntry]:
+        query |= {"list-type": "2", "encoding-type": "url", "prefix": self.key}
+        start = self.key.rfind("/") + 1
+        while True:
+            page = self.send_to_bucket("GET", query=query).xml()
+            for one in page.iter("Contents"):
+                text = partial(one.findtext, default="")
+                yield McEntry(
+                    unquote_plus(text("Key"))[start:], datetime.fromisoformat(text("LastModified")),
+                    int(text("Size")), text("ETag").strip('"'), text("StorageClass"),
+                )  # fmt: skip
+            for one in page.iterfind("CommonPrefixes/Prefix"):
+                yield McEntry(unquote_plus(one.text or "")[start:], datetime.now(UTC))
+            if not (token := page.findtext("NextContinuationToken")):
+                return
+            query["continuation-token"] = token
+
+
+McLocation = LocalLocation | ServerLocation
+
+
+def parse_location(text: str) -> McLocation:
+    """Raises McError for `a/b` if `a` is neither an alias nor a directory.
+
+    MinIO's client would create that directory, so that a job whose `alias set` has failed reports success.
+    """
+    first, slash, _ = text.partition("/")
+    if not text:
+        raise McError("an argument is empty")
+    if find_alias(first) or (slash and not Path(first).is_dir()):
+        return parse_server_location(text)
+    return LocalLocation(text)
+
+
+def parse_server_location(text: str) -> ServerLocation:
+    """Raises McError unless the text begins with an alias."""
+    location = ServerLocation(text, McClient(require_alias(text)))
+    if location.key and not location.bucket:
+        raise McError("the name of the bucket is empty")
+    return location
+
+
+def read_in_pieces(file: BinaryIO) -> Iterator[bytes]:
+    """Yields the content of a buffered file, in pieces that can be the parts of an upload."""
+    return iter(partial(file.read, _PIECE_BYTES), b"")
+
+
+def _describe_file(path: Path, name: str) -> McEntry:
+    found = path.stat()
+    return McEntry(name, datetime.fromtimestamp(found.st_mtime, UTC), found.st_size)

@@ -1,0 +1,211 @@
+"""The commands of `mc` that list, copy and remove objects."""
+
+import mimetypes
+import os
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+
+import attrs
+import click
+
+from cli.mc.locations import (
+    LocalLocation,
+    McEntry,
+    McLocation,
+    ServerLocation,
+    parse_location,
+    parse_server_location,
+    read_in_pieces,
+)
+from cli.mc.session import McError, for_each_target, say
+
+MC_OBJECTS = click.Group()
+_targets = click.argument("targets", nargs=-1, required=True)
+_recursive = click.option("--recursive", "-r", is_flag=True, help="Include everything below.")
+_TIME = "%Y-%m-%d %H:%M:%S UTC"
+_MISSING = "Object does not exist."
+
+
+@MC_OBJECTS.command("ls")
+@_targets
+@_recursive
+def _list(targets: Sequence[str], *, recursive: bool) -> None:
+    """List buckets, or the objects that begin with a prefix."""
+
+    def show(target: str) -> None:
+        for _, one in _expand(parse_location(target), is_recursive=recursive):
+            name = " ".join(filter(None, [one.storage_class, one.name or "/"]))
+            say(
+                f"[{one.modified:{_TIME}}]{_size(one.size):>7} {name}", key=one.name, **_fields(one)
+            )
+
+    for_each_target(targets, show)
+
+
+@MC_OBJECTS.command("find")
+@click.argument("target")
+def _find(target: str) -> None:
+    """Print the full names of all objects below a location."""
+    for location, one in _expand(parse_location(target), is_recursive=True):
+        say(location.text, key=location.text, **_fields(one))
+
+
+@MC_OBJECTS.command("stat")
+@_targets
+def _stat(targets: Sequence[str]) -> None:
+    """Describe a bucket or an object, and fail if it does not exist."""
+
+    def show(target: str) -> None:
+        location = parse_server_location(target)
+        if one := location.stat():
+            headers = {name.title(): text for name, text in one.headers.items()}
+            rows = {
+                "Name": one.name,
+                "Date": f"{one.modified:{_TIME}}",
+                "Size": _size(one.size, " "),
+            }
+            rows |= {"ETag": one.etag, "Type": "file", "Metadata": ""}
+            rows |= {f"  {name}": text for name, text in headers.items()}
+            text = "\n".join(f"{name:10}: {value}" for name, value in rows.items())
+            say(text, name=one.name, metadata=headers, **_fields(one))
+            return
+        if not any(location.join("").entries(is_recursive=False)) and location.key:
+            raise McError(_MISSING)
+        name = location.key or location.bucket
+        say(f"Name      : {name}\nType      : folder", name=name, type="folder")
+
+    for_each_target(targets, show)
+
+
+@MC_OBJECTS.command("cat")
+@_targets
+def _cat(targets: Sequence[str]) -> None:
+    """Write objects to standard output."""
+    for location in map(parse_location, targets):
+        sys.stdout.buffer.writelines(location.read(_require(location)))
+    sys.stdout.buffer.flush()
+
+
+@MC_OBJECTS.command("pipe")
+@click.argument("target")
+def _pipe(target: str) -> None:
+    """Store standard input as an object."""
+    parse_server_location(target).write(read_in_pieces(sys.stdin.buffer), _guess_type(target))
+    say(f"standard input -> `{target}`", target=target)
+
+
+@MC_OBJECTS.command("cp")
+@click.argument("sources", nargs=-1, required=True)
+@click.argument("target")
+@_recursive
+def _copy(sources: Sequence[str], target: str, *, recursive: bool) -> None:
+    """Copy files and objects. Of a directory that ends in a slash, only the contents are copied."""
+    to = parse_location(target)
+    is_into = recursive or len(sources) > 1 or target.endswith("/") or to.is_directory()
+
+    def copy(text: str) -> None:
+        source = parse_location(text)
+        whole = os.path.abspath(text) if isinstance(source, LocalLocation) else text  # noqa: PTH100 - keeps links
+        name = "" if text.endswith("/") else whole.rpartition("/")[2]
+        if recursive and source.is_directory():
+            for one, into in _pair_up(source, to.join(name)):
+                _copy_one(one, into)
+        else:
+            _copy_one(source, to.join(name) if is_into else to)
+
+    for_each_target(sources, copy)
+
+
+@MC_OBJECTS.command("mirror")
+@click.argument("source")
+@click.argument("target")
+@click.option("--overwrite", is_flag=True, help="Also replace what is older or has another size.")
+def _mirror(source: str, target: str, *, overwrite: bool) -> None:
+    """Copy the contents of a directory that the target lacks."""
+    for one, into in _pair_up(parse_location(source), parse_location(target)):
+        new, old = _require(one), into.stat()
+        is_outdated = old and (
+            new.size != old.size or new.modified.replace(microsecond=0) > old.modified
+        )
+        if old is None or (is_outdated and overwrite):
+            _copy_one(one, into)
+        elif is_outdated:
+            print(f"mc: `{into.text}` is kept: replace it with --overwrite", file=sys.stderr)
+
+
+@MC_OBJECTS.command("rm")
+@_targets
+@_recursive
+@click.option("--force", is_flag=True, help="Confirm --recursive.")
+@click.option("--dangerous", is_flag=True, help="Confirm the removal from all buckets.")
+def _remove(targets: Sequence[str], *, recursive: bool, force: bool, dangerous: bool) -> None:
+    """Remove objects. A bucket with versioning keeps their versions."""
+
+    def remove(target: str) -> None:
+        named = parse_server_location(target)
+        if recursive and not (force and (named.bucket or dangerous)):
+            raise McError("--recursive needs --force, and for all buckets also --dangerous")
+        for one, _ in (
+            _expand(named, is_recursive=True) if recursive else [(named, _require(named))]
+        ):
+            assert isinstance(one, ServerLocation)
+            one.send("DELETE")
+            say(f"Removed `{one.text}`.", key=one.text)
+
+    for_each_target(targets, remove)
+
+
+def _expand(location: McLocation, *, is_recursive: bool) -> Iterator[tuple[McLocation, McEntry]]:
+    """Yields the contents of a directory, or else whatever begins with this name."""
+    start = location.join("") if location.is_directory() else location
+    directory = start.text[: start.text.rfind("/") + 1]
+    for entry in start.entries(is_recursive=is_recursive):
+        yield attrs.evolve(start, text=directory + entry.name), entry
+
+
+def _pair_up(source: McLocation, target: McLocation) -> Iterator[tuple[McLocation, McLocation]]:
+    """Yields everything below a directory, with its counterpart below another."""
+    if target.join("").text.startswith(source.join("").text):
+        raise McError("a directory cannot be copied into itself")
+    for entry in source.join("").entries(is_recursive=True):
+        if entry.name:
+            yield source.join(entry.name), target.join(entry.name)
+
+
+def _copy_one(source: McLocation, target: McLocation) -> None:
+    entry = _require(source)
+    target.write(source.read(entry), entry.headers or _guess_type(entry.name))
+    say(
+        f"`{source.text}` -> `{target.text}`",
+        source=source.text,
+        target=target.text,
+        size=entry.size,
+    )
+
+
+def _require(location: McLocation) -> McEntry:
+    if entry := location.stat():
+        return entry
+    raise McError("a directory needs --recursive" if location.is_directory() else _MISSING)
+
+
+def _guess_type(name: str) -> Mapping[str, str]:
+    kind, encoding = mimetypes.guess_type(f"/{name}", strict=False)
+    kind = "application/gzip" if encoding == "gzip" else None if encoding else kind
+    return {"content-type": kind or "application/octet-stream"}
+
+
+def _fields(entry: McEntry) -> dict[str, object]:
+    return {
+        "type": "folder" if entry.name.endswith("/") else "file",
+        "lastModified": entry.modified.isoformat().replace("+00:00", "Z"),
+        "size": entry.size,
+        "etag": entry.etag,
+    }
+
+
+def _size(count: int, gap: str = "") -> str:
+    power = max(count.bit_length() - 1, 0) // 10
+    value = round(count / 1024**power, 1)
+    unit = ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")[power]
+    return f"{value:.{1 if power and value < 10 else 0}f}{gap}{unit}"

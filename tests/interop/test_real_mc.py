@@ -1,0 +1,28 @@
+"""What the tests expect of the image's mc is what MinIO's client does on MinIO."""
+
+import os
+import subprocess
+
+import pytest
+
+from tests.interop.image import ROOT
+from tests.interop.minio_server import running_minio
+from tests.minio_api.mc_session import replay_mc_session
+
+pytestmark = pytest.mark.interop
+MC = ROOT / ".cache/interop/bin/mc"
+
+
+def test_the_recorded_session_is_that_of_minio(tmp_path):
+    if not MC.exists():
+        pytest.skip("mc is not installed: run `make interop`")
+
+    def run(words):
+        done = subprocess.run(
+            [MC, *words], cwd=tmp_path, env=os.environ | {"HOME": str(tmp_path)}, input="",
+            capture_output=True, text=True, timeout=120, check=False,
+        )  # fmt: skip
+        return done.returncode, done.stdout, done.stderr
+
+    with running_minio(tmp_path / "minio") as minio:
+        replay_mc_session(run, tmp_path, minio.endpoint, minio.access_key, minio.secret_key)
