@@ -63,6 +63,10 @@ def _make(
             Path(text).mkdir(parents=True, exist_ok=True)
         else:
             accept = "BucketAlreadyOwnedByYou" if ignore_existing or target.key else ""
+            if not accept and _is_known(
+                target
+            ):  # S3 lets the owner repeat the request in us-east-1
+                raise McError("the bucket exists, and you already own it: give --ignore-existing")
             target.send_to_bucket("PUT", headers=headers, body=body, accept=accept)
             if with_versioning:
                 _set_versioning(target, "Enabled")
@@ -243,6 +247,16 @@ def _add_event(
     elif not ignore_existing:
         raise McError("the bucket has such a rule already: give --ignore-existing")
     say(f"Successfully added {arn}", arn=arn)
+
+
+def _is_known(target: ServerLocation) -> bool:
+    try:
+        target.send_to_bucket("HEAD")
+    except McError as error:
+        if error.code.startswith("HTTP 4"):
+            return False
+        raise
+    return True
 
 
 def _list_first_versions(target: ServerLocation) -> list[tuple[str, str]]:

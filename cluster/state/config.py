@@ -265,7 +265,8 @@ class Config:
     allow_well_known_keys: bool = _setting(
         "access.allow_well_known_keys",
         False,
-        "Whether the root secret key may be a well-known default, such as minioadmin. Only for development.",
+        "Whether the root secret key may be a well-known default, such as minioadmin. Only for development. "
+        "If it is not set, `server` allows one that it is given.",
     )
     buffer_mib: int = _setting(
         "memory.buffer_mib",

@@ -64,7 +64,7 @@ def test_the_image_keeps_a_store_in_its_volumes_and_gives_up_root(
         with connect(node, state) as client:
             assert client.ask("PUT", "/bucket")[0] == client.ask("PUT", "/bucket/a", BODY)[0] == 200
         assert "bucket" in node.storectl("bucket", "list")
-        assert "minio/mc" in node.execute("mc", "mb", "local/other").stderr
+        assert "bucket/" in node.execute("mc", "ls", "local").stdout
         assert engine.stop(node) == 0
         assert node.execute(*engine.image.health_check).returncode == 1
         engine.start(node)

@@ -62,6 +62,7 @@ def mc(line, given="", status=0):
     return errors if status else output
 
 
+@pytest.mark.long
 def test_statuses_and_output_are_those_of_the_real_client(tmp_path):
     with start(tmp_path / "data") as empty:
         replay_mc_session(run, tmp_path, empty.endpoint, *KEYS)
@@ -105,6 +106,16 @@ def test_a_key_cannot_lead_a_download_out_of_its_directory():
     mc("pipe local/hostile/../escaped", "text")
     assert "cannot be the name of a file" in mc("cp -r local/hostile/ ./into/", status=1)
     assert not Path("escaped").exists()
+
+
+def test_the_removal_of_a_directory_spares_longer_names():
+    for line in (
+        "mb local/spared/logs",
+        "pipe local/spared/logs2",
+        "rm -r --force local/spared/logs",
+    ):
+        mc(line)
+    assert mc("find local/spared") == "local/spared/logs2\n"
 
 
 def test_rules_are_added_once_and_beside_others(hook):

@@ -1,0 +1,93 @@
+"""The built image takes over a volume that the real MinIO has written, and the init job of that deployment runs on."""
+
+import contextlib
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.client import Client
+from tests.interop.containers import Container, open_engine
+from tests.interop.image import ROOT
+from tests.interop.minio_server import running_minio
+
+pytestmark = pytest.mark.interop
+MC = ROOT / ".cache/interop/bin/mc"
+JOB = Path(__file__).with_name("init-job.sh")
+# The job does not know the last user, who can therefore come only from the volume.
+USERS = ("app", "ann", "former", "backup", "tool", "paused", "by-hand")
+BY_HAND = "mc admin user add store by-hand by-hand-secret; mc admin policy attach store readonly --user by-hand"
+AS_DOCKER = {"read_only": frozenset(), "user": 0, "has_capabilities": True}
+
+
+def observe(url, root, versions):
+    """Returns the content and the ETag of each version, and the status with which each user reads it."""
+    seen = {}
+    for keys in (root, *((user, f"{user}-secret") for user in USERS)):
+        with contextlib.closing(Client(url, *keys)) as client:
+            for path, version in versions:
+                status, headers, body = client.ask(
+                    "GET", path, query=f"versionId={version}" if version else ""
+                )
+                seen[keys[0], path, version] = (
+                    (headers["etag"], hash(body)) if status == 200 else status
+                )
+    return seen
+
+
+def read_files(volume):
+    files = (one for one in volume.rglob("*") if ".storectl" not in one.parts and one.is_file())
+    return {one: hash(one.read_bytes()) for one in files}
+
+
+def test_only_the_image_changes(tmp_path):
+    if not MC.exists():
+        pytest.skip("mc is not installed: run `make interop`")
+    volume, versions = tmp_path / "minio/data", [("/data/a", None)]
+    with running_minio(volume.parent) as minio:
+        root = minio.access_key, minio.secret_key
+        variables = {"MINIO_ROOT_USER": root[0], "MINIO_ROOT_PASSWORD": root[1]}
+        own = {"S3_URL": minio.endpoint, "HOME": str(tmp_path), "PATH": f"{MC.parent}:{os.defpath}"}
+        subprocess.run(
+            ["sh", "-c", JOB.read_text() + BY_HAND], cwd=tmp_path, env=variables | own, check=True
+        )
+        with contextlib.closing(Client(minio.endpoint, *root)) as client:
+            for path, size in (
+                ("/site/a", 10),
+                ("/data/a", 3_000_000),
+                ("/data/a", 0),
+                ("/archive/b/c", 200_000),
+            ):
+                status, headers, _ = client.ask("PUT", path, os.urandom(size))
+                assert status == 200
+                versions.append((path, headers.get("x-amz-version-id")))
+        before = observe(minio.endpoint, root, versions)
+    files = read_files(volume)
+
+    store = Container(
+        names=["minio"], arguments=["server", "/data", "--console-address", ":9001"], environment=variables,
+        mounts={"/data": volume}, **AS_DOCKER,
+    )  # fmt: skip
+    with open_engine(tmp_path, 4) as engine:
+        # The first job has the image's mc, and meets the import. The second has MinIO's, and meets a restart.
+        for mounts in ({}, {"/usr/bin/mc": MC.resolve()}):
+            job = Container(
+                names=["job"], entrypoint=["sh", "-c", JOB.read_text()], mounts=mounts,
+                environment=variables | {"S3_URL": "http://minio:9000"}, **AS_DOCKER,
+            )  # fmt: skip
+            engine.start(store)
+            engine.start(job)
+            assert job.process.wait(600) == 0, engine.read_logs()
+            engine.wait_healthy(store)
+            assert observe(f"http://{store.host}:9000", root, versions) == before
+            assert [store.get_status("http", 9000, path) for path in ("/site/a", "/data/a")] == [
+                200,
+                403,
+            ]
+            assert "archive/" in store.execute("mc", "ls", "local").stdout
+            assert engine.stop(job) == engine.stop(store) == 0
+
+    assert read_files(volume) == files
+    with running_minio(volume.parent, minio) as again:
+        assert observe(again.endpoint, root, versions) == before
