@@ -11,7 +11,12 @@ from xml.etree import ElementTree as ET
 
 import click
 
-from cli.mc.locations import LocalLocation, ServerLocation, parse_location, parse_server_location
+from cli.mc.locations import (
+    LocalLocation,
+    ServerLocation,
+    parse_any_location,
+    parse_server_location,
+)
 from cli.mc.session import McError, for_each_target, json_line, say
 from ext.minio.anonymous import ANONYMOUS_MODES, find_anonymous_mode, with_anonymous_mode
 from s3.protocol.xml import document, element
@@ -56,7 +61,7 @@ def _make(
     body = b"" if region in {"", "us-east-1"} else placed
 
     def make(text: str) -> None:
-        target = parse_location(text)
+        target = parse_any_location(text)
         if isinstance(target, LocalLocation):
             if with_lock or with_versioning:
                 raise McError("a directory has no versions: name a bucket, as in ALIAS/BUCKET")

@@ -195,10 +195,11 @@ class ServerLocation:
         while True:
             page = self.send_to_bucket("GET", query=query).xml()
             for one in page.iter("Contents"):
-                text = partial(one.findtext, default="")
                 yield McEntry(
-                    unquote_plus(text("Key"))[start:], datetime.fromisoformat(text("LastModified")),
-                    int(text("Size")), text("ETag").strip('"'), text("StorageClass"),
+                    unquote_plus(one.findtext("Key", ""))[start:],
+                    datetime.fromisoformat(one.findtext("LastModified", "")),
+                    int(one.findtext("Size", "")), one.findtext("ETag", "").strip('"'),
+                    one.findtext("StorageClass", ""),
                 )  # fmt: skip
             for one in page.iterfind("CommonPrefixes/Prefix"):
                 yield McEntry(unquote_plus(one.text or "")[start:], datetime.now(UTC))
@@ -210,7 +211,7 @@ class ServerLocation:
 McLocation = LocalLocation | ServerLocation
 
 
-def parse_location(text: str) -> McLocation:
+def parse_any_location(text: str) -> McLocation:
     """Raises McError for `a/b` if `a` is neither an alias nor a directory.
 
     MinIO's client would create that directory, so that a job whose `alias set` has failed reports success.

@@ -13,7 +13,7 @@ from cli.mc.locations import (
     McEntry,
     McLocation,
     ServerLocation,
-    parse_location,
+    parse_any_location,
     parse_server_location,
     read_in_pieces,
 )
@@ -33,7 +33,7 @@ def _list(targets: Sequence[str], *, recursive: bool) -> None:
     """List buckets, or the objects that begin with a prefix."""
 
     def show(target: str) -> None:
-        for _, one in _expand(parse_location(target), is_recursive=recursive):
+        for _, one in _expand(parse_any_location(target), is_recursive=recursive):
             name = " ".join(filter(None, [one.storage_class, one.name or "/"]))
             say(
                 f"[{one.modified:{_TIME}}]{_size(one.size):>7} {name}", key=one.name, **_fields(one)
@@ -46,7 +46,7 @@ def _list(targets: Sequence[str], *, recursive: bool) -> None:
 @click.argument("target")
 def _find(target: str) -> None:
     """Print the full names of all objects below a location."""
-    for location, one in _expand(parse_location(target), is_recursive=True):
+    for location, one in _expand(parse_any_location(target), is_recursive=True):
         say(location.text, key=location.text, **_fields(one))
 
 
@@ -81,7 +81,7 @@ def _stat(targets: Sequence[str]) -> None:
 @_targets
 def _cat(targets: Sequence[str]) -> None:
     """Write objects to standard output."""
-    for location in map(parse_location, targets):
+    for location in map(parse_any_location, targets):
         sys.stdout.buffer.writelines(location.read(_require(location)))
     sys.stdout.buffer.flush()
 
@@ -100,11 +100,11 @@ def _pipe(target: str) -> None:
 @_recursive
 def _copy(sources: Sequence[str], target: str, *, recursive: bool) -> None:
     """Copy files and objects. Of a directory that ends in a slash, only the contents are copied."""
-    to = parse_location(target)
+    to = parse_any_location(target)
     is_into = recursive or len(sources) > 1 or target.endswith("/") or to.is_directory()
 
     def copy(text: str) -> None:
-        source = parse_location(text)
+        source = parse_any_location(text)
         whole = os.path.abspath(text) if isinstance(source, LocalLocation) else text  # noqa: PTH100 - keeps links
         name = "" if text.endswith("/") else whole.rpartition("/")[2]
         if recursive and source.is_directory():
@@ -122,7 +122,7 @@ def _copy(sources: Sequence[str], target: str, *, recursive: bool) -> None:
 @click.option("--overwrite", is_flag=True, help="Also replace what is older or has another size.")
 def _mirror(source: str, target: str, *, overwrite: bool) -> None:
     """Copy the contents of a directory that the target lacks."""
-    for one, into in _pair_up(parse_location(source), parse_location(target)):
+    for one, into in _pair_up(parse_any_location(source), parse_any_location(target)):
         new, old = _require(one), into.stat()
         is_outdated = old and (
             new.size != old.size or new.modified.replace(microsecond=0) > old.modified

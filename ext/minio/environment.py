@@ -6,7 +6,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from cluster.state.secrets import read_root_key_pair
-from ext.minio.launch.variables import ROOT_NAMES
+from ext.minio.root_names import ROOT_NAMES
 
 _OUR_NAMES = ("STORECTL_ROOT_ACCESS_KEY", "STORECTL_ROOT_SECRET_KEY")
 

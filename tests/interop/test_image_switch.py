@@ -45,7 +45,7 @@ def test_only_the_image_changes(tmp_path):
     if not MC.exists():
         pytest.skip("mc is not installed: run `make interop`")
     volume, versions = tmp_path / "minio/data", [("/data/a", None)]
-    with running_minio(volume.parent) as minio:
+    with running_minio(volume.parent, MINIO_KMS_SECRET_KEY=None) as minio:
         root = minio.access_key, minio.secret_key
         variables = {"MINIO_ROOT_USER": root[0], "MINIO_ROOT_PASSWORD": root[1]}
         own = {"S3_URL": minio.endpoint, "HOME": str(tmp_path), "PATH": f"{MC.parent}:{os.defpath}"}
@@ -63,6 +63,8 @@ def test_only_the_image_changes(tmp_path):
                 assert status == 200
                 versions.append((path, headers.get("x-amz-version-id")))
         before = observe(minio.endpoint, root, versions)
+        minio.process.terminate()
+        minio.process.wait(120)
     files = read_files(volume)
 
     store = Container(
@@ -89,5 +91,5 @@ def test_only_the_image_changes(tmp_path):
             assert engine.stop(job) == engine.stop(store) == 0
 
     assert read_files(volume) == files
-    with running_minio(volume.parent, minio) as again:
+    with running_minio(volume.parent, minio, MINIO_KMS_SECRET_KEY=None) as again:
         assert observe(again.endpoint, root, versions) == before

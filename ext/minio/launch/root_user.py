@@ -7,7 +7,8 @@ import msgspec
 
 from cluster.state.secrets import ALLOW_WELL_KNOWN, read_root_key_pair
 from ext.minio.environment import root_key_variables
-from ext.minio.launch.variables import ROOT_NAMES, Variables
+from ext.minio.launch.variables import Variables
+from ext.minio.root_names import ROOT_NAMES
 
 _OLD_NAMES = ("MINIO_ACCESS_KEY", "MINIO_SECRET_KEY")
 _SECRETS = Path("/run/secrets")  # where relative file names begin

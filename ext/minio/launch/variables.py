@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 
 from cluster.base.errors import ConfigError
+from ext.minio.root_names import ROOT_NAMES
 
-ROOT_NAMES = ("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD")
 CORS_VARIABLE = "MINIO_API_CORS_ALLOW_ORIGIN"  # the extension reads it itself
 
 ON_VALUES = frozenset({"on", "true", "yes", "1", "enable", "enabled"})
