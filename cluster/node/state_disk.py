@@ -17,7 +17,13 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import COPIES
 from cluster.node.core import Core, ask_statuses
 from cluster.node.state_scrub import StateScrub
-from cluster.state.directory import DEFAULT_DRIVE, DEFAULT_STATE, NodeRecord, StateDirectory
+from cluster.state.directory import (
+    DEFAULT_DRIVE,
+    DEFAULT_STATE,
+    NODE_FILE,
+    NodeRecord,
+    StateDirectory,
+)
 from cluster.state.durable_files import find_nearest_existing
 from cluster.state.locations import DriveLocation, only_directories
 
@@ -52,6 +58,8 @@ class StateDisk:
         self.is_system_disk = self._holds(Path("/"))
         self._needs_spare, self.spare_problem = False, ""
         self._kept: tuple[NodeRecord, bool] | None = None
+        self._record: NodeRecord | None = None
+        self._record_version: tuple[int, int, int] | None = None
         self._lock = trio.Lock()
 
     @property
@@ -122,15 +130,24 @@ class StateDisk:
         return bool(disks - {0, self._disk})
 
     def _keep_spare(self) -> None:
-        with suppress(
-            ConfigError
-        ):  # if the state directory has failed, the copy must stay as it is
-            record = self.state.read_record()
+        # If the state directory has failed, the copy must stay as it is.
+        with suppress(ConfigError):
+            record = self._read_record()
             # Until a start has finished, a copy of a node has the record of its original.
             is_own = record is not None and record.directory == self.state.locate()
             if record is not None and is_own and (record, self._needs_spare) != self._kept:
                 self._spare.keep(record, is_needed=self._needs_spare)
                 self._kept = record, self._needs_spare
+
+    def _read_record(self) -> NodeRecord | None:
+        """Reads the record only if its file has changed, so that the disk can sleep. Raises ConfigError."""
+        version = None
+        with suppress(OSError):
+            status = (self.state.path / NODE_FILE).stat()
+            version = status.st_ino, status.st_ctime_ns, status.st_size
+        if version is None or version != self._record_version:
+            self._record, self._record_version = self.state.read_record(), version
+        return self._record
 
     def _holds(self, directory: Path) -> bool:
         return _find_disk(directory) == self._disk != 0

@@ -1,7 +1,8 @@
 """Records the size of the store and of its buckets for each day, in system documents (docs/formats/growth.md).
 
 One node measures every hour, and replaces the point of the current day. If two nodes do so during a partition, they
-write nearly the same values.
+write nearly the same values. Outside the scrub window, only a change of the objects is worth waking the disks. The used
+space is not, since it changes with these very writes.
 """
 
 from contextlib import suppress
@@ -41,6 +42,10 @@ class SizeHistory(msgspec.Struct, frozen=True, array_like=True):
     days: tuple[DailySize, ...] = ()  # the oldest first
     buckets: tuple[bytes, ...] = ()  # in the store's document: the ids of those that may have one
 
+    def ends_with(self, new: DailySize) -> bool:
+        """Returns whether the last measurement has as many objects and bytes as this one."""
+        return any((one.objects, one.bytes) == (new.objects, new.bytes) for one in self.days[-1:])
+
     def with_day(self, new: DailySize) -> "SizeHistory":
         """Returns the history with this measurement in place of an earlier one of the same day.
 
@@ -75,13 +80,16 @@ async def record_growth(node: Node) -> None:
     """Stores today's sizes, and removes the histories of deleted buckets. Raises ClusterError."""
     store = _document(node)
     # The list is read first, so that a new bucket is not taken for a deleted one.
-    listed = (await store.read()).buckets
+    recorded = await store.read()
     usage = await count_buckets(node)
     sizes = {bytes(bucket.bucket_id): counts for bucket, counts in usage}
-    deleted = [bucket_id for bucket_id in listed if bucket_id not in sizes]
+    deleted = [bucket_id for bucket_id in recorded.buckets if bucket_id not in sizes]
     for bucket_id in deleted:
         await _document(node, bucket_id).remove()
     today = await _measure_store(node, usage)
+    may_sleep = node.core.background.switch.closed_seconds(today.time_ms) > 0
+    if may_sleep and not deleted and recorded.ends_with(today):
+        return
 
     def change(history: SizeHistory) -> SizeHistory:
         kept = [bucket_id for bucket_id in history.buckets if bucket_id not in deleted]

@@ -41,7 +41,7 @@ class PostgresIndex(SqlChecks[_Queries]):
     def close(self) -> None:
         """Does nothing, because the pool owns the connections."""
 
-    def drop_cache(self) -> None:
+    def drop_cache(self, above_bytes: int = 0) -> None:
         """Does nothing, because the server has the cache."""
 
     def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:

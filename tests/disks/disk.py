@@ -11,7 +11,7 @@ import shutil
 import struct
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Literal, TypeAlias
 
@@ -112,6 +112,13 @@ class Disk:
     def sync(self) -> None:
         """Writes what the file system has cached."""
         subprocess.run(["sync", "--file-system", self.path], check=True)
+
+    def evict(self, files: Iterable[Path]) -> None:
+        """Drops these files and the device's buffers from the page cache, as a shortage of memory would."""
+        for path in files:
+            with contextlib.suppress(FileNotFoundError), path.open("rb", 0) as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        self._drop_buffers()
 
     def snapshot(self) -> Snapshot:
         """Returns the content of the disk, for `restore`."""

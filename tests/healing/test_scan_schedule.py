@@ -75,17 +75,17 @@ async def test_the_walk_goes_on_after_a_restart(autojump_clock, level, next_key)
         assert (await w.copier.missing_rows(w.drives[3], 9)).rows[0].row == w.ref(next_key).row
 
 
-@pytest.mark.parametrize("reason", ["window", "write", "outage"])
+@pytest.mark.parametrize("reason", ["window", "write", "deletion", "outage"])
 async def test_outside_the_scrub_window_an_idle_drive_is_scanned_only_for_a_reason(
     autojump_clock, reason
 ):
     async def scans_within_an_hour(*, may_sleep=True):
-        cursors = set()
+        cursors = {await w.drives[0].scan_cursors.load("0/chosen")}
         for _ in range(60):
             await rows.step(w.copier, w.drives[0], w.layout, 900_000, {0}, may_sleep=may_sleep)
             cursors.add(await w.drives[0].scan_cursors.load("0/chosen"))
             await trio.sleep(60)
-        return len(cursors) > 1
+        return len(cursors) - 1
 
     async with world(rows=2) as w:
         await w.adopt(replace(w.layout, epoch=2, feature_level=SECOND_LEVEL))
@@ -97,7 +97,10 @@ async def test_outside_the_scrub_window_an_idle_drive_is_scanned_only_for_a_reas
         assert not await scans_within_an_hour()
         if reason == "write":
             await w.put(b"new")
+        elif reason == "deletion":
+            await w.delete(b"0")
         elif reason == "outage":
             outages.append("a peer")
-        assert await scans_within_an_hour(may_sleep=reason != "window")
+        pages = await scans_within_an_hour(may_sleep=reason != "window")
+        assert pages == 1 if reason == "write" else pages > 1
         assert not await scans_within_an_hour()

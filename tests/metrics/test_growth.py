@@ -1,6 +1,7 @@
 """The daily sizes of the store and its buckets survive restarts, and go with their buckets."""
 
 import contextlib
+from functools import partial
 
 import msgspec
 import pytest
@@ -9,6 +10,7 @@ from cli.serve.machine import Machine
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.traffic import MAX_GROWTH_DAYS, GetGrowth
 from cluster.admin.service import AdminContext
+from cluster.drives.scrub_window import parse_window
 from cluster.node.startup import open_node
 from cluster.state.config import load_config
 from ext.metrics.growth import DailySize, SizeHistory, get_growth, record_growth
@@ -64,3 +66,19 @@ async def test_the_growth_is_kept_in_the_store(tmp_path):
         await node.store.put(kept, b"c", put_request(bytes(1)))
         assert await sizes(node, GetGrowth()) == [(1, 10), (2, 15), (3, 16)]
         assert await sizes(node, GetGrowth("kept", days=2)) == [(2, 15), (3, 16)]
+
+
+@pytest.mark.slow
+async def test_outside_the_scrub_window_only_changes_of_the_objects_are_recorded(tmp_path):
+    async with node_on_day(tmp_path, 0) as node:
+        await record_growth(node)
+    async with node_on_day(tmp_path, 1) as node:
+        night = parse_window("01:00-02:00")
+        await node.core.background.change(partial(msgspec.structs.replace, scrub_window=night))
+        before = await node.table.read_document(b"growth")
+        await record_growth(node)
+        assert await node.table.read_document(b"growth") == before
+        bucket = await node.store.create_bucket("bucket", "root", b"")
+        await node.store.put(bucket, b"a", put_request(bytes(10)))
+        await record_growth(node)
+        assert await node.table.read_document(b"growth") != before

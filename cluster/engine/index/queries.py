@@ -59,8 +59,8 @@ class SqlIndex(ABC, Generic[_Db]):
         """Closes the connection."""
 
     @abstractmethod
-    def drop_cache(self) -> None:
-        """Frees the memory that the connection keeps."""
+    def drop_cache(self, above_bytes: int = 0) -> None:
+        """Frees the memory that the connection keeps, if that is more than `above_bytes`."""
 
     @abstractmethod
     def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:

@@ -148,9 +148,10 @@ class Index(SqlIndex[apsw.Connection]):
         """The connection itself, for the repair of the index."""
         return self._db
 
-    def drop_cache(self) -> None:
-        """Frees this connection's page cache."""
-        self._db.release_memory()
+    def drop_cache(self, above_bytes: int = 0) -> None:
+        """See SqlIndex."""
+        if self._db.status(apsw.SQLITE_DBSTATUS_CACHE_USED)[0] > above_bytes:
+            self._db.release_memory()
 
     def close(self, *, checkpoint: bool = True) -> None:
         """Closes the connection. Closing the last one checkpoints the log, unless `checkpoint` is false."""

@@ -16,6 +16,8 @@ from cluster.engine.running_calls import RunningCalls
 OnError: TypeAlias = Callable[[Exception], None]  # runs in the thread; the caller is notified too
 # A thread frees its connection's page cache after being idle for this long.
 _IDLE_SECONDS = 5.0
+# A reader keeps a cache of up to this size, so that periodic checks do not wake a sleeping disk.
+_POLLED_BYTES = 256 << 10
 _Commit: TypeAlias = tuple[Batch, OnCommitted]
 _T = TypeVar("_T")
 
@@ -91,7 +93,7 @@ class ReaderThread:
 
         def drop_cache() -> None:
             if index is not None:
-                index.drop_cache()
+                index.drop_cache(_POLLED_BYTES)
 
         while (handed := _wait_for_work(self._queue, drop_cache)) is not None:
             reads, deliver = handed

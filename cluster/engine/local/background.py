@@ -8,7 +8,7 @@ from functools import partial
 import msgspec
 import trio
 
-from cluster.base.supervision import Emit
+from cluster.base.runtime import Runtime
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import FULL, UNLIMITED, DriveError, DriveState
 from cluster.drives.throttle import Priority, Throttle
@@ -50,28 +50,36 @@ class DriveTasks:
         settings: DriveSettings,
         writing: Collection[object],
         throttle: Throttle,
-        emit: Emit,
+        runtime: Runtime,
     ) -> None:
         """`writing` holds the shards being written."""
         self._directory, self._health, self._commits, self._rows = directory, health, commits, rows
         self._threads, self._files, self._space = threads, files, space
-        self._settings, self._throttle, self._emit = settings, throttle, emit
+        self._settings, self._throttle, self._runtime = settings, throttle, runtime
         self._reclaimable = 0  # bytes, at the last measurement
         self._disk = 0  # see DriveUsage; it is looked up only once
         self._has_free_pages = trio.lowlevel.ParkingLot()
         self._writing = writing
         self._seen = 0  # the last batch seen by follow_commits
+        self._guarded = 0  # the last batch seen by guard_directory
         self._checkpointed = 0  # the last batch before the latest checkpoint
         self._discards: list[Callable[[], None]] = []
         self._discarded = trio.lowlevel.ParkingLot()
 
     async def guard_directory(self) -> None:
-        """Takes the drive out of service if its directory has disappeared or been replaced."""
+        """Takes the drive out of service if its directory has disappeared or been replaced.
+
+        Outside the scrub window, the files of an idle drive are not examined, because that could wake its disk.
+        """
+        is_idle, self._guarded = self._guarded == self._commits.durable, self._commits.durable
+        may_sleep = is_idle and self._throttle.switch.closed_seconds(self._runtime.wall_ms()) > 0
 
         def check() -> tuple[DriveState, str] | None:
-            self._directory.small_files.remember()  # while the page cache still has the new ones
             if self._directory.external and (reason := self._directory.external.check()):
                 return DriveState.WRONG, reason
+            if may_sleep and self._directory.guard.is_unchanged():
+                return None
+            self._directory.small_files.remember()  # while the page cache still has the new ones
             return self._directory.guard.check()
 
         found = await self._threads.run(check)
@@ -171,7 +179,7 @@ class DriveTasks:
             late = math.inf if self._space.is_short else 0.0
             await self._throttle.pause(Priority.CLEANUP, begun, late_seconds=late)
         if not self._directory.free_pages.is_supported:
-            self._emit(HolesUnsupported(str(self._directory.index_root)))
+            self._runtime.emit(HolesUnsupported(str(self._directory.index_root)))
 
     async def _checkpoint(self, *, is_idle: bool = False) -> None:
         if (usage := self._space.of_index.usage) is None:

@@ -43,6 +43,15 @@ class DirectoryGuard:
         self._root, self._drive = root, drive
         stat = root.stat()
         self._identity = (stat.st_dev, stat.st_ino)
+        self._changed_ns = 0  # the directory's ctime at the last check
+
+    def is_unchanged(self) -> bool:
+        """Returns whether the directory itself is as at the last check. Its inode is in use, so no disk is read."""
+        try:
+            stat = self._root.stat()
+        except OSError:
+            return False
+        return (stat.st_dev, stat.st_ino, stat.st_ctime_ns) == (*self._identity, self._changed_ns)
 
     def check(self) -> tuple[DriveState, str] | None:
         """Returns the drive's new state and the reason if the directory has changed, or None if it has not.
@@ -75,4 +84,5 @@ class DirectoryGuard:
         # The next open recreates the shard directories and determines what happened to the index.
         if not (self._root / INDEX_FILE).exists() or find_missing_directories(self._root):
             return DriveState.MISSING, f"{self._root} has lost its index or a directory for shards"
+        self._changed_ns = stat.st_ctime_ns
         return None

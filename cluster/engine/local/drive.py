@@ -110,7 +110,7 @@ class LocalDrive(IndexedDrive):
             settings=settings,
             writing=self._writing,
             throttle=self._throttle,
-            emit=opening.runtime.emit,
+            runtime=opening.runtime,
         )
         self._recovery = IndexRecovery(
             directory, self._rows, threads, self.health, self._throttle, opening.runtime.emit,

@@ -83,6 +83,7 @@ class RegisterRows:
         self.hints = HintedHandoff(commits, reads)
         self.outdated = OutdatedRows(acceptor, commits, reads)
         self.chosen_flags = ChosenFlags(commits)
+        self.deletions = 0  # writes that may have left a tombstone, or the parts of a closed upload
         self.bodies = RowBodies(commits, reads, self.cache, last=last_body)
         self.reference_checks = ReferenceChecks(
             acceptor, commits, reads, clock=clock, grace_ms=grace_ms
@@ -288,6 +289,8 @@ class RegisterRows:
             self._write_dependents(key, row, old, write)
         if is_shared(key):
             self.reference_checks.on_shared_write(key, write.holding.set_id, old, state)
+        if not state.versions or old.uploads:
+            self.deletions += 1
         row.register, row.seq = register, commits.seq
         if row.has_old_lists and register.chosen:
             self.bodies.drop_old_lists(row, state)

@@ -112,7 +112,7 @@ class Registers:
             drive, acceptor, commits, self._follow_layout, self._delete_system_rows
         )
         self.sync_checkpoints = SyncCheckpoints(commits, reads)
-        self.scan_cursors = ScanCursors(acceptor, commits, reads)
+        self.scan_cursors = ScanCursors(acceptor, commits, reads, self.rows)
         self.small_shards = SmallShards(reads)
         self._listings = ListingPages(acceptor, reads, self.rows)
         self._deleted_buckets = DeletedBuckets(acceptor, commits, reads, self.rows)

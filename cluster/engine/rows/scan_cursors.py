@@ -11,6 +11,7 @@ import trio
 from cluster.base.ids import RowKey
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
+from cluster.engine.rows.register_rows import RegisterRows
 from cluster.register.acceptor import Acceptor
 
 _NAME = "scans"
@@ -21,8 +22,10 @@ _decoder = msgspec.msgpack.Decoder(dict[str, RowKey])
 class ScanCursors:
     """The cursors of one drive, by the names of their scans. They are stored from feature level 2 on."""
 
-    def __init__(self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead) -> None:
-        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+    def __init__(
+        self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead, rows: RegisterRows
+    ) -> None:
+        self._acceptor, self._commits, self._reads, self._rows = acceptor, commits, reads, rows
         self._stored: dict[str, RowKey] | None = None
         self._cursors: dict[str, RowKey] = {}
         self._saved_at = -math.inf
@@ -32,6 +35,11 @@ class ScanCursors:
     def other_commits(self) -> int:
         """A number that grows when the drive commits anything but these cursors."""
         return self._commits.newest - self._saves
+
+    @property
+    def deletions(self) -> int:
+        """A number that grows when a write leaves rows that a scan has to remove later."""
+        return self._rows.deletions
 
     async def load(self, scan: str) -> RowKey | None:
         """Returns the row at which a scan goes on, or None if it begins a new pass. Raises DriveError."""

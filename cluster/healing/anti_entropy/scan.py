@@ -21,6 +21,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import VOTING, Drive, DriveError
 from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.rows.scan_cursors import ScanCursors
 from cluster.healing.anti_entropy.closed_parts import drop_closed_parts
 from cluster.healing.anti_entropy.pages import ScannedPage, ask_ballots, find_missing, list_rows
 from cluster.healing.anti_entropy.schedule import ScanSchedule
@@ -46,7 +47,7 @@ class AntiEntropyScan:
         }
         self._count_outages, self._outages = count_outages, 0
         self._commits: int | None = None
-        self._written_at = -math.inf
+        self._pause, self._deletions, self._idle_from = pause, 0, -math.inf
 
     async def step(
         self,
@@ -84,10 +85,7 @@ class AntiEntropyScan:
         if self._outages != before or any(one.state not in VOTING for one in members):
             for schedule in self._schedules.values():
                 schedule.hurry()
-        # The tombstones of the last writes must become old enough for every drive to purge them.
-        self._rest_if_idle(
-            cursors.other_commits, 3 * purge_after_ms / 1000 if may_sleep else math.inf
-        )
+        self._rest_if_idle(cursors, purge_after_ms, may_sleep=may_sleep)
         for kind, schedule in self._schedules.items():
             begun, name = trio.current_time(), f"{copier.set_id}/{kind.name.lower()}"
             if begun < schedule.due:
@@ -109,14 +107,18 @@ class AntiEntropyScan:
             0.0, min(schedule.due for schedule in self._schedules.values()) - trio.current_time()
         )
 
-    def _rest_if_idle(self, commits: int, seconds: float) -> None:
-        """Postpones routine work if the number of the drive's commits has not changed for more than `seconds`."""
-        if self._commits not in {None, commits}:
-            self._written_at = trio.current_time()
-        self._commits = commits
-        if trio.current_time() - self._written_at > seconds:
+    def _rest_if_idle(self, cursors: ScanCursors, purge_after_ms: int, *, may_sleep: bool) -> None:
+        """Takes note of writes. With `may_sleep`, postpones routine work unless they were recent."""
+        now = trio.current_time()
+        if self._deletions != cursors.deletions:
+            # The tombstones must become old enough for every drive to purge them.
+            self._idle_from = now + 3 * purge_after_ms / 1000
+        if self._commits not in {None, cursors.other_commits}:
+            self._idle_from = max(self._idle_from, now + self._pause)
+        self._commits, self._deletions = cursors.other_commits, cursors.deletions
+        if may_sleep and now > self._idle_from:
             for schedule in self._schedules.values():
-                schedule.skip_routine(trio.current_time())
+                schedule.skip_routine(now)
 
 
 async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) -> ScannedPage:

@@ -254,7 +254,7 @@ class Rows:
     def flags_of(self, rows):
         return dict.fromkeys(rows, 0)
 
-    def drop_cache(self):
+    def drop_cache(self, above_bytes):
         pass
 
     def close(self):
