@@ -1,6 +1,6 @@
 """Batches the writes of chosen flags, which individually would cost as much as writing the rows themselves.
 
-No client request needs a flag to be durable. A crash loses the flags of about the last second, and the next reader then
+No client request needs a flag to be durable. A crash loses the flags of the last few seconds, and the next reader then
 confirms those rows again.
 """
 
@@ -14,12 +14,13 @@ FLAGS_COLLECTED = 1024  # this many pending flags trigger a write
 
 
 class ChosenFlags:
-    """The chosen flags that are not yet in a batch. Call `write` periodically and before reading stored flags."""
+    """The flags that are not yet in a batch. Call `write_soon` periodically, and `write` before reading stored flags."""
 
     def __init__(self, commits: GroupCommit) -> None:
         self._commits = commits
         self._rows: dict[RowKey, Row] = {}
         self._idle = trio.lowlevel.ParkingLot()
+        self._due = trio.lowlevel.ParkingLot()  # `write_soon`, while it waits for a commit
         self._holds_dead = False
         self._dead_seq = 0  # the last batch with the flag of a deleted object
 
@@ -45,10 +46,20 @@ class ChosenFlags:
         if row is not None:
             row.lacks_flag = False
 
-    async def wait(self) -> None:
-        """Waits until there are flags to write."""
+    async def write_soon(self, seconds: float) -> None:
+        """Waits for flags, and writes them with the next row, or after `seconds`. A lone PUT thus costs one commit."""
         while not self._rows:
             await self._idle.park()
+        with trio.move_on_after(seconds):
+            await self._due.park()
+            return
+        self.write()
+
+    def write_if_due(self) -> None:
+        """Adds the flags of `write_soon` to the open batch, which the caller is going to commit."""
+        if self._due:
+            self._due.unpark_all()
+            self.write()
 
     def write(self) -> None:
         """Adds all pending flags to the open batch."""

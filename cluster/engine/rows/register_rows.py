@@ -298,6 +298,7 @@ class RegisterRows:
         batch.heads[key] = _head_row(key, register, encoded, row)
         batch.chosen.discard(key)
         self.chosen_flags.drop(key)
+        self.chosen_flags.write_if_due()
         self._gaps.add_row(key)
         if write.ceiling_ms is not None:
             self.put_ceiling(write.ceiling_ms)

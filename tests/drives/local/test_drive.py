@@ -595,6 +595,18 @@ async def test_chosen_flags_are_written_together(bench, monkeypatch):
         assert await are_chosen(drive, rows) == [True] * 5
 
 
+async def test_a_chosen_flag_that_is_due_shares_the_next_commit(bench):
+    bench.settings = attrs.evolve(bench.settings, flags_seconds=3600)
+    async with bench.open() as drive, trio.open_nursery() as nursery:
+        nursery.start_soon(drive._write_chosen_flags)
+        rows = await put_rows(bench, drive, [b"1"])
+        assert await stored_flags(drive, rows) == [False]
+        commits = drive.watermark.durable
+        await put_rows(bench, drive, [b"2"])
+        assert await stored_flags(drive, rows) == [True]
+        assert drive.watermark.durable == commits + 1
+
+
 async def test_a_chosen_flag_is_durable_soon_though_nothing_else_is_written(bench):
     bench.settings = attrs.evolve(bench.settings, flags_seconds=0.02)
     async with bench.open() as drive:

@@ -65,6 +65,8 @@ from cluster.register.acceptor import Acceptor
 from cluster.register.messages import Failed, NotVoting, ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 
+_FLAG_PERIODS = 4  # for which chosen flags wait for a commit that they can share
+
 
 class IndexedDrive(ABC):
     """A HostedDrive whose registers and queues are in an index. A subclass stores the data of the shards.
@@ -294,8 +296,9 @@ class IndexedDrive(ABC):
     # -- registers
 
     async def _write_chosen_flags(self) -> None:
-        await self._registers.rows.chosen_flags.wait()
-        self._registers.rows.chosen_flags.write()
+        await self._registers.rows.chosen_flags.write_soon(
+            _FLAG_PERIODS * self._settings.flags_seconds
+        )
 
     @property
     def layout(self) -> LayoutCopy:
