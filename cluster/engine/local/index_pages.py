@@ -1,5 +1,6 @@
 """Reads the pages of an open index without SQLite, while nothing commits or checkpoints. Everything here blocks."""
 
+import errno
 import os
 from collections.abc import Container, Mapping
 
@@ -9,7 +10,7 @@ from cluster.engine.index.damage.page_access import FRAME_HEADER_BYTES, PageAcce
 from cluster.engine.index.free_list import count_free_pages, offset_of
 from cluster.engine.index.log_frames import offset_of_frame
 from cluster.engine.index.page_checksums import find_mismatches
-from cluster.engine.index.sqlite import PAGE_BYTES
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.os_errors import DamagedIndexError
 
@@ -60,15 +61,27 @@ class LivePages:
     def confirm(self, damage: BadPageError) -> None:
         """Raises unless the damage is that of a single page in the database file.
 
-        A controller or a cable can make many disks fail all reads for a while. No row may be given up for that. So the
-        disk must deliver page 1 both before and after it has failed on the damaged page once more.
+        A controller or a cable can make many disks fail all reads, or return garbage, for a while. No row may be given
+        up for that. So the disk must deliver page 1 both before and after it has failed on the page once more.
         """
         if damage.page in self._logged:
             raise DamagedIndexError(f"page {damage.page} is damaged in {self._log.name}")
+        before, again, after = (
+            self._file.read(offset_of(one), PAGE_BYTES) for one in (1, damage.page, 1)
+        )
         if damage.error is not None:
-            reads = (self._file.read(offset_of(one), PAGE_BYTES) for one in (1, damage.page, 1))
-            if [bool(piece.unreadable) for piece in reads] != [False, True, False]:
+            if before.unreadable or after.unreadable or not again.unreadable:
                 raise damage.error
+            return
+        # Zeros and other pages pass the checksum, so they were found in the page cache.
+        seen = None if damage.page in self._damaged else self.read_cached(damage.page)
+        has_changed = not again.unreadable and _is_intact(again.data) and again.data != seen
+        if has_changed or not all(
+            _is_intact(one.data) and any(one.data) for one in (before, after)
+        ):
+            raise OSError(
+                errno.EIO, f"the disk returns wrong bytes for intact pages of {INDEX_FILE}"
+            )
 
     def find_damaged_trunk(self, first_page: bytes, among: Container[int]) -> BadPageError | None:
         """Follows the free list for as long as its trunks are in `among`, and returns the first damaged one.

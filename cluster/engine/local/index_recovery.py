@@ -42,6 +42,7 @@ class IndexRecovery:
     _emit: Emit
     _on_loss: Callable[[str], None]
     _has_cuts: trio.Event = attrs.field(factory=trio.Event, init=False)
+    _has_lost_bodies: bool = attrs.field(default=False, init=False)
 
     def report(self) -> None:
         """Reports the pages that have been cut out since the last call, and wakes `run`."""
@@ -53,12 +54,13 @@ class IndexRecovery:
             )
             self._health.report_error(DiskErrorKind.of_read(error), place, error)
             self._emit(IndexPageLost(str(self._directory.root), table, str(damage)))
+            self._has_lost_bodies |= table == "body"
             self._on_loss(table)
             self._has_cuts.set()
 
     def report_bad_body(self) -> None:
         """Counts a corrupt body, unless a cut explains it. Zeros in its last page pass the checksum of that page."""
-        if not self._directory.repair.cuts:
+        if not self._has_lost_bodies:
             place = f"{INDEX_FILE} table body"
             self._health.report_error(DiskErrorKind.CHECKSUM, place, "a row fails its checksum")
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, ClusterId, DriveId, NodeId
 from cluster.engine.index.check import TREES
+from cluster.engine.index.damage.cuts import BadPageError
 from cluster.engine.index.damage.tables import ESSENTIAL, LARGE, SQL_INDEXES
 from cluster.engine.index.free_list import find_first_trunk, offset_of, parse_trunk
 from cluster.engine.index.page_checksums import find_mismatches
@@ -21,6 +22,7 @@ from cluster.engine.index.rows import Batch, CheckRow, HeadRow, ShardRow
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.index_pages import LivePages
 from cluster.engine.local.index_trees import IndexTrees
 from cluster.erasure.profile import Profile
 from cluster.layout.document import NodeEntry, encode_layout
@@ -304,6 +306,36 @@ def test_no_page_is_cut_out_while_the_disk_fails_as_a_whole(sample, tmp_path):
         with pytest.raises(OSError, match="Input/output error"):
             read(directory, lambda index: index.scan(b"", None, 1000))
         assert not directory.repair.cuts
+
+
+@pytest.mark.parametrize("content", [b"\xa5", b"\0"])
+def test_no_page_is_cut_out_while_the_disk_returns_only_garbage(sample, tmp_path, content):
+    class Confused(FileOps):
+        is_confused = False
+
+        def read(self, fd, buffers, offset):
+            count = super().read(fd, buffers, offset)
+            for buffer in buffers * self.is_confused:
+                buffer[:] = content * len(buffer)
+            return count
+
+    with copied(sample, tmp_path, files := Confused()) as directory:
+        damage(directory, [page := find(sample, "head", "leaf")[0]], content)
+        files.is_confused = True
+        with pytest.raises(OSError, match="wrong bytes"):
+            LivePages(directory.writer, directory.index_file).confirm(BadPageError(page))
+
+
+def test_a_page_that_is_intact_on_a_second_reading_is_not_cut_out(sample, directory):
+    page = find(sample, "head", "leaf")[0]
+    content = directory.index_file.read_cached(offset_of(page), PAGE_BYTES)
+    damage(directory, [page])
+    pages = LivePages(directory.writer, directory.index_file)
+    with pytest.raises(BadPageError) as raised:
+        pages.read(page)
+    os.pwrite(directory.free_pages._fd, content, offset_of(page))
+    with pytest.raises(OSError, match="wrong bytes"):
+        pages.confirm(raised.value)
 
 
 @pytest.mark.parametrize("method", ["heads", "scan", "scan_flags", "scrub"])
