@@ -115,10 +115,9 @@ class Disk:
 
     def evict(self, files: Iterable[Path]) -> None:
         """Drops these files and the device's buffers from the page cache, as a shortage of memory would."""
-        for path in files:
+        for path in (*files, self.device):
             with contextlib.suppress(FileNotFoundError), path.open("rb", 0) as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        self._drop_buffers()
 
     def snapshot(self) -> Snapshot:
         """Returns the content of the disk, for `restore`."""

@@ -9,7 +9,7 @@ from cluster.admin.api.healing import SetScrubWindow
 from tests.disks.bucket import hashed_keys
 from tests.disks.disk import KIB, MIB
 from tests.disks.store import Shape, running_store
-from tests.metrics.scraping import ADMIN_LISTENER, Scraper
+from tests.metrics.scraping import ADMIN_LISTENER, fetch
 
 REST_SECONDS = 150
 SETTINGS = ADMIN_LISTENER | {"STORECTL_HEALING_SCRUB_DAYS": "0.01"}
@@ -25,6 +25,7 @@ def test_disks_come_to_rest_although_they_are_monitored_and_lose_their_cache(tmp
         token = store.nodes[0].storectl("token", "create", "scraper", "--allow=admin:GetMetrics")
         store.wait_healthy()
         store.start_cold()
+        urls = [node.admin_url for node in store.nodes]
         files = {disk: list(filter(Path.is_file, disk.path.rglob("*"))) for disk in store.all_disks}
         counters, used_at = None, time.monotonic()
         deadline = used_at + 600
@@ -33,8 +34,8 @@ def test_disks_come_to_rest_although_they_are_monitored_and_lose_their_cache(tmp
             for disk, paths in files.items():
                 disk.evict(paths)
             store.problems()
-            for node in store.nodes:
-                Scraper(node, token.stdout.strip()).text()
+            for url in urls:
+                assert fetch(url, "/metrics", token.stdout.strip())[0] == 200
             if counters != (counters := [disk.counters() for disk in store.all_disks]):
                 used_at = time.monotonic()
                 print(time.strftime("%X"), [(one.reads, one.writes) for one in counters])

@@ -10,7 +10,7 @@ from cli.serve.machine import Machine
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.traffic import MAX_GROWTH_DAYS, GetGrowth
 from cluster.admin.service import AdminContext
-from cluster.drives.scrub_window import parse_window
+from cluster.drives.scrub_window import parse_scrub_window
 from cluster.node.startup import open_node
 from cluster.state.config import load_config
 from ext.metrics.growth import DailySize, SizeHistory, get_growth, record_growth
@@ -73,7 +73,7 @@ async def test_outside_the_scrub_window_only_changes_of_the_objects_are_recorded
     async with node_on_day(tmp_path, 0) as node:
         await record_growth(node)
     async with node_on_day(tmp_path, 1) as node:
-        night = parse_window("01:00-02:00")
+        night = parse_scrub_window("01:00-02:00")
         await node.core.background.change(partial(msgspec.structs.replace, scrub_window=night))
         before = await node.table.read_document(b"growth")
         await record_growth(node)
