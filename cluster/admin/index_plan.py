@@ -1,6 +1,5 @@
 """Chooses the directories for the indexes of a node's drives, and judges the result (ADR 93). Pure."""
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TypeAlias
@@ -27,7 +26,12 @@ DEPENDENCE = "the store would not survive the loss of one disk with indexes, alt
 def choose_targets(
     own: Sequence[DriveStatus], chosen: Sequence[DriveId], places: Sequence[IndexStatus]
 ) -> Targets:
-    """Spreads the indexes of the `chosen` drives evenly over the disks of `places`. Those that are there stay."""
+    """Spreads the indexes of the `chosen` drives evenly over the disks of `places`.
+
+    As few as possible move. The result is in the order of the moves, so a plan that is made half-way has the same end.
+    """
+    if not places:
+        return dict.fromkeys(chosen)
     by_path = {one.directory: one for one in places}
     targets = {
         one.drive: by_path[one.index.directory]
@@ -35,16 +39,21 @@ def choose_targets(
         if one.index and one.index.directory in by_path
     }
 
-    def find_emptiest() -> IndexStatus:
-        disks, directories = (
-            Counter(one.disk for one in targets.values()),
-            Counter(targets.values()),
-        )
-        return min(places, key=lambda one: (disks[one.disk], directories[one]))
+    def count_indexes(place: IndexStatus) -> tuple[int, int]:
+        """Returns the number of indexes on the disk, and in the directory."""
+        on_disk = [one for one in targets.values() if one.disk == place.disk]
+        return len(on_disk), on_disk.count(place)
 
-    for drive in chosen if places else ():
-        targets.setdefault(drive, find_emptiest())
-    return {drive: targets.get(drive) for drive in chosen}
+    for drive in chosen:
+        targets.setdefault(drive, min(places, key=count_indexes))
+    while chosen:
+        crowded = max(chosen, key=lambda drive: count_indexes(targets[drive]))
+        emptiest = min(places, key=count_indexes)
+        if count_indexes(targets[crowded])[0] <= count_indexes(emptiest)[0] + 1:
+            break
+        del targets[crowded]
+        targets[crowded] = emptiest
+    return {drive: place for drive, place in targets.items() if drive in chosen}
 
 
 def is_in_place(status: DriveStatus, target: IndexStatus | None) -> bool:

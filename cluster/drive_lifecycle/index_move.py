@@ -1,5 +1,6 @@
 """Moves the index of a drive between two of its openings (ADR 93)."""
 
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -8,7 +9,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveError
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.directory import DriveDirectory
-from cluster.engine.local.external.move import move_index, remove_unused
+from cluster.engine.local.external.move import move_index
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.settings import DriveSettings
 
@@ -34,18 +35,17 @@ def recover_and_move(
     acknowledged: int,
     settings: DriveSettings,
     files: FileOps,
+    on_progress: Callable[[], None] = lambda: None,
 ) -> None:
     """Checkpoints a closed drive's index, and moves it to `target`. It blocks, and raises as DriveDirectory does."""
-    directories = settings.index_directories
     opened = DriveDirectory(
         root, drive, files, CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged, knows_last_commit=True,
-        index_directories=directories,
+        index_directories=settings.index_directories,
     )  # fmt: skip
     try:
         opened.close()
         if opened.rollback:
             raise DriveError(opened.rollback)
-        remove_unused(root, drive, directories, opened.index_root)
-        move_index(root, drive, opened.index_root, target, files)
+        move_index(root, drive, opened.index_root, target, files, on_progress)
     finally:
         opened.release()

@@ -17,6 +17,7 @@ shard files are served without the index, unless it hangs or its directory is no
 
 import errno
 import math
+import threading
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
@@ -50,6 +51,7 @@ from cluster.engine.local.external.move import name_place
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.format import store_fault
+from cluster.engine.local.health import DriveTakenOut
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lookup import find_drive_kind
 from cluster.engine.local.kinds.storage import NO_SPACE_FOR_DELETES, DriveOpening
@@ -216,7 +218,29 @@ class SlotKeeper:
         drive.health.leave_for_move()
 
     async def _move_index(self, root: Path, target: Path) -> None:
-        owner, self._move = self._owner, None
+        self._move, progress = None, threading.Event()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch_move, target, progress)
+            await self._copy_index(root, target, progress.set)
+            nursery.cancel_scope.cancel()
+        self._slot = await self._find(self._slot)
+
+    async def _watch_move(self, target: Path, progress: threading.Event) -> None:
+        """Shows the drive as hung while its move stands still. As a moving one, it would never be rebuilt."""
+        moving = self._slot
+        reason = f"the move of its index to {target} hangs. If the disk does not recover, restart the node"
+        hung = replace(moving, state=DriveState.HUNG, reason=reason)
+        while True:
+            progress.clear()
+            await trio.sleep(self._owner.settings.hung_seconds)
+            if (slot := moving if progress.is_set() else hung) is not self._slot:
+                self._slot = slot
+                self.show()
+                if slot is hung:
+                    self._emit(DriveTakenOut(self.drive_id, str(slot.path), slot.state, reason))
+
+    async def _copy_index(self, root: Path, target: Path, on_progress: Callable[[], None]) -> None:
+        owner = self._owner
         try:
             if self.mark is not None:
                 raise DriveError(self.mark.reason)
@@ -229,6 +253,7 @@ class SlotKeeper:
                     self._acknowledged,
                     owner.settings,
                     owner.files,
+                    on_progress,
                 )
             )
         except (*OPENING_ERRORS, ConfigError) as error:
@@ -237,7 +262,6 @@ class SlotKeeper:
         else:
             self.errors.index_history = ErrorHistory()
             self._emit(IndexMoved(str(root), str(target)))
-        self._slot = await self._find(self._slot)
 
     def _stay_out(self) -> None:
         """Notifies the waiting tasks that the drive was not opened."""

@@ -111,6 +111,7 @@ groups:
             The errors of drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} are growing.
           description: >-
             Replace its disk. Add a new one, and move the data with `storectl drive retire {{ $labels.drive }}`.
+            If its index is on an SSD, `storectl cluster status` says which of the two disks is failing.
           runbook_url: docs/how-to/alerts.md#storectldiskfailing
 
       - alert: StorectlStateDirectoryFailing

@@ -214,9 +214,12 @@ _OF_DRIVE: Measures[DriveInfo] = {
     ): lambda drive: drive.lost_ranges,
     GaugeMeter(
         "drive_errors_growing",
-        "Whether a drive has had so many errors lately that its disk should be replaced.",
+        "Whether a drive has had so many errors lately that its disk, or that of its index, should be replaced.",
         *_DRIVE,
-    ): lambda drive: drive.disk_errors.is_growing if drive.disk_errors else None,
+    ): lambda drive: max(
+        (one.disk_errors.is_growing for one in (drive, drive.index) if one and one.disk_errors),
+        default=None,
+    ),
     GaugeMeter(
         "drive_missing_shards", "The length of a drive's repair queue.", *_DRIVE
     ): lambda drive: drive.missing_shards,

@@ -3,6 +3,7 @@
 import itertools
 import shutil
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -13,12 +14,14 @@ from cluster.admin.api.status import GetClusterStatus
 from cluster.state.directory import StateDirectory
 from tests.disks.bucket import BUCKET, hashed_keys
 from tests.disks.disk import KIB, MIB
+from tests.disks.model import DefectKind
 from tests.disks.store import Shape, running_store
 from tests.e2e.test_growing import said
 from tests.e2e.test_replacing import client_of
 from tests.waiting import block_until
 
 SIZES = 100, 30 * KIB, 600 * KIB  # inline, with shards in the index, and with files
+IMPATIENT = {"STORECTL_HEALING_REBUILD_DRIVE_MINUTES": "0.5"}
 SHAPES = [Shape(ssds=3, workers=2), Shape(nodes=3, ssds=3)]
 
 
@@ -68,9 +71,7 @@ def test_no_request_fails_while_the_indexes_move(tmp_path, shape):
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 @pytest.mark.parametrize("shape", SHAPES, ids=str)
 def test_the_drives_of_a_dead_ssd_are_refilled_and_keep_their_files(tmp_path, shape, restarts):
-    with running_store(
-        tmp_path, shape, settings={"STORECTL_HEALING_REBUILD_DRIVE_MINUTES": "0.5"}
-    ) as store:
+    with running_store(tmp_path, shape, settings=IMPATIENT) as store:
         fill(store)
         files, drives = identify_files(store), {one.drive for one in store.admin(ListDrives())}
         if restarts:
@@ -159,3 +160,62 @@ def test_copies_are_forked_and_salvaged_with_copies_of_their_indexes(tmp_path):
         forked = node.storectl(*fork, indexes, target=state)
         assert forked.returncode == 0, forked.stderr
         assert (copy / "drive1/meta.db").resolve().is_relative_to(copy)
+
+
+def test_crowded_indexes_are_spread_again(tmp_path):
+    with running_store(tmp_path, Shape(ssds=3)) as store:
+        store.move_indexes(f"--to={store.ssds[0].path}", "--force")
+        store.move_indexes()
+        assert [len(list(ssd.path.iterdir())) for ssd in store.ssds] == [2, 2, 2]
+        assert store.admin(GetClusterStatus()).tolerates.disks == 1
+
+
+@pytest.mark.parametrize("fault", ["stale", "unwritable"])
+def test_the_drives_of_a_bad_ssd_get_new_indexes(tmp_path, fault):
+    with running_store(tmp_path, Shape(ssds=3), settings=IMPATIENT) as store:
+        ssd, drives = store.ssds[0], {one.drive for one in store.admin(ListDrives())}
+        store.stop()
+        old = ssd.snapshot()
+        store.start()
+        fill(store)
+        files = identify_files(store)
+        if fault == "stale":
+            store.stop()
+            ssd.restore(old)
+            store.start()
+        else:  # as when it has worn out
+            ssd.add_defect(DefectKind.UNWRITABLE, 0, ssd.size_bytes)
+        store.bucket.put("later", 100)
+        store.bucket.check_all()
+        block_until(
+            lambda: len(drives - {one.drive for one in store.admin(ListDrives())}) == 2, 120
+        )
+        store.wait_healthy()
+        store.bucket.check_all()
+        assert identify_files(store) == files
+
+
+def test_a_store_waits_for_ssds_that_are_mounted_late(tmp_path):
+    with running_store(tmp_path, Shape(ssds=3), settings=IMPATIENT) as store:
+        fill(store)
+        store.stop()
+        with store.ssds[0].unmounted(), store.ssds[1].unmounted(), store.ssds[2].unmounted():
+            store.nodes[0].start(wait=False)
+            store.nodes[0].wait_logged("Mount its disk")
+            time.sleep(20)  # longer than a drive waits for an index that others could refill
+            assert not any(path for ssd in store.ssds for path in ssd.path.iterdir())
+        store.start()
+        store.wait_healthy()
+        store.bucket.check_all()
+        assert count_external(store) == 6
+
+
+def test_a_full_ssd_can_be_left_after_a_crash(tmp_path):
+    with running_store(tmp_path, Shape(ssds=3)) as store:
+        fill(store)
+        store.kill()
+        store.ssds[0].fill()
+        store.start()
+        store.move_indexes("--back")
+        fill(store)
+        store.bucket.check_all()

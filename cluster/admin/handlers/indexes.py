@@ -117,7 +117,7 @@ async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> 
         node_name=name_of(node.layout, core.me),
         moves=moves,
         moved_bytes=moved,
-        warnings=risks,
+        warnings=risks + await core.runtime.offload(partial(_warn_of_system_disk, node, left)),
         activity=activity,
     )
 
@@ -159,6 +159,17 @@ def _measure_places(node: Node, request: _Request) -> list[IndexStatus]:
     for path in set(wanted) - found.keys():
         raise UnavailableError(f"the disk of {path} does not answer")
     return [found[path] for path in wanted]
+
+
+def _warn_of_system_disk(node: Node, left: Targets) -> list[str]:
+    """Names the targets that may be empty mount points, where a later mount would hide the indexes. Blocking."""
+    system = node.slots.files.disk_id(Path("/"))
+    return [
+        f"{directory} is on the system disk. If an SSD belongs there, mount it first"
+        for directory in sorted(
+            {to.directory for to in left.values() if to and to.disk == system != 0}
+        )
+    ]
 
 
 def _check_space(

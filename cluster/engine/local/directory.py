@@ -23,6 +23,7 @@ from cluster.engine.local.ballast import Ballast
 from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.engine.local.external.attachment import ExternalIndex
 from cluster.engine.local.external.location import NEXT_INDEX, find_index
+from cluster.engine.local.external.move import remove_unused
 from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
@@ -129,6 +130,7 @@ class DriveDirectory:
             self.guard = DirectoryGuard(root, drive)
             self._ballast.restore()
             self._note_index()  # this also shows that the drive's own disk works
+            self._remove_old_copies(drive, index_directories)
             on_error.pop_all()
 
     def _open_files(self, place: Path, files: FileOps, on_error: ExitStack) -> None:
@@ -138,6 +140,11 @@ class DriveDirectory:
         on_error.callback(self.index_file.close)
         self._log = files.open_read(place / f"{INDEX_FILE}-wal")
         on_error.callback(files.close, self._log)
+
+    def _remove_old_copies(self, drive: DriveId, directories: Sequence[Path]) -> None:
+        """Deletes what interrupted moves of the index have left. After a rollback, that may be the newer index."""
+        if not self.rollback:
+            remove_unused(self.root, drive, directories, self.index_root)
 
     def _note_index(self) -> None:
         if self.external:

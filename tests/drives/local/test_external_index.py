@@ -2,72 +2,24 @@
 
 import errno
 import itertools
-import os
 import shutil
-from contextlib import contextmanager, suppress
+import threading
+from contextlib import suppress
 
 import attrs
 import pytest
 
-from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.fault_marks import MARKS_FILE, FaultKind
-from cluster.drive_lifecycle.index_move import recover_and_move
 from cluster.drives.disk_errors import DiskErrorKind
+from cluster.drives.drive import DriveState
 from cluster.engine.index.rows import Batch
-from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE
-from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.external.location import IndexUnavailableError, find_index, is_external
-from cluster.engine.local.external.move import name_place
 from cluster.engine.local.file_ops import FileOps
+from tests.drives.local.index_moves import Crash, Interrupted, move, opened
 from tests.drives.local.test_returning_drives import ALL_ACTIVE, commit
 from tests.drives.local.test_slots import SETTINGS, Machine, until
 from tests.waiting import until as until_true
-
-DRIVE = DriveId(bytes(range(16)))
-
-
-class Crash(BaseException):
-    """Ends a move without any cleaning up."""
-
-
-class Interrupted(FileOps):
-    """Raises an error at one of the steps from the creation of the copy on."""
-
-    def __init__(self, steps, error):
-        self.steps, self._error, self._has_begun = steps, error, False
-
-    def __getattribute__(self, name):
-        if name in {"create", "append", "sync_file", "sync_directory", "replace", "unlink"}:
-            self._has_begun |= name == "create"
-            self.steps -= self._has_begun
-            if self.steps == 0:
-                raise self._error
-        return super().__getattribute__(name)
-
-
-@contextmanager
-def opened(root, *directories):
-    directory = DriveDirectory(
-        root, DRIVE, FileOps(), CHECKSUM_VFS, ballast_bytes=0, index_directories=directories
-    )
-    try:
-        yield directory
-    finally:
-        directory.close()
-        directory.release()
-
-
-def move(root, ssd, *, outward=True, files=None):
-    target = name_place(ssd, DRIVE, os.urandom(4)) if outward else root
-    if target != find_index(root):
-        recover_and_move(
-            root,
-            DRIVE,
-            target,
-            0,
-            attrs.evolve(SETTINGS, index_directories=(ssd,)),
-            files or FileOps(),
-        )
 
 
 @pytest.fixture
@@ -87,14 +39,18 @@ def root(tmp_path):
 @pytest.mark.parametrize("error", [Crash(), OSError(errno.EIO, "failed")], ids=["crash", "error"])
 @pytest.mark.parametrize(("before", "after"), [(False, True), (True, True), (True, False)])
 def test_a_move_can_end_at_any_step(root, ssd, before, after, error):
+    def fail():
+        raise error
+
     for step in itertools.count(1):
         move(root, ssd, outward=before)
         with opened(root) as directory:
             directory.apply(Batch(ctl={"step": b"%d" % step}))
         with suppress(Crash, OSError):
-            move(root, ssd, outward=after, files=(files := Interrupted(step, error)))
-        with opened(root) as directory:
+            move(root, ssd, outward=after, files=(files := Interrupted(step, fail)))
+        with opened(root, ssd) as directory:
             assert directory.writer.value("step") == b"%d" % step
+            assert set(ssd.iterdir()) <= {directory.index_root}
         if files.steps > 0:
             break
     assert step > 6
@@ -172,3 +128,19 @@ async def test_each_disk_has_its_own_errors(tmp_path, ssd):
             slots.drives[0].health.report_error(DiskErrorKind.READ, place, "failed")
         status = await slots.drives[0].status()
         assert (status.errors.read, status.index.errors.read) == (1, 2)
+
+
+async def test_a_move_that_hangs_is_reported_and_ends_by_itself(tmp_path, ssd):
+    go_on = threading.Event()
+    async with Machine(tmp_path).open() as slots:
+        slots.files = Interrupted(1, go_on.wait)
+        slots.settings = attrs.evolve(SETTINGS, hung_seconds=0.1)
+        slots.keepers[slots.drives[0].drive_id].move_index(slots.drives[0], ssd)
+        try:
+            await until_true(lambda: slots.drives[0].state is DriveState.HUNG)
+            assert str(ssd) in slots.drives[0].reason
+        finally:
+            slots.settings = SETTINGS
+            go_on.set()
+        await until(slots, *ALL_ACTIVE)
+        assert slots.drives[0].directory.external

@@ -7,9 +7,9 @@ two is the index, so a crash at any step leaves a whole one. Only then is the ol
 import errno
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
-from itertools import groupby
+from itertools import chain, groupby
 from pathlib import Path
 
 import crc32c
@@ -41,51 +41,75 @@ def name_place(directory: Path, drive: DriveId, token: bytes) -> Path:
     return directory / f"{drive.hex()[:8]}-{token.hex()}"
 
 
-def move_index(root: Path, drive: DriveId, old: Path, new: Path, files: FileOps) -> None:
+def move_index(
+    root: Path,
+    drive: DriveId,
+    old: Path,
+    new: Path,
+    files: FileOps,
+    on_progress: Callable[[], None],
+) -> None:
     """Moves a closed index from the directory `old` to `new`. Either may be `root`, which the caller has locked."""
     if find_log(old / INDEX_FILE) is not None:
         raise OSError(errno.EIO, f"the log in {old} could not be checkpointed")
     try:
         if new == root:
-            _copy(old / INDEX_FILE, root / NEXT_INDEX, files)
+            _copy(old / INDEX_FILE, root / NEXT_INDEX, files, on_progress)
         else:
             new.mkdir(0o700)
             mark_opened(new, drive)
             record_owner(root, new)
-            _copy(old / INDEX_FILE, new / INDEX_FILE, files)
+            _copy(old / INDEX_FILE, new / INDEX_FILE, files, on_progress)
             files.sync_directory(new.parent)
             prepare_link(root, new, files)
     except OSError:
         if new != root:
-            shutil.rmtree(new, ignore_errors=True)
+            _remove(new)
         files.unlink(root / NEXT_INDEX)
         raise
     switch_index(root, files)
     if old != root:
-        shutil.rmtree(old, ignore_errors=True)
+        _remove(old)
     if root in {old, new}:  # the empty log, or the notes
         for path in (*root.glob(f"{INDEX_FILE}-*"), root / BALLAST_FILE):
             files.unlink(path)
 
 
 def remove_unused(root: Path, drive: DriveId, directories: Sequence[Path], used: Path) -> None:
-    """Deletes the external indexes of a locked drive other than `used`, as far as their disks allow it."""
+    """Deletes the external indexes of a locked drive other than `used`, as far as their disks allow it.
 
-    def work(directory: Path) -> None:
+    A call on a hung disk may go on when a later move has put the index there. So only what is found in time is deleted.
+    """
+
+    def find(directory: Path) -> list[Path]:
+        with suppress(OSError):
+            places = directory.glob(f"{name_place(directory, drive, b'').name}*")
+            return [place for place in places if place.name != used.name]
+        return []
+
+    def remove(place: Path) -> None:
         with suppress(OSError, ConfigError):
-            for place in directory.glob(f"{name_place(directory, drive, b'').name}*"):
-                if place.name != used.name and is_owner(root, place):
-                    DriveLock(place).release()
-                    shutil.rmtree(place)
+            if is_owner(root, place) or not (place / INDEX_FILE).exists():
+                DriveLock(place).release()
+                _remove(place)
 
-    call_for_directories(work, directories)
+    call_for_directories(remove, chain(*call_for_directories(find, directories).values()))
 
 
-def _copy(source: Path, target: Path, files: FileOps) -> None:
+def _remove(place: Path) -> None:
+    with suppress(OSError):
+        (place / INDEX_FILE).unlink(
+            missing_ok=True
+        )  # an index must not outlast the name of its owner
+        shutil.rmtree(place)
+
+
+def _copy(source: Path, target: Path, files: FileOps, on_progress: Callable[[], None]) -> None:
     fd, written, read_back = files.create(target), 0, 0
     try:
         os.ftruncate(fd, source.stat().st_size)
         for piece in _read(source, files):
+            on_progress()
             written = crc32c.crc32c(piece.data, written)
             _write_sparsely(fd, piece, files)
             if not piece.stop % _SYNC_BYTES:
@@ -95,6 +119,7 @@ def _copy(source: Path, target: Path, files: FileOps) -> None:
     finally:
         files.close(fd)
     for piece in _read(target, files):
+        on_progress()
         read_back = crc32c.crc32c(piece.data, read_back)
     if read_back != written:
         raise OSError(errno.EIO, f"the disk of {target} returns other bytes than were written")

@@ -34,6 +34,7 @@ export function driveState(drive, nodes) {
   if (drive.is_retiring) return { tone: "info", label: "Retiring" };
   if (drive.lost_ranges) return { tone: "warning", label: "Damaged" };
   if (drive.disk_errors?.is_growing) return { tone: "warning", label: "Failing" };
+  if (drive.index?.disk_errors?.is_growing) return { tone: "warning", label: "Index disk failing" };
   if (drive.state === "active" && isRebuilding(drive)) return OTHER_STATES.rebuilding;
   if (drive.state === "active" && drive.missing_shards) return { tone: "info", label: "Repairing" };
   return OTHER_STATES[drive.state];

@@ -43,17 +43,25 @@ function details(drive, status, dialog) {
         `This disk has had ${formatCount(errors.recent)} errors in 30 days, and should be replaced. ` +
           "If it still works, add a new drive, and then retire this one.",
       ),
+    drive.index?.disk_errors?.is_growing &&
+      banner(
+        "warning",
+        message(
+          "The disk with the index has had many errors. Empty it with " +
+            "`storectl drive move-index --back`, and replace it.",
+        ),
+      ),
     facts([
       ["State", badge(tone, label)],
       isReachable && ["Path", h("span.mono", drive.path)],
       Boolean(drive.device) && ["Device", h("span.mono", drive.device)],
-      Boolean(drive.index) && ["Index", h("span.mono", drive.index.directory)],
       drive.has_fixed_position && [
         "Position",
         drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,
       ],
       ...(hasFailed(drive) ? [] : figures(drive, status.scrub.now_ms)),
       ...(errors ? errorFacts(errors, status.scrub.now_ms) : []),
+      ...(drive.index ? indexFacts(drive.index) : []),
       ["Id", h("span.mono", drive.drive)],
     ]),
     drive.errors && [
@@ -70,11 +78,22 @@ function details(drive, status, dialog) {
   ];
 }
 
+function countErrors(errors) {
+  const count = (kind) => `${formatCount(errors[kind])} ${kind}`;
+  return ["read", "write", "checksum"].map(count).join(", ");
+}
+
+function indexFacts({ directory, free_bytes: free, disk_errors: errors }) {
+  return [
+    ["Index", [h("span.mono", directory), h("span.hint", `${formatBytes(free)} free`)]],
+    ["Errors of its disk", errors?.last ? countErrors(errors) : "None"],
+  ];
+}
+
 function errorFacts(errors, now) {
   if (!errors.last) return [["Disk errors", "None"]];
-  const count = (kind) => `${formatCount(errors[kind])} ${kind}`;
   return [
-    ["Disk errors", ["read", "write", "checksum"].map(count).join(", ")],
+    ["Disk errors", countErrors(errors)],
     ["Last disk error", [timeAgo(errors.last_ms, now), h("span.hint", errors.last)]],
   ];
 }
