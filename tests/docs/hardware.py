@@ -44,8 +44,8 @@ shards of up to 16 KiB, or 64 KiB in a store of several nodes. A store of small 
 {_WEAR}
 
 Multiply that by the indexes on an SSD, and compare it with the rated endurance (TBW). Concurrent PUTs share commits and
-write less. The SSD's own write amplification is not included. SSDs under the same load wear out together, so watch their
-SMART data.
+write less, and PUTs that are seconds apart write about 60 % more. The SSD's own write amplification is not included.
+SSDs under the same load wear out together, so watch their SMART data.
 
 ## Rebuild times
 
