@@ -185,11 +185,12 @@ async def test_a_restart_goes_on_within_the_index(bench):
 
 
 async def test_findings_are_still_reported_if_their_repair_restarts_the_scrub(bench):
+    token = trio.lowlevel.current_trio_token()
     async with bench.open() as drive:
 
         def repair(_):
             bench.tools.bad.clear()
-            trio.from_thread.run_sync(drive.start_scrub)
+            trio.from_thread.run_sync(drive.start_scrub, trio_token=token)
             return []
 
         drive.directory.repair.rewrite = repair
