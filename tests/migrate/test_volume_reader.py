@@ -121,6 +121,11 @@ def test_intact_shards_are_never_joined_in_a_wrong_order(drives):
         data_of(newest(drives, "SHA1"))
 
 
+def test_inline_data_is_found_without_its_flag(drive):
+    forge(drive, "SHA1", b"inline-data", b"other-thing")
+    assert data_of(newest([drive], "SHA1")) == b"summed"
+
+
 def test_drives_that_are_out_of_date_are_outvoted(drives):
     stale, _, *others = holders(drives, "described")
     forge(stale, "described", b"team=", b"tame=")

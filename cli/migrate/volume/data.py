@@ -147,10 +147,13 @@ class _PartReader:
         return piece
 
     def _open(self, shard: HeldShard) -> tuple[BinaryIO, int]:
-        path = self._path if shard.inline_at is None else f"{self._data.path}/xl.meta"
-        if (file := open_regular(shard.drive, path)) is None:
+        # The metadata has a flag for inline data, but some releases lose it when they copy an object onto itself.
+        file, start = open_regular(shard.drive, self._path), 0
+        if file is None and shard.inline_at is not None:
+            file, start = open_regular(shard.drive, f"{self._data.path}/xl.meta"), shard.inline_at
+        if file is None:
             raise GapError(GAP_DATA)
-        self._files[shard] = self._stack.enter_context(file), shard.inline_at or 0
+        self._files[shard] = self._stack.enter_context(file), start
         return self._files[shard]
 
 

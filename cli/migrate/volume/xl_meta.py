@@ -78,7 +78,7 @@ class XlVersion:
     Attributes:
         metadata: That of the client and that of MinIO, with names in lower case.
         layout: None for a delete marker.
-        inline_at: The offset of the drive's shard in xl.meta, unless it has files of its own.
+        inline_at: The offset of the drive's shard in xl.meta, if it is there.
     """
 
     version_id: str
@@ -129,8 +129,7 @@ def _version_of(entry: _Entry, inline: Mapping[bytes, int]) -> XlVersion:
     shards = tuple(one - 1 for one in found.distribution)
     _require(sorted(shards) == [*range(len(shards))])
     layout = XlLayout(directory, shards, found.data_shards, found.block_bytes, numbers, sizes)
-    is_inline = "x-minio-internal-inline-data" in system and len(sizes) == 1
-    inline_at = inline.get(version_id.encode()) if is_inline else None
+    inline_at = inline.get(version_id.encode()) if len(sizes) == 1 else None
     return XlVersion(version_id, found.mtime_ns, user | system, layout, inline_at)
 
 
