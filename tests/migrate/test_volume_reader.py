@@ -227,6 +227,13 @@ def test_the_fingerprint_changes_with_the_content_alone(drive):
     assert len({*seen, fingerprint()}) == 5
 
 
+def test_a_stored_fingerprint_stays_valid_after_an_upgrade(tmp_path):
+    """These values may change only when the samples are written anew."""
+    for name, pinned in {"single": "fee7d8c03e4a3187", "gaps": "1b0b3c7d335abcff"}.items():
+        volume = open_volume(unpack_sample(name, tmp_path / name))
+        assert survey_volume(volume, MigrationReport()).fingerprint.startswith(pinned)
+
+
 def test_a_directory_is_the_same_when_it_is_read_in_several_passes(drives):
     whole = list(scan_drives(drives, "plain"))
     for at_once in 1, 4, 9:

@@ -19,7 +19,7 @@ class VolumeSurvey(msgspec.Struct):
     Attributes:
         versions: Includes the delete markers.
         fingerprint: Changes with any version, tag, lock, setting, identity or gap, but not if MinIO merely runs,
-            or with a bucket that has neither keys nor settings.
+            or with a bucket that has neither keys nor settings. It is stored, so its computation must not change.
     """
 
     buckets: int = 0
@@ -45,7 +45,12 @@ def survey_volume(volume: Volume, report: MigrationReport) -> VolumeSurvey:
         for found in bucket.walk():
             survey.keys += bool(found.versions)
             for one in found.versions:
-                attributes = one.content.attributes if isinstance(one, VolumeVersion) else None
+                # Without an ETag it is a plain file, whose content type is a guess that depends on the system.
+                attributes = (
+                    one.content.attributes
+                    if isinstance(one, VolumeVersion) and one.etag
+                    else one.size or None
+                )
                 include(name, found.key, one.version_id, one.mtime_ms, one.etag, attributes)
                 survey.versions += 1
                 survey.data_bytes += one.size
