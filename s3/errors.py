@@ -5,15 +5,20 @@ from collections.abc import Mapping
 # Maps each code to its status and default message ("Error responses", S3 API Reference).
 CODES: Mapping[str, tuple[int, str]] = {
     "AccessControlListNotSupported": (400, "The bucket does not allow ACLs."),
+    # Applications compare the texts of common errors, so those keep AWS's spelling and punctuation.
     "AccessDenied": (403, "Access Denied."),
-    "AccessForbidden": (403, "CORSResponse: This CORS request is not allowed."),
+    "AccessForbidden": (403, (
+        "CORSResponse: This CORS request is not allowed. This is usually because the evalution of Origin, request "
+        "method / Access-Control-Request-Method or Access-Control-Request-Headers are not whitelisted by the "
+        "resource's CORS spec."
+    )),
     "AuthorizationHeaderMalformed": (400, "The authorization header that you provided is not valid."),
     "AuthorizationQueryParametersError": (400, "The authorization query parameters that you provided are not valid."),
     "BadDigest": (400, "The Content-MD5 or checksum value that you specified did not match what the server received."),
     "BadRequest": (400, "Bad Request."),
     "BucketAlreadyExists": (409, "The requested bucket name is not available."),
-    "BucketAlreadyOwnedByYou": (409, "The bucket that you tried to create already exists, and you own it."),
-    "BucketNotEmpty": (409, "The bucket that you tried to delete is not empty."),
+    "BucketAlreadyOwnedByYou": (409, "Your previous request to create the named bucket succeeded and you already own it."),
+    "BucketNotEmpty": (409, "The bucket you tried to delete is not empty"),
     "ConditionalRequestConflict": (409, "A conflicting operation occurred during the execution of this request."),
     "EntityTooLarge": (400, "Your proposed upload exceeds the maximum allowed object size."),
     "EntityTooSmall": (400, "Your proposed upload is smaller than the minimum allowed object size."),
@@ -36,7 +41,7 @@ CODES: Mapping[str, tuple[int, str]] = {
     "InvalidLocationConstraint": (400, "The specified location constraint is not valid."),
     "InvalidObjectState": (403, "The operation is not valid for the object's storage class."),
     "InvalidPart": (400, "One or more of the specified parts could not be found, or its entity tag did not match."),
-    "InvalidPartNumber": (416, "The requested partnumber is not satisfiable."),
+    "InvalidPartNumber": (416, "The requested partnumber is not satisfiable"),
     "InvalidPartOrder": (400, "The list of parts was not in ascending order."),
     "InvalidPolicyDocument": (
         400, "The content of the form does not meet the conditions specified in the policy document."
@@ -69,15 +74,15 @@ CODES: Mapping[str, tuple[int, str]] = {
     "MethodNotAllowed": (405, "The specified method is not allowed against this resource."),
     "MissingContentLength": (411, "You must provide the Content-Length HTTP header."),
     "MissingRequestBodyError": (400, "Request body is empty."),
-    "NoSuchBucket": (404, "The specified bucket does not exist."),
-    "NoSuchBucketPolicy": (404, "The bucket policy does not exist."),
+    "NoSuchBucket": (404, "The specified bucket does not exist"),
+    "NoSuchBucketPolicy": (404, "The bucket policy does not exist"),
     "NoSuchConfiguration": (404, "The specified configuration does not exist."),
     "NoSuchCORSConfiguration": (404, "The CORS configuration does not exist."),
     "NoSuchKey": (404, "The specified key does not exist."),
-    "NoSuchLifecycleConfiguration": (404, "The lifecycle configuration does not exist."),
+    "NoSuchLifecycleConfiguration": (404, "The lifecycle configuration does not exist"),
     "NoSuchObjectLockConfiguration": (404, "The specified object does not have an object lock configuration."),
     "NoSuchPublicAccessBlockConfiguration": (404, "The public access block configuration was not found."),
-    "NoSuchTagSet": (404, "There is no tag set associated with the bucket."),
+    "NoSuchTagSet": (404, "The TagSet does not exist"),
     "NoSuchUpload": (404, "The specified multipart upload does not exist."),
     "NoSuchVersion": (404, "The version ID specified in the request does not match an existing version."),
     "NoSuchWebsiteConfiguration": (404, "The specified bucket does not have a website configuration."),
@@ -86,7 +91,7 @@ CODES: Mapping[str, tuple[int, str]] = {
     "ObjectLockConfigurationNotFoundError": (404, "Object Lock configuration does not exist for this bucket."),
     "OperationAborted": (409, "A conflicting conditional operation is currently in progress against this resource."),
     "OwnershipControlsNotFoundError": (404, "The bucket ownership controls were not found."),
-    "PreconditionFailed": (412, "At least one of the preconditions that you specified did not hold."),
+    "PreconditionFailed": (412, "At least one of the pre-conditions you specified did not hold"),
     "QuotaExceeded": (403, "The quota of the bucket or of its account does not allow this object."),
     "ReplicaDeleted": (409, "This version was permanently deleted here. Only a resync stores it again."),
     "ReplicationConfigurationNotFoundError": (404, "The replication configuration was not found."),

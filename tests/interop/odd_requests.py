@@ -163,6 +163,7 @@ CASES: dict[str, list] = {
     "bucket with an unknown ACL": [Sent("PUT /BUCKET-new", {"x-amz-acl": "public"})],
     "bucket with an empty lock": [Sent("PUT /BUCKET-new", {"x-amz-bucket-object-lock-enabled": ""})],
     "bucket with an empty location": [Sent("PUT /BUCKET-new", body=_xml("CreateBucketConfiguration/LocationConstraint", ""))],
+    "missing bucket": ["GET /BUCKET-missing", "GET /BUCKET-missing//k"],
     "bucket with a reserved name": ["PUT /BUCKET-s3alias"],
     "suffix of an empty object": ["PUT /n", Sent("GET /n", {"range": "bytes=-8"})],
     "start of an empty object": ["PUT /n", Sent("GET /n", {"range": "bytes=0-"})],
@@ -262,7 +263,8 @@ CASES: dict[str, list] = {
     "policy for another bucket, too": _policy(_rule(), _rule(on="other/*")),
     "policy for an unknown user": _policy(_rule(Principal={"AWS": ["arn:aws:iam::1:user/ann"]})),
     "policy without statements": _policy(),
-    "policy with empty fields": _policy(_rule(Sid="", Condition={}), ID=""),
+    "policy with empty fields": _policy(_rule(Sid=""), ID=""),
+    "policy with an empty condition": _policy(_rule(Condition={}), then=()),
     "policy with null fields": _policy(_rule(Sid=None, Condition=None)),
     "policy in lower case": _policy({name.lower(): value for name, value in _rule().items()}),
 }  # fmt: skip

@@ -21,6 +21,11 @@ _SHOWN_HEADERS = re.compile(
 _SHOWN_ELEMENTS = re.compile(
     "Key|Prefix|Value|Size|Status|Days|IsTruncated|Code|BucketKeyEnabled|Mode|Checksum(CRC|SHA).+"
 )
+# The error of minio-go prints only its message, and so applications compare that.
+_KNOWN_BY_TEXT = {
+    "AccessDenied", "BucketAlreadyOwnedByYou", "BucketNotEmpty", "NoSuchBucket", "NoSuchBucketPolicy", "NoSuchKey",
+    "NoSuchLifecycleConfiguration", "NoSuchTagSet", "PreconditionFailed",
+}  # fmt: skip
 
 
 class Sent(NamedTuple):
@@ -106,7 +111,8 @@ class RawSession:
     def _reduce(self, answer: http.client.HTTPResponse) -> Seen:
         content = text = answer.read().decode()
         if answer.status >= 300:
-            return Seen(answer.status, "".join(re.findall("<Code>(.*?)<", text)), {})
+            code, message = ("".join(re.findall(f"<{n}>(.*?)<", text)) for n in ("Code", "Message"))
+            return Seen(answer.status, (code, message) if code in _KNOWN_BY_TEXT else code, {})
         if text.startswith("<"):
             texts = [(e.tag.rpartition("}")[2], e.text) for e in ET.fromstring(text).iter()]
             content = sorted(f"{n}={t}" for n, t in texts if t and _SHOWN_ELEMENTS.fullmatch(n))

@@ -33,7 +33,12 @@ COMMANDS = {
     "javascript": ["node", SESSIONS / "session.js"],
 }
 # The functional tests of minio-go that fail on purpose, with a part of their message.
-GO_FAILURES = {}
+GO_FAILURES = {
+    "testBucketNotification": "Skipped",  # It needs a topic of AWS.
+    "testGetObjectAttributesErrorCases": "expected NoSuchVersion",  # for a version id with hyphens
+    "testGetObjectS3Zip": "x-minio-extract",
+    "testListMultipartUpload": "ListMultipartUploads-",  # It demands that owners are empty, and markers ignored.
+}
 
 
 def find_go_tests() -> list[str]:
@@ -89,5 +94,5 @@ def test_a_functional_test_of_minio_go_passes(secure_node, name, tmp_path):
     )  # fmt: skip
     results = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     failures = [str(one) for one in results if one["status"] != "PASS"]
-    assert bool(failures) == (name in GO_FAILURES), "\n".join(failures)
+    assert bool(failures) == (name in GO_FAILURES), "\n".join(failures[:3])
     assert all(GO_FAILURES[name] in one for one in failures), failures

@@ -33,7 +33,7 @@ DIFFERENCES = {
     "we succeed, with the answer of AWS or of HTTP": (
         "DELETE ?replication", "DELETE ?website", "GET with range: bytes=5-2", "PUT in chunks",
         "GET with if-modified-since: Fri, 01 Jan 2100 00:00:00 GMT", "suffix of an empty object",
-        "uploads listed by a slash",
+        "uploads listed by a slash", "policy with an empty condition",
     ),
 }  # fmt: skip
 _NOT_UNDERSTOOD = {400, 500, 501}
