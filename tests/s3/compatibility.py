@@ -114,10 +114,11 @@ at once, and again when the upload is completed.
 | Program | What is verified |
 |---|---|
 | mc | mirror, copy, lifecycle rules, encryption and tags |
+| minio-go 7.0.84, minio-java 8.5.17, minio-js 8.0.7 | with the extension `minio`: the functional tests of the first, except four that `tests/interop/test_minio_sdks.py` explains, and sessions of the others that also run on MinIO |
 | OpenTofu with the AWS provider | buckets are created, changed and destroyed without drift |
 | Docker registry, with skopeo | an image with a multipart layer is pushed, pulled with equal digests, deleted and garbage-collected |
 | pgBackRest, over HTTPS | full and incremental backups, WAL archiving, expiry, `verify`, and a restore with equal rows |
-| delta-rs | three processes append through three nodes with conditional PUTs, and lose no commit; optimize and vacuum |
+| delta-rs | three processes append through three nodes with conditional PUTs, and lose no commit; optimize and vacuum; the key is limited to the table's prefix |
 
 ## Checksums
 
