@@ -1,19 +1,20 @@
 """Reads the small shards that a drive sends along with their records (ADR 75).
 
-The shards that are requested while a statement runs share the next one, as head rows do.
+One statement reads all shards that have been requested by the time it begins.
 """
 
 from collections.abc import Callable, Mapping
-from functools import partial
 
 from cluster.base.ids import DataId
 from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_SHARD_BYTES
 from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.rows import IndexReads
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.records import Part
 
 _MAX_WAITING = 256  # requests; this bounds the memory of one statement's result
+_Found = list[Mapping[int, bytes]]  # for the first requests that wait
 _Then = Callable[[Mapping[int, bytes]], None]
 
 
@@ -33,8 +34,7 @@ class SmallShards:
 
     def __init__(self, reads: GroupRead) -> None:
         self._reads = reads
-        self._waiting: list[tuple[DataId, _Then]] = []
-        self._is_reading = False
+        self._waiting: list[tuple[DataId, _Then]] = []  # unless it is empty, a read is under way
         self.count = 0  # of requests, from which the throttle learns that clients use the drive
 
     def read(self, part: Part, layout: Layout | None, then: _Then) -> None:
@@ -47,22 +47,19 @@ class SmallShards:
             then({})
             return
         self._waiting.append((part.data_id, then))
-        if not self._is_reading:
-            self._launch()
+        if len(self._waiting) == 1:
+            self._reads.submit(self._read_waiting, self._deliver)
 
-    def _launch(self) -> None:
-        waiting, self._waiting, self._is_reading = self._waiting, [], True
-        data = [data_id for data_id, _ in waiting]
-        self._reads.submit(lambda index: index.small_shards(data), partial(self._deliver, waiting))
+    def _read_waiting(self, index: IndexReads) -> _Found:
+        """Runs in the reader's thread, while more requests may be appended."""
+        data = [data_id for data_id, _ in self._waiting.copy()]
+        found = index.small_shards(data)
+        return [found.get(data_id, {}) for data_id in data]
 
-    def _deliver(
-        self,
-        waiting: list[tuple[DataId, _Then]],
-        found: Mapping[DataId, Mapping[int, bytes]] | None,
-        _error: str,
-    ) -> None:
-        self._is_reading = False
+    def _deliver(self, found: _Found | None, _error: str) -> None:
+        found = found or [{} for _ in self._waiting]
+        answered, self._waiting = self._waiting[: len(found)], self._waiting[len(found) :]
         if self._waiting:
-            self._launch()
-        for data_id, then in waiting:
-            then(found.get(data_id, {}) if found else {})
+            self._reads.submit(self._read_waiting, self._deliver)
+        for (_, then), shards in zip(answered, found, strict=True):
+            then(shards)
