@@ -198,6 +198,7 @@ disks: $(STAMP) disk-packages
 # PEER=minio BENCH=--disks=xfs compares on models of hard disks, and needs root.
 bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)
 	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(PEER:%=--peer=%) $(BENCH)
+	@$(if $(BASE)$(PEER)$(BENCH),,$(BIN)/python -m tests.bench.work)
 
 # An hour of faults with all features in use. See docs/soak.md.
 soak: MINUTES = 60

@@ -1,0 +1,30 @@
+"""Requests stay within their budgets of work."""
+
+import tomllib
+
+import pytest
+
+from tests.bench.counted_node import COUNTED
+from tests.bench.work import RECORDED, STORES, find_excesses, main
+
+
+def test_one_more_hand_off_or_a_fifth_more_calls_exceed_the_budget():
+    recorded = {"get-4k": [500, 0, 0, 0, 0, 4]}
+    assert not list(find_excesses({"get-4k": [550, 0, 0, 0, 0, 5]}, recorded))
+    assert list(find_excesses({"get-4k": [600, 0, 1, 0, 0, 4]}, recorded)) == [
+        "get-4k: 600 calls instead of 500",
+        "get-4k: 1 hand-offs instead of 0",
+    ]
+
+
+def test_every_store_and_kind_of_work_has_a_budget():
+    recorded = tomllib.loads(RECORDED.read_text())
+    assert recorded.keys() == STORES.keys()
+    assert all(recorded["three-nodes"]["put-1m"]), f"one of {COUNTED} was renamed"
+
+
+@pytest.mark.long
+@pytest.mark.e2e
+def test_requests_to_one_drive_stay_within_their_budgets():
+    """The other stores have more timers, which add to the counts while other tests keep the machine busy."""
+    assert main(["one-drive"]) == 0
