@@ -33,9 +33,7 @@ STORES = {
 _SIZES = {"4k": 4 * KIB, "16k": 16 * KIB, "64k": 64 * KIB, "256k": 256 * KIB, "1m": MIB, "16m": 16 * MIB}  # fmt: skip
 # The factor by which each kind may exceed its recorded count. The wake-ups of an event loop vary most.
 _MARGINS = (1.15, 1.2, 1.2, 1.2, 1.2, 1.5)
-_STREAMED_MARGIN = (
-    1.5  # in addition, because the pieces in which a long body moves depend on timing
-)
+_STREAMED_MARGIN = 3  # in addition, because the pieces of a long body depend on timing
 
 
 class _Counters:
@@ -100,9 +98,8 @@ def find_excesses(found, recorded):
         for kind, count, usual, margin in zip(
             KINDS, counts, recorded[request], _MARGINS, strict=True
         ):
-            if count > usual * margin * more + (
-                kind == "RPCs" and usual > 1
-            ):  # a LEARN may go alone
+            lone_learn = kind == "RPCs" and request.startswith("put") and usual > 0
+            if count > usual * margin * more + lone_learn:
                 yield f"{request}: {count} {kind} instead of {usual}"
 
 

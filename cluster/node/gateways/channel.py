@@ -55,7 +55,7 @@ class GatewayChannel:
             for index, sock in enumerate(sockets[:-1])
         ]
         # A control stream is used again, because opening and closing one costs more than the RPC of a lease.
-        self._idle: Call | None = None
+        self._idle: list[Call] = []  # at most one
         self.handover = SocketHandover(sockets[-1])
         self._for_traffic = {Traffic.CALLS: calls, Traffic.SHARDS: shards}
 
@@ -104,15 +104,14 @@ class GatewayChannel:
 
     async def ask(self, request: Any, replies: msgspec.msgpack.Decoder[_T]) -> _T:
         """Sends a control request, and waits for its reply without a deadline. Raises TransportError."""
-        call, self._idle = self._idle, None
-        call = call or Call(await self._control.open_stream())
+        call = self._idle.pop() if self._idle else Call(await self._control.open_stream())
         try:
             await call.send(msgspec.msgpack.encode(request))
             reply = replies.decode(await call.receive_message())
-            self._idle = self._idle or call
+            self._idle = self._idle or [call]
             return reply
         finally:
-            if call is not self._idle:
+            if call not in self._idle:
                 await call.abandon()  # noqa: ASYNC102 - shields itself
 
     async def open_stream(self, traffic: Traffic) -> CallStream:

@@ -235,7 +235,7 @@ class ReadyBytes:
     """A model.Reader over bytes that are already in memory, such as those of an inline object."""
 
     def __init__(self, *buffers: bytes | memoryview) -> None:
-        self._left = list(map(memoryview, filter(None, buffers)))
+        self._left = [memoryview(buffer) for buffer in buffers if buffer]
 
     async def next(self) -> Sequence[memoryview] | None:
         """See Reader."""
