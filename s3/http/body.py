@@ -8,11 +8,8 @@ from typing import Protocol
 import h11
 import trio
 
-from s3.http.guard import MAX_HEAD_BYTES
 from s3.protocol.messages import BodyError, EarlyStart, RequestHead
 
-# h11 parses a body only after a head.
-_CHUNKED_HEAD = b"PUT / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
 _MAX_DRAIN_BYTES = 64 * 1024
 _EVENTS_PER_CHECKPOINT = 64  # one read of the socket can bring ten thousand tiny chunks
 
@@ -31,14 +28,10 @@ class _Connection(Protocol):
 class ConnectionBody:
     """The body of one request. Implements s3.protocol.messages.RequestBody and its two extensions."""
 
-    def __init__(self, connection: _Connection, head: RequestHead) -> None:
-        self._connection = connection
+    def __init__(self, connection: _Connection, head: RequestHead, parser: h11.Connection) -> None:
+        self._connection, self._parser = connection, parser
         length = head.headers.raw(b"content-length")
         self._chunked = b"transfer-encoding" in head.headers
-        if self._chunked:
-            self._parser = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
-            self._parser.receive_data(_CHUNKED_HEAD)
-            self._parser.next_event()
         self._left = 0 if length is None else int(length)
         self.length: int | None = None if self._chunked else self._left
         self._ended = not self._chunked and self._left == 0

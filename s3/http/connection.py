@@ -1,6 +1,7 @@
 """Serves one HTTP/1.1 connection.
 
-guard.py parses each request head, body.py reads the body, and responses.py formats the head of the response.
+guard.py parses each request head, body.py reads the body, and responses.py formats the head of the response. Responses
+bypass h11, because its writer costs more than the rest of a small GET. Each request therefore needs a new h11 parser.
 """
 
 import math
@@ -97,9 +98,10 @@ class Connection:
         if raw is None:
             return False
         self.requests += 1
-        self._head = head = self._resolve(parse_head(raw, self._remote, self._tls))
+        head, parser = parse_head(raw, self._remote, self._tls)
+        self._head = head = self._resolve(head)
         self.is_download = False
-        body = ConnectionBody(self, head)
+        body = ConnectionBody(self, head, parser)
         if body.wants_continue and body.is_read:
             # The body is empty, but without "100 Continue" botocore misreads the next response on the connection.
             await self.send_continue()

@@ -1,13 +1,16 @@
-"""Parses request heads, and refuses those that two parsers could read differently.
+"""Validates raw request heads before parsing, and refuses those that two parsers could read differently.
 
 h11 accepts a bare LF, obs-fold, Content-Length together with Transfer-Encoding, repeated equal Content-Lengths and any
 number of headers. Such leniency has been used to smuggle requests past proxies (RFC 9112, sections 2.2, 5.2 and 6.3),
-so all of these are refused here. Tests verify that h11 reads each accepted head in the same way.
+so all of these are refused here.
 """
 
 import re
 import string
 from urllib.parse import quote_from_bytes
+
+import attrs
+import h11
 
 from s3.protocol.messages import Headers, RequestHead
 
@@ -17,9 +20,12 @@ MAX_HEADERS = 100
 
 HOST = re.compile(rb"[A-Za-z0-9._~%:\[\]-]{1,261}")  # a name or an address, and a port
 _REQUEST_LINE = re.compile(
-    rb"([A-Z]{1,16}) (?:(?i:https?)://(%b))?([/?][!-~\x80-\xff]*|\*|) HTTP/(1\.[01])" % HOST.pattern
+    rb"([A-Z]{1,16}) (?:(?i:https?)://(%b))?([/?][!-~\x80-\xff]*|\*|) (HTTP/1\.[01])" % HOST.pattern
 )
 _HEADER = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[\t ]*+([^\x00-\x08\x0a-\x1f\x7f]*+)")
+_FRAMING = frozenset({
+    b"host", b"content-length", b"transfer-encoding", b"connection", b"expect", b"upgrade",
+})  # fmt: skip
 _DIGITS = re.compile(rb"[0-9]{1,19}")
 
 
@@ -31,33 +37,72 @@ class HeadError(Exception):
         self.status, self.code = status, code
 
 
-def parse_head(head: bytes, remote: str, tls: str = "") -> RequestHead:
-    """Parses a head, including its final empty line. Raises HeadError if it is invalid or ambiguous."""
+@attrs.define
+class CheckedHead:
+    """A request head that all parsers read alike."""
+
+    headers: list[tuple[bytes, bytes]]  # names in lower case
+    # The head, reduced to the headers that determine the framing and the handling of the connection.
+    framing: bytes
+
+
+def parse_head(raw: bytes, remote: str, tls: str = "") -> tuple[RequestHead, h11.Connection]:
+    """Parses a request head, and returns it with a parser that is ready for the body. Raises HeadError.
+
+    h11 sees only the framing headers. It would merely copy the others, and is slower at that than the stricter
+    `check_head`.
+    """
+    checked = check_head(raw)
+    parser = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
+    parser.receive_data(checked.framing)
+    try:
+        request = parser.next_event()
+    except h11.RemoteProtocolError as error:
+        raise HeadError(400, "InvalidRequest", str(error)) from error
+    if not isinstance(request, h11.Request):
+        raise HeadError(400, "InvalidRequest", "a request was expected")
+    path, _, query = request.target.partition(b"?")
+    head = RequestHead(
+        method=request.method.decode(),
+        path=path,
+        query=query,
+        headers=Headers(checked.headers),
+        remote=remote,
+        http_version=request.http_version.decode(),
+        scheme="https" if tls else "http",
+        tls=tls,
+    )
+    return head, parser
+
+
+def check_head(head: bytes) -> CheckedHead:
+    """Splits a head, including its final empty line, into headers. Raises HeadError if it is invalid or ambiguous."""
     if len(head) > MAX_HEAD_BYTES:
         raise HeadError(400, "RequestHeaderSectionTooLarge", "the request head is too large")
     lines = head.split(b"\r\n")
     assert lines[-2:] == [b"", b""]
-    method, authority, target, version = _parse_request_line(lines[0])
+    request_line, authority = _check_request_line(lines[0])
     if len(lines) - 3 > MAX_HEADERS:
         raise HeadError(400, "RequestHeaderSectionTooLarge", "too many headers")
-    items: list[tuple[bytes, bytes]] = []
+    headers: list[tuple[bytes, bytes]] = []
+    framing: list[tuple[bytes, bytes]] = []
+    framing_lines = [request_line]
     for line in lines[1:-2]:
         found = _HEADER.fullmatch(line)
         if found is None:
             raise HeadError(400, "InvalidRequest", "a header line is malformed")
-        items.append((found[1].lower(), found[2].rstrip(b" \t")))
-    headers = Headers(items)
-    _check_framing(headers)
-    hosts = len(headers.all(b"host"))
-    if hosts > 1 or (hosts == 0 and version == "1.1"):
+        header = found[1].lower(), found[2].rstrip(b" \t")
+        headers.append(header)
+        if header[0] in _FRAMING:
+            framing.append(header)
+            framing_lines.append(line)
+    _check_framing(framing)
+    hosts = sum(name == b"host" for name, _ in framing)
+    if hosts > 1 or (hosts == 0 and request_line.endswith(b"1.1")):
         raise HeadError(400, "InvalidRequest", "exactly one Host header is needed")
     if authority is not None:  # it replaces the Host header (RFC 9112, 3.2.2)
-        headers = headers.replacing(b"host", authority)
-    path, _, query = target.partition(b"?")
-    return RequestHead(
-        method=method, path=path, query=query, headers=headers, remote=remote,
-        http_version=version, scheme="https" if tls else "http", tls=tls,
-    )  # fmt: skip
+        headers = [(b"host", authority), *(header for header in headers if header[0] != b"host")]
+    return CheckedHead(headers, b"\r\n".join((*framing_lines, b"", b"")))
 
 
 def is_header(name: bytes, value: bytes) -> bool:
@@ -66,8 +111,8 @@ def is_header(name: bytes, value: bytes) -> bool:
     return found is not None and found[1] == name
 
 
-def _parse_request_line(line: bytes) -> tuple[str, bytes | None, bytes, str]:
-    """Returns the method, the authority of an absolute URL, the target in ASCII origin form, and the version."""
+def _check_request_line(line: bytes) -> tuple[bytes, bytes | None]:
+    """Returns the line with its target in ASCII origin form, and the authority if the target was an absolute URL."""
     found = _REQUEST_LINE.fullmatch(line)
     if found is None:
         raise HeadError(400, "InvalidURI", "the request line is malformed")
@@ -78,20 +123,22 @@ def _parse_request_line(line: bytes) -> tuple[str, bytes | None, bytes, str]:
         target = b"/" + target
     if not target.isascii():  # simple clients send keys as raw UTF-8
         target = quote_from_bytes(target, safe=string.punctuation).encode()
-    if len(method) + len(target) + len("  HTTP/1.1") > MAX_TARGET_BYTES:
+    line = b" ".join((method, target, version))
+    if len(line) > MAX_TARGET_BYTES:
         raise HeadError(414, "InvalidURI", "the request target is too long")
-    return method.decode(), authority, target, version.decode()
+    return line, authority
 
 
-def _check_framing(headers: Headers) -> None:
-    lengths, encoding = headers.all(b"content-length"), headers.raw(b"transfer-encoding")
+def _check_framing(headers: list[tuple[bytes, bytes]]) -> None:
+    lengths = [value for name, value in headers if name == b"content-length"]
+    encodings = [value.lower() for name, value in headers if name == b"transfer-encoding"]
     if len(lengths) > 1:
         raise HeadError(400, "InvalidRequest", "Content-Length is given more than once")
     if lengths and _DIGITS.fullmatch(lengths[0]) is None:
         raise HeadError(400, "InvalidRequest", "Content-Length is not a number")
-    if encoding is not None and lengths:
+    if encodings and lengths:
         raise HeadError(
             400, "InvalidRequest", "Content-Length and Transfer-Encoding exclude each other"
         )
-    if encoding is not None and encoding.lower() != b"chunked":
+    if encodings and encodings != [b"chunked"]:
         raise HeadError(501, "NotImplemented", "the only transfer encoding is chunked")

@@ -146,7 +146,7 @@ def _verify(data, seeds, is_signed):
 
 
 def _parse(data):
-    return parse_head(data + b"\r\n\r\n", "client")
+    return parse_head(data + b"\r\n\r\n", "client")[0]
 
 
 def _meaning(head, is_signed):

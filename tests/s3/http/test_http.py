@@ -19,7 +19,7 @@ from cluster.base.supervision import TaskFailed
 from s3.http.certificate import Certificate
 from s3.http.connection import ResponseBroken, SlowClientDisconnected
 from s3.http.connection_counts import ConnectionCounts
-from s3.http.guard import HeadError, parse_head
+from s3.http.guard import HeadError, check_head, parse_head
 from s3.http.lingering import linger
 from s3.http.proxies import TrustedProxies
 from s3.http.server import (
@@ -28,7 +28,7 @@ from s3.http.server import (
     ServerSettings,
 )
 from s3.protocol.messages import EarlyStart, Response
-from tests.certificates import make_files
+from tests.s3.http.test_tls import make_files
 from tests.waiting import until
 
 GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"
@@ -67,11 +67,11 @@ GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"
 )
 def test_heads_that_two_parsers_could_read_differently_are_refused(head):
     with pytest.raises(HeadError):
-        parse_head(head, "")
+        check_head(head)
 
 
 def test_a_plain_head_passes():
-    parse_head(GOOD, "")
+    check_head(GOOD)
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_plain_head_passes():
     ],
 )
 def test_whole_urls_and_raw_utf8_become_ordinary_targets(target, expected):
-    head = parse_head(b"GET %b HTTP/1.1\r\nHost: h\r\n\r\n" % target, "")
+    head, _ = parse_head(b"GET %b HTTP/1.1\r\nHost: h\r\n\r\n" % target, "")
     assert (head.host, head.path, head.query) == expected
     assert head.scheme == "http"
 
@@ -109,7 +109,7 @@ def test_a_head_is_read_as_h11_alone_reads_it(headers, at, junk):
     if head.find(b"\r\n\r\n") != len(head) - 4 or not head.partition(b"\r\n")[0].isascii():
         return
     try:
-        found = parse_head(head, "")
+        found, _ = parse_head(head, "")
     except HeadError:
         return
     parser = h11.Connection(h11.SERVER)

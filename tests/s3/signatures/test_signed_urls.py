@@ -79,7 +79,7 @@ def test_a_proxy_may_remove_a_signed_expect():
 
 
 async def answer_to(raw):
-    return await gateway(Untouchable(), []).handle(parse_head(raw + b"\r\n\r\n", ""), Raw(b""))
+    return await gateway(Untouchable(), []).handle(parse_head(raw + b"\r\n\r\n", "")[0], Raw(b""))
 
 
 @pytest.mark.parametrize("number", [0, 4])
