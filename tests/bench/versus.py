@@ -7,12 +7,14 @@ from collections import defaultdict
 
 import attrs
 
+from cli.serve.capacity import fitting_workers, memory_bytes, usable_cores
 from tests.bench.core import DRIVES, KIB, MIB, coded
 from tests.bench.minio import fresh_minio
 from tests.bench.paired import format_figure
 
 CORES = len(os.sched_getaffinity(0))
 OURS, MINIO = "storectl", "MinIO"
+_WORKERS = fitting_workers(usable_cores(), memory_bytes())  # the default
 
 
 @attrs.frozen
@@ -93,12 +95,12 @@ def measure_server(bench, server, setup):
     settings = {} if setup.is_cached else {"MEMORY_ROW_CACHE_MIB": 0}
     if server == MINIO:
         store = fresh_minio(bench, nodes=setup.nodes, drives=setup.drives, tls=setup.tls, room=room)
-    elif setup.nodes == 1:  # 0 workers are the default number
+    elif setup.nodes == 1:
         store = bench.fresh_node(
-            room, tls=setup.tls, drives=setup.drives, NODE_WORKERS=0, **settings
+            room, tls=setup.tls, drives=setup.drives, NODE_WORKERS=_WORKERS, **settings
         )
     else:
-        store = bench.fresh_cluster(room, tls=setup.tls, workers=0, **settings)
+        store = bench.fresh_cluster(room, tls=setup.tls, workers=_WORKERS, **settings)
     samples = []
     with store as node:
         node.load_processes = max(1, CORES // 2)
