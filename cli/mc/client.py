@@ -56,7 +56,7 @@ class McClient:
             except RemoteError as error:
                 if error.code == accept:
                     return S3Answer(error.status, {}, b"")
-                may_pass = error.status == 503 or error.code == "ConnectError"
+                may_pass = error.status == 503 or error.code in {"ConnectError", "ConnectTimeout"}
                 if not may_pass or (pause := next(pauses, None)) is None:
                     raise McError(str(error), error.code) from error
                 time.sleep(pause)

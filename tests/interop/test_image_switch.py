@@ -61,6 +61,7 @@ def test_only_the_image_changes(tmp_path):
             ):
                 status, headers, _ = client.ask("PUT", path, os.urandom(size))
                 assert status == 200
+                client.connection.close()  # MinIO may drop it after an empty PUT
                 versions.append((path, headers.get("x-amz-version-id")))
         before = observe(minio.endpoint, root, versions)
         minio.process.terminate()
