@@ -4,6 +4,7 @@ import contextlib
 import os
 import subprocess
 from pathlib import Path
+from xml.etree import ElementTree as ET
 
 import pytest
 
@@ -17,23 +18,33 @@ MC = ROOT / ".cache/interop/bin/mc"
 JOB = Path(__file__).with_name("init-job.sh")
 # The job does not know the last user, who can therefore come only from the volume.
 USERS = ("app", "ann", "former", "backup", "tool", "paused", "by-hand")
-BY_HAND = "mc admin user add store by-hand by-hand-secret; mc admin policy attach store readonly --user by-hand"
+# With the built-in policy readonly, this user could no longer read versions, as the report of the import says.
+BY_HAND = "mc admin user add store by-hand by-hand-secret; mc admin policy attach store editor --user by-hand"
 AS_DOCKER = {"read_only": frozenset(), "user": 0, "has_capabilities": True}
 
 
-def observe(url, root, versions):
-    """Returns the content and the ETag of each version, and the status with which each user reads it."""
-    seen = {}
+def observe(url, root):
+    """Returns the content and the ETag of each version for each user who can read it, and else the status.
+
+    An import gives the versions new ids, so they are identified by their order.
+    """
+    versions, seen = [("/data/a", "")], {}
+    for bucket in ("site", "data", "archive"):
+        listing = ET.fromstring(get(url, root, f"/{bucket}", "versions")[2])
+        for one in listing.iterfind("{*}Version"):
+            key, version = one.findtext("{*}Key"), one.findtext("{*}VersionId")
+            versions.append((f"/{bucket}/{key}", f"versionId={version}"))
+    assert len(versions) == 5
     for keys in (root, *((user, f"{user}-secret") for user in USERS)):
-        with contextlib.closing(Client(url, *keys)) as client:
-            for path, version in versions:
-                status, headers, body = client.ask(
-                    "GET", path, query=f"versionId={version}" if version else ""
-                )
-                seen[keys[0], path, version] = (
-                    (headers["etag"], hash(body)) if status == 200 else status
-                )
+        for number, (path, query) in enumerate(versions):
+            status, headers, body = get(url, keys, path, query)
+            seen[keys[0], path, number] = (headers["etag"], hash(body)) if status == 200 else status
     return seen
+
+
+def get(url, keys, path, query):
+    with contextlib.closing(Client(url, *keys)) as client:  # MinIO drops it after some answers
+        return client.ask("GET", path, query=query)
 
 
 def read_files(volume):
@@ -44,7 +55,7 @@ def read_files(volume):
 def test_only_the_image_changes(tmp_path):
     if not MC.exists():
         pytest.skip("mc is not installed: run `make interop`")
-    volume, versions = tmp_path / "minio/data", [("/data/a", None)]
+    volume = tmp_path / "minio/data"
     with running_minio(volume.parent, MINIO_KMS_SECRET_KEY=None) as minio:
         root = minio.access_key, minio.secret_key
         variables = {"MINIO_ROOT_USER": root[0], "MINIO_ROOT_PASSWORD": root[1]}
@@ -59,11 +70,8 @@ def test_only_the_image_changes(tmp_path):
                 ("/data/a", 0),
                 ("/archive/b/c", 200_000),
             ):
-                status, headers, _ = client.ask("PUT", path, os.urandom(size))
-                assert status == 200
-                client.connection.close()  # MinIO may drop it after an empty PUT
-                versions.append((path, headers.get("x-amz-version-id")))
-        before = observe(minio.endpoint, root, versions)
+                assert client.ask("PUT", path, os.urandom(size))[0] == 200
+        before = observe(minio.endpoint, root)
         minio.process.terminate()
         minio.process.wait(120)
     files = read_files(volume)
@@ -83,7 +91,7 @@ def test_only_the_image_changes(tmp_path):
             engine.start(job)
             assert job.process.wait(600) == 0, engine.read_logs()
             engine.wait_healthy(store)
-            assert observe(f"http://{store.host}:9000", root, versions) == before
+            assert observe(f"http://{store.host}:9000", root) == before
             assert [store.get_status("http", 9000, path) for path in ("/site/a", "/data/a")] == [
                 200,
                 403,
@@ -93,4 +101,4 @@ def test_only_the_image_changes(tmp_path):
 
     assert read_files(volume) == files
     with running_minio(volume.parent, minio, MINIO_KMS_SECRET_KEY=None) as again:
-        assert observe(again.endpoint, root, versions) == before
+        assert observe(again.endpoint, root) == before
