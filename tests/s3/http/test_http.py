@@ -28,7 +28,7 @@ from s3.http.server import (
     ServerSettings,
 )
 from s3.protocol.messages import EarlyStart, Response
-from tests.s3.http.test_tls import make_files
+from tests.certificates import make_files
 from tests.waiting import until
 
 GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"
