@@ -18,8 +18,7 @@ MC = ROOT / ".cache/interop/bin/mc"
 JOB = Path(__file__).with_name("init-job.sh")
 # The job does not know the last user, who can therefore come only from the volume.
 USERS = ("app", "ann", "former", "backup", "tool", "paused", "by-hand")
-# With the built-in policy readonly, this user could no longer read versions, as the report of the import says.
-BY_HAND = "mc admin user add store by-hand by-hand-secret; mc admin policy attach store editor --user by-hand"
+BY_HAND = "mc admin user add store by-hand by-hand-secret; mc admin policy attach store readonly --user by-hand"
 AS_DOCKER = {"read_only": frozenset(), "user": 0, "has_capabilities": True}
 
 

@@ -62,10 +62,6 @@ _NESTED = (
     "`storectl ldap set --no-nested-groups`."
 )
 _DENIED = "minio-denied"
-_READONLY = (
-    "This policy can allow less here: it does not cover requests for a version. If they are needed, attach a policy "
-    "that allows s3:GetObjectVersion."
-)
 _IN_DISABLED_GROUP = (
     "This user is disabled here, because MinIO refuses all requests of a member of a disabled group. Here, such a "
     "group only withholds what it allows. Use `storectl user enable` if the user should have access."
@@ -142,7 +138,8 @@ class _Conversion:
                 document = translate(for_ldap=is_shared and name not in of_users)
                 if name in of_users and name in of_people:
                     translate(for_ldap=True)
-                if name in BUILT_IN and not _is_built_in(name, document):
+                reads_versions = name == "readonly" and name in held  # unlike ours of that name
+                if reads_versions or (name in BUILT_IN and not _is_built_in(name, document)):
                     ours = f"minio-{name}"
                     if ours in self._export.policies:
                         raise ConfigError(f"the names {name} and {ours} are both taken")  # noqa: TRY301
@@ -153,8 +150,6 @@ class _Conversion:
                     )
                 if ours not in BUILT_IN:
                     self.policies[check_name("policy", ours)] = document
-                elif name == "readonly" and name in held:
-                    self._report(subject, _READONLY, is_loss=False)
                 self._policy_names[name] = ours
             except ConfigError as error:
                 self._leave_out(subject, error)
