@@ -44,6 +44,11 @@ def test_relative_links_and_anchors_resolve():
     assert broken == []
 
 
+def test_no_page_has_the_markers_of_a_merge_conflict():
+    marker = re.compile(r"^(<{7}|>{7}) ", re.MULTILINE)
+    assert [page for page in PAGES if marker.search(page.read_text())] == []
+
+
 @pytest.mark.parametrize("directory", ["how-to", "reference", "design", "internals"])
 def test_the_index_lists_every_page(directory):
     docs = ROOT / "docs"
