@@ -1,4 +1,7 @@
-"""Two sets on three nodes, bodies in the other set than their registers, crashes and partitions; afterwards nothing is lost or left."""
+"""Simulates remote bodies, which are stored in another erasure set than their registers.
+
+Two sets on three nodes undergo crashes and network partitions. No data may be lost or leaked.
+"""
 
 import contextlib
 from functools import partial
@@ -63,13 +66,13 @@ def make_plan(rng: Random, shape: Shape | None = None) -> Plan:
 
 
 class AwayWorld(Spread):
-    """Clients through every node. The home set of most keys is full most of the time."""
+    """A cluster with clients on every node, in which the home set of most keys is usually full."""
 
     def __init__(self, rng, nursery, say, shape=None) -> None:
         super().__init__(rng, nursery, make_plan(rng, shape), say)
         self._numbers = iter(range(1, 1_000_000))
         self.outcomes: list[str] = []
-        self.away = 0  # bodies that were stored away from home
+        self.away = 0  # the number of remote bodies that were stored
 
     # -- clients
 
@@ -127,7 +130,7 @@ class AwayWorld(Spread):
         self.away += any(part.set_id != 0 for part in version.parts)
 
     async def _upload(self, store, bucket, key, value) -> None:
-        """Parts that are sent twice, and left open, completed, repeated or aborted; some with a long list."""
+        """Uploads parts, some twice, and then completes, aborts or abandons the upload."""
         rng, data = self.rng, content(value)
         upload = await store.create_upload(bucket, key, b"")
         count = rng.choice([1, 2, 3, 18])
@@ -147,10 +150,10 @@ class AwayWorld(Spread):
         seal = Seal(etag=f"{value[0]}-{value[1]}", attributes=b"")
         self._note(await store.complete_upload(bucket, key, upload, choices, lambda _, __: seal))
 
-    # -- what goes on beside
+    # -- faults and cleanup
 
     async def change_room(self) -> None:
-        """Bodies go to the other set and back: the set of the registers is full, more often than not."""
+        """Keeps the registers' set full most of the time, so that new bodies go to either set."""
         while True:
             for set_id, drives in enumerate(self.bare):
                 is_full = set_id == 0 and self.rng.random() < 0.8
@@ -167,7 +170,7 @@ class AwayWorld(Spread):
             await trio.sleep(self.rng.uniform(1, 6))
 
     async def chaos(self) -> None:
-        """One node at a time: each has as many drives of a set as the code bears."""
+        """Injects faults into one node at a time, because each node has m drives of every set."""
         while True:
             await trio.sleep(self.rng.uniform(0.1, 2))
             node, long = self.rng.choice(self.nodes), self.rng.choice([0.05, 0.5, 2, 8])
@@ -194,7 +197,7 @@ class AwayWorld(Spread):
         await self.settle()
 
     async def close_uploads(self) -> None:
-        """What belongs to an open upload, or may, stays until that is closed."""
+        """Aborts all open uploads, because their data is not collected until they are closed."""
         store = self.lives[self.nodes[0]].store
         bucket = await persist(lambda: store.get_bucket("sim"))
         for key in KEYS:
@@ -205,7 +208,7 @@ class AwayWorld(Spread):
                     await persist(abort)
 
     async def last_writes(self) -> None:
-        """Of bodies whose age says nothing any more, only hints tell that they are superfluous."""
+        """Overwrites or deletes old bodies, which only hints can then identify as garbage."""
         store = self.lives[self.nodes[1]].store
         bucket = await persist(lambda: store.get_bucket("sim"))
         for key in KEYS:
@@ -219,7 +222,7 @@ class AwayWorld(Spread):
     async def _put(self, store, bucket, key, value):
         return await store.put(bucket, key, put_request(value, self.rng))
 
-    # -- what must hold afterwards
+    # -- final checks
 
     async def check(self) -> None:
         life = self.lives[self.nodes[0]]
@@ -246,7 +249,7 @@ class AwayWorld(Spread):
             raise ViolationError(f"{key!r}: wrong bytes")
 
     async def _parts_of(self, life, home: RegisterRef) -> dict:
-        """All bodies that the key's record, its list of parts, and its open uploads refer to; with the set of the register."""
+        """Returns the bodies of a key's versions and open uploads, each with the key's home set."""
         table = life.core.table
         state = (await persist(lambda: table.read(home))).state
         parts = [part for version in state.versions for part in version.parts]
@@ -292,7 +295,7 @@ class AwayWorld(Spread):
 
 
 async def scenario(rng, trace, *, turns=8):
-    """One seed: clients and faults together, then calm, then time for the collection, then the checks."""
+    """Runs clients under faults, waits for garbage collection, and checks the store."""
     async with trio.open_nursery() as nursery:
         world = AwayWorld(rng, nursery, trace.say)
         await world.settle()
@@ -314,7 +317,7 @@ async def scenario(rng, trace, *, turns=8):
         await world.close_uploads()
         await trio.sleep(9)
         await world.last_writes()
-        await trio.sleep(25)  # the age after which nobody can name a body, some rounds, the grace
+        await trio.sleep(25)  # covers the age rule, several passes and the grace period
         await world.check()
         nursery.cancel_scope.cancel()
     return world

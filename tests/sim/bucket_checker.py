@@ -1,7 +1,8 @@
-"""The histories of bucket names. A bucket is named by its incarnation, the number of the operation that created it.
+"""Checks the histories of bucket names.
 
-A deletion sees every key of its incarnation absent, and nothing takes effect in it afterwards: that becomes an
-operation of each key ("seal"), which the keys' own histories must bear.
+A bucket is identified by its incarnation, the number of the operation that created it. It can be
+deleted only while all its keys are absent, and no write may take effect in it afterwards. To check
+this, each deletion is added to the history of every key as a "seal" operation.
 """
 
 from collections.abc import Sequence
@@ -11,7 +12,11 @@ from tests.sim.checkers import FOREVER, Op, ViolationError, by_key, check_linear
 
 
 def step_bucket(value: Any, op: Op) -> tuple[bool, Any]:
-    """See checkers.step; kinds: create, get, delete (expected), lacks (expected): another incarnation or none."""
+    """Applies an operation to the model of a bucket name, as checkers.step does for a key.
+
+    The kinds are create, get, delete and lacks. The last one observes that the name does not refer
+    to the `expected` incarnation.
+    """
     known = op.outcome != "unknown"
     if op.kind == "get":
         return op.value == value, value
@@ -28,12 +33,15 @@ def step_bucket(value: Any, op: Op) -> tuple[bool, Any]:
 
 
 def check_buckets(history: Sequence[Op]) -> None:
-    """Raises ViolationError."""
+    """Raises ViolationError unless the history of every bucket name is linearizable."""
     check_linearizable(history, step_bucket)
 
 
 def seals(history: Sequence[Op], keys: Sequence[tuple[int, bytes]]) -> list[Op]:
-    """For each key of a bucket that is known to have gone: when it went, at the earliest and at the latest."""
+    """Returns a "seal" operation for each key of a bucket that is known to be deleted.
+
+    It spans the interval in which the deletion can have taken effect.
+    """
     found = []
     for ops in by_key(history).values():
         for incarnation in {op.expected for op in ops if op.kind == "delete"}:
@@ -75,7 +83,10 @@ def _going(ops: Sequence[Op], incarnation: int) -> tuple[float, float] | None:
 
 
 def check_refusals(history: Sequence[Op], keys: dict[tuple[int, bytes], list[Op]]) -> None:
-    """A bucket is not called full while it is empty. `keys`: the histories of all keys."""
+    """Raises ViolationError if an empty bucket was reported as not empty.
+
+    `keys` has the histories of all keys.
+    """
     for op in history:
         if op.kind != "delete" or op.outcome != "refused":
             continue

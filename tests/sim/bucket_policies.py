@@ -21,7 +21,7 @@ from tests.s3.test_service import ACCESS, NOW, SECRET, FixedHealth, OneKey, requ
 from tests.sim.checkers import Op, ViolationError, check_key
 from tests.sim.gateways import GatewayWorld
 
-LONG = 70_000  # a body that is not kept for a second run
+LONG = 70_000  # the size of a body that is not buffered for a retry
 POLICIES = 6
 _ROOT = Credential(
     identity=Identity(access_key=ACCESS, owner="root", grants=EVERYTHING), secret=SECRET
@@ -84,7 +84,7 @@ class _Clients:
     clock: itertools.count = attrs.field(factory=itertools.count)
 
     async def _send(self, method, target, body=b"", *, signed=False):
-        """Returns the status from any process, or None if that has died."""
+        """Sends a request to a random process. Returns the status, or None if it has crashed."""
         process, status = self.world.coordinator_of(self.world.pick()), None
         done = trio.Event()
 
@@ -149,7 +149,7 @@ class _Clients:
 
 
 async def scenario(rng, trace):
-    """One seed: two clients that replace the policy, three that depend on it, and faults."""
+    """Runs two clients that replace the policy and three that depend on it, under faults."""
     async with trio.open_nursery() as nursery:
         world = _World(rng, nursery, trace)
         with world.nasty.applied():

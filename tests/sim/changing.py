@@ -1,8 +1,10 @@
-"""A store of version 1.0 while an operator changes it: drives are replaced and moved, nodes join, leave and come back,
-a pool is added, and the system set changes. A rolling upgrade must finish such changes at feature level 1.
+"""Simulates a store of version 1.0 while an operator changes its layout.
 
-The old drive of a replacement may be dead, or alive, on the far side of a partition or not. One position at a time is
-without its data, so that whatever is lost is a bug.
+Drives are replaced and moved, nodes join, leave and rejoin, a pool is added, and the system set
+changes. A rolling upgrade must finish such changes at feature level 1.
+
+A replaced drive may be dead, reachable, or still running behind a network partition. Only one
+position at a time lacks its data, so any loss of data is a bug.
 """
 
 from functools import partial
@@ -37,35 +39,39 @@ MOST_SETS = 2
 
 
 class ChangingWorld(ClusterWorld):
-    """`drives` are those of the positions now, of all sets; `hosted` all that there are."""
+    """A cluster with an operator.
+
+    `drives` are the drives that have a position in any set, and `hosted` are all that exist.
+    """
 
     shapes, feature_level, make_oracle = (Shape(),), FIRST_LEVEL, Oracle
     checks_space = True
-    harms_drives = False  # one after the other is lost as it is
+    harms_drives = False  # the operator already destroys one drive at a time
 
     def __init__(self, rng, nursery, trace, mutate=None):
         self._homes = {}
         self._ids = count(100)
-        self._proposed = []  # layouts with a new system set: one without an answer may still be chosen
+        # Layouts with a new system set. A proposal that got no reply may still be chosen.
+        self._proposed = []
         super().__init__(rng, nursery, trace, mutate)
         self.drives = list(self.hosted)
         self._sets, self._newest = [self.drives], self.layout
         self.oracle.sets = lambda: self.sets
         self.oracle.system = self.system_drives
-        # Where drives come and go, what each of them held before says nothing of the one in its place.
+        # The check of acknowledged writes assumes that positions keep their drives.
         self.clients.acknowledged = lambda row, version_ballot: None
-        self.changes = []  # what the layout came to, by name
-        self.cut_off = 0  # times that a drive was replaced while it lived on, behind a partition
+        self.changes = []  # the names of the layout changes that took effect
+        self.cut_off = 0  # counts replacements of a drive behind a network partition
 
     def node_of(self, drive):
         return self._homes.get(drive.drive_id) or self.first_node_of(drive)
 
     def first_node_of(self, drive):
-        """Of a drive that was there at the start."""
+        """Returns the node of one of the initial drives."""
         return super().node_of(drive)
 
     async def settle(self):
-        """Until every member sees every other."""
+        """Waits until every member sees all others as up."""
         with trio.fail_after(60):
             while not self.members_meet():  # noqa: ASYNC110 - a simulator may poll
                 await trio.sleep(0.5)
@@ -79,10 +85,10 @@ class ChangingWorld(ClusterWorld):
             if one != other
         )
 
-    # -- drives come and go
+    # -- adding and removing drives
 
     def add_drive(self, node, place):
-        """An empty one."""
+        """Adds an empty drive to a node, and returns it."""
         drive_id = DriveId(next(self._ids).to_bytes(16, "big"))
         self._homes[drive_id] = node
         bare = MemoryDrive(
@@ -97,7 +103,7 @@ class ChangingWorld(ClusterWorld):
         return drive
 
     def discard(self, drive):
-        """It is pulled out, and was never seen again."""
+        """Removes a drive and its data permanently."""
         drive.vanish()
         self.hosted.remove(drive)
         self.oracle.forget(drive)
@@ -107,7 +113,7 @@ class ChangingWorld(ClusterWorld):
 
     @property
     def sets(self):
-        """The drives that have the positions now; a lost one stands for its place until another has it."""
+        """The drives of each set by position. A lost drive is listed until it is replaced."""
         self.follow()
         return self._sets
 
@@ -115,11 +121,11 @@ class ChangingWorld(ClusterWorld):
         return self.sets[part.set_id]
 
     def at(self, place):
-        """The drive there."""
+        """Returns the drive at a position."""
         return self.sets[place.set_id][place.position]
 
     def follow(self):
-        """The newest layout, and the drives by it."""
+        """Updates the lists of drives from the newest layout, and returns that layout."""
         layout = self.newest_layout
         if layout is not self._newest:
             self.changes += [
@@ -134,7 +140,7 @@ class ChangingWorld(ClusterWorld):
         return layout
 
     def system_drives(self):
-        """Those of the system set."""
+        """Returns the drives of the system set."""
         refs = voters_of(self.newest_layout, SYSTEM).refs
         return [d for d in self.hosted if d.drive_id in {ref.drive for ref in refs}]
 
@@ -146,7 +152,7 @@ class ChangingWorld(ClusterWorld):
         return max((self._newest, *known), key=lambda layout: layout.epoch)
 
     async def change(self, what, change):
-        """Ask some node for a change. The layout, or None where it was refused or came to nothing."""
+        """Proposes a change through a random node. Returns the new layout, or None on failure."""
         node = self.rng.choice(sorted(self.processes))
         process = self.processes[node]
         if process.died.is_set():
@@ -165,7 +171,7 @@ class ChangingWorld(ClusterWorld):
 
     @property
     def is_whole(self):
-        """Whether nothing is owed and nothing under way: only then may a drive be lost for good."""
+        """Whether no shard is missing and no move is running, so that a drive may be destroyed."""
         positions = [p for one in self.newest_layout.partitions for p in one.positions]
         present = {drive.drive_id for drive in self.hosted}
         settled = all(
@@ -175,7 +181,7 @@ class ChangingWorld(ClusterWorld):
         return settled and not any(self.owes(drive) for drive in self.drives)
 
     async def operate(self):
-        """Change after change, of every kind in turn."""
+        """Makes layout changes of every kind in random order, until cancelled."""
         left = []
         while True:
             await trio.sleep(self.rng.uniform(0.1, 1))
@@ -206,23 +212,26 @@ class ChangingWorld(ClusterWorld):
 
     @property
     def lost(self):
-        """What has a place and is no more. A system set of these alone could never be left again."""
+        """The ids of destroyed drives that still have a position.
+
+        A system set that consisted of these could never be changed again.
+        """
         hosted = {drive.drive_id for drive in self.hosted}
         return [drive.drive_id for drive in self.drives if drive.drive_id not in hosted]
 
     async def replace(self, place, position):
-        """The drive is dead, or only seems so; the new one is in its node, or in another."""
+        """Replaces a dead or working drive with a new one, on the same node or another."""
         old = self.at(place)
         layout = self.newest_layout
         undecided = [one.system_next for one in self._proposed if one.epoch > layout.epoch]
         systems = layout.system, layout.system_next, layout.system_previous, *undecided
         alone = [refs for refs in systems if len(refs) == 1]
-        # A system set of one drive survives nothing, which is the operator's choice.
+        # A system set of one drive tolerates no loss, so that drive is never destroyed.
         is_dead = self.rng.random() < 0.5 and all(s.drive != old.drive_id for (s,) in alone)
         self.trace.say("lost", place, "dead" if is_dead else "alive")
         if is_dead:
             self.discard(old)
-        elif self.rng.random() < 0.5:  # and lives on where nobody hears what becomes of its place
+        elif self.rng.random() < 0.5:  # it keeps running, and is not told of its replacement
             node = self.node_of(old)
             self.trace.say("cut off", node)
             self.cut_off += 1
@@ -230,7 +239,7 @@ class ChangingWorld(ClusterWorld):
         await self.put_another(place, old.drive_id)
 
     async def put_another(self, place, old):
-        """Another drive at the place of this one."""
+        """Proposes a new drive for the position of the drive `old`."""
         layout = self.newest_layout
         members = [node.node for node in layout.nodes]
         here = position_at(layout, place).node
@@ -251,7 +260,7 @@ class ChangingWorld(ClusterWorld):
         await self.change("move", lambda now: begin_move(now, place, DriveRef(new.drive_id, node)))
 
     async def pool(self):
-        """A new set over new drives of all members, whose space is used at once."""
+        """Adds an erasure set on new drives of all members, which is used immediately."""
         layout = self.newest_layout
         members = [node.node for node in layout.nodes]
         drives_of = {node: [] for node in members}
@@ -262,7 +271,7 @@ class ChangingWorld(ClusterWorld):
         await self.change("pool", lambda now: add_pool(now, "second", drives_of))
 
     async def guest(self):
-        """A fourth node comes, and goes when it holds nothing; it may come back to where it is no member."""
+        """Adds the fourth node, or tries to remove it. It keeps running after its removal."""
         members = {node.node for node in self.newest_layout.nodes}
         if GUEST not in members:
             if GUEST not in self.processes:
@@ -272,19 +281,19 @@ class ChangingWorld(ClusterWorld):
             await self.change("leave", lambda now: remove_node(now, GUEST))
 
     async def finish(self):
-        """The operator replaces lost drives. The nodes do the rest."""
+        """Replaces lost drives until cancelled. The nodes finish all other changes themselves."""
         while True:
             await trio.sleep(self.rng.uniform(0.2, 1))
             layout = self.follow()
             for place in places_of(layout):
                 position = position_at(layout, place)
                 if position.learner is not None:
-                    continue  # its node carries that on
+                    continue  # its node continues the move
                 if all(position.drive != drive.drive_id for drive in self.hosted):
                     await self.put_another(place, position.drive)
 
     async def come_to_rest(self):
-        """After the faults everything that was begun comes to its end."""
+        """Waits until all layout changes are complete, after the faults have ended."""
         async with trio.open_nursery() as operator:
             operator.start_soon(self.finish)
             operator.start_soon(self.collect)
@@ -315,7 +324,7 @@ class ChangingWorld(ClusterWorld):
         )
 
     def pick(self):
-        """A node for a client: a guest that has left serves nothing, and must not pretend to."""
+        """Returns a random node for a client. A removed node is included, and must not serve."""
         return self.rng.choice(sorted(self.processes))
 
 
@@ -328,20 +337,20 @@ def cancel_move(layout, place):
 
 
 def has_moved(before, after, place):
-    """Whether the position went to its learner between these layouts."""
+    """Returns whether the position passed to its learner between these layouts."""
     learner = position_at(before, place).learner
     return learner is not None and position_at(after, place).ref == learner
 
 
 def places_of(layout):
-    """All positions of all sets."""
+    """Returns all positions of all sets."""
     return [
         PositionRef(one.set_id, number) for one in layout.partitions for number in range(layout.n)
     ]
 
 
 async def scenario(rng, trace, *, mutate=None, make_world=ChangingWorld):
-    """One seed: clients, faults and an operator together, then calm, then the checks."""
+    """Runs clients and an operator under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = make_world(rng, nursery, trace, mutate)
         trace.say("links", world.links)

@@ -1,7 +1,8 @@
-"""Does a history make sense? Linearizability per key and per bucket name, and pages of listings against the keys' histories.
+"""Checks that histories are linearizable, and that listings are consistent with them.
 
-The linearizability checker is Wing and Gong's search with Lowe's memo on (operations done, value). Operations whose outcome
-is unknown may take effect at any later time, or never. Registers are independent, so each is checked by itself.
+The checker uses Wing and Gong's search, with Lowe's memoization of (linearized operations, value).
+An operation whose outcome is unknown may take effect at any time after its start, or never.
+Registers are independent, so each is checked separately.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
@@ -10,24 +11,28 @@ from typing import Any
 import attrs
 
 FOREVER = float("inf")
-WATCHERS = {"get", "lacks"}  # kinds that never change anything
-SEALED = "sealed"  # the value of a key whose bucket is gone: absent for ever
+WATCHERS = {"get", "lacks"}  # the read-only kinds of operation
+SEALED = "sealed"  # the value of a key whose bucket was deleted: permanently absent
 
 
 class ViolationError(AssertionError):
-    """A promise of the store was broken."""
+    """A guarantee of the store was violated."""
 
 
 @attrs.define
 class Op:
-    """One client operation. `outcome`: ok, refused (a definite no without effect), unknown, or failed (no effect)."""
+    """One client operation.
 
-    # put, delete, get, create (If-None-Match: *), replace (If-Match: expected), remove (delete If-Match: expected);
-    # seal: the bucket went, with the key in it
+    `outcome` is "ok", "refused" (a condition did not hold), "failed" (an error without any effect)
+    or "unknown".
+    """
+
+    # One of put, delete, get, create (If-None-Match: *), replace (If-Match), remove (a delete with
+    # If-Match) and seal (the deletion of the key's bucket).
     kind: str
     key: Hashable
-    value: Any = None  # written, or read
-    expected: Any = None  # of replace and remove
+    value: Any = None  # the value that was written or read
+    expected: Any = None  # the If-Match value of replace and remove
     start: float = 0.0
     end: float = FOREVER
     outcome: str = "unknown"
@@ -37,7 +42,7 @@ Step = Callable[[Any, Op], tuple[bool, Any]]
 
 
 def step(value: Any, op: Op) -> tuple[bool, Any]:
-    """Whether op, as it ended, is legal on `value`, and the value afterwards."""
+    """Returns whether the outcome of `op` is legal for a key with `value`, and the new value."""
     known = op.outcome != "unknown"
     held = None if value == SEALED else value
     if op.kind == "get":
@@ -60,14 +65,14 @@ def step(value: Any, op: Op) -> tuple[bool, Any]:
     else:
         raise ValueError(op.kind)
     if value == SEALED and holds:
-        return not known, value  # whoever still writes has no effect, and is not told that it had
+        return not known, value  # a write to a deleted bucket must not succeed
     if known:
         return holds == (op.outcome == "ok"), op.value if holds else value
     return True, op.value if holds else value
 
 
 def check_key(history: Sequence[Op], step: Step = step) -> bool:
-    """Whether the history of one register is linearizable, starting from absent."""
+    """Returns whether the history of one initially absent register is linearizable."""
     ops = [
         op
         for op in history
@@ -79,12 +84,12 @@ def check_key(history: Sequence[Op], step: Step = step) -> bool:
     watchers = [i for i in order if ops[i].outcome == "refused" or ops[i].kind in WATCHERS]
     writers = [
         i for i in reversed(order) if i not in watchers
-    ]  # the last that is put in comes first
+    ]  # reversed, because the stack returns its last entry first
     seen: set[tuple[int, Any]] = set()
     stack: list[tuple[int, Any]] = [(0, None)]
     while stack:
         done, value = stack.pop()
-        while True:  # what changes nothing and is legal now is never better off later
+        while True:  # a legal read-only operation can be linearized now, without branching
             horizon = next((ends[i] for i in order if not done >> i & 1), FOREVER)
             ready = sum(
                 1 << i
@@ -102,14 +107,14 @@ def check_key(history: Sequence[Op], step: Step = step) -> bool:
         for i in writers:
             if not done >> i & 1 and ops[i].start <= horizon:
                 legal, after = step(value, ops[i])
-                # What may never take effect is not worth a branch in which it has none.
+                # An operation with an unknown outcome needs a branch only if it has an effect.
                 if legal and (after != value or must >> i & 1):
                     stack.append((done | 1 << i, after))
     return False
 
 
 def check_linearizable(history: Iterable[Op], step: Step = step) -> None:
-    """Every register's history is linearizable. Raises ViolationError with the history of the first that is not."""
+    """Raises ViolationError with the first history of a register that is not linearizable."""
     for key, ops in by_key(history).items():
         if not check_key(ops, step):
             lines = "\n".join(f"  {op}" for op in sorted(ops, key=lambda op: op.start))
@@ -117,7 +122,7 @@ def check_linearizable(history: Iterable[Op], step: Step = step) -> None:
 
 
 def by_key(history: Iterable[Op]) -> dict[Any, list[Op]]:
-    """The histories of the registers."""
+    """Groups operations by their register."""
     found: dict[Any, list[Op]] = {}
     for op in history:
         found.setdefault(op.key, []).append(op)
@@ -125,7 +130,10 @@ def by_key(history: Iterable[Op]) -> dict[Any, list[Op]]:
 
 
 def surely(history: Sequence[Op], begun: float, ended: float) -> bool | None:
-    """Whether the key was there from `begun` to `ended`, whatever the open questions; None: that cannot be said."""
+    """Returns True if a key existed throughout an interval, and False if it was absent throughout.
+
+    Returns None if the history does not determine that.
+    """
     writes = [
         op
         for op in history
@@ -143,27 +151,27 @@ def surely(history: Sequence[Op], begun: float, ended: float) -> bool | None:
 
 @attrs.define(kw_only=True)
 class ListPage:
-    """One page as a client saw it, with what was asked for. It says everything about start <= key < resume."""
+    """A listing request and the page that it returned, which covers start <= key < resume."""
 
     bucket: Hashable
     prefix: bytes = b""
     delimiter: bytes = b""
     start: bytes = b""
     limit: int = 1000
-    resume: bytes | None = None  # None: to the end
+    resume: bytes | None = None  # None on the last page
     shown: dict[
         bytes, Any
-    ]  # by key, in the order of the page: its value, or PREFIX for a common prefix
+    ]  # the value of each key, or PREFIX for a common prefix, in the order of the page
     begun: float
     ended: float
 
     def group(self, key: bytes) -> bytes | None:
-        """The common prefix that the key is rolled up in."""
+        """Returns the common prefix into which the key is rolled up, or None."""
         cut = key.find(self.delimiter, len(self.prefix)) if self.delimiter else -1
         return None if cut < 0 else key[: cut + len(self.delimiter)]
 
     def covers(self, key: bytes) -> bool:
-        """Whether the page says something about the key."""
+        """Returns whether the key lies in the range of the page."""
         return (
             key.startswith(self.prefix)
             and key >= self.start
@@ -175,9 +183,9 @@ PREFIX = "prefix"
 
 
 def check_page(page: ListPage, history: dict[bytes, list[Op]]) -> list[Op]:
-    """A page is in order, without duplicates, and shows nothing that cannot be there. `history` by key.
+    """Checks that a page is sorted and has no impossible entry, given the history of each key.
 
-    Returns what it says of each key, as reads of that key: for the linearizability checker, which knows more.
+    Returns one read for each key whose state the page reveals, for the linearizability checker.
     """
     if list(page.shown) != sorted(page.shown) or len(page.shown) > page.limit:
         raise ViolationError(f"out of order, or longer than was asked for: {page}")

@@ -37,7 +37,8 @@ class VirtualClock(trio.abc.Clock):
         timer = self._timers[0][0] if self._timers and self._sleeper else math.inf
         due = min(timer, deadline)
         if due > self._now:
-            # As with MockClock, `wait_all_tasks_blocked` goes before a jump. Trio has no public way to ask for it.
+            # As with MockClock, `wait_all_tasks_blocked` returns before the clock jumps. Trio has
+            # no public way to find out whether a task waits in it.
             if due == math.inf or GLOBAL_RUN_CONTEXT.runner.waiting_for_idle:
                 return math.inf
             self._now = due

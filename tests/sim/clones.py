@@ -108,7 +108,7 @@ class ClaimingProcess(Process):
 
 
 class CloneWorld(ClusterWorld):
-    """One of its clients is an operator who rehearses restores without forking the copies."""
+    """A cluster in which an operator rehearses restores without forking the copies."""
 
     harms_drives = False
 
@@ -130,7 +130,7 @@ class CloneWorld(ClusterWorld):
         return [drive for drive in self.drives if self.node_of(drive) == node]
 
     def copy_drives(self, node):
-        """Takes a snapshot of the node's drives."""
+        """Returns copies of the node's drives, as a snapshot would make them."""
         copies = []
         for drive in self.drives_of(node):
             new = MemoryDrive(
@@ -147,7 +147,7 @@ class CloneWorld(ClusterWorld):
         return ClaimingProcess(self, node, self._nursery, copies)
 
     def list_watermarks(self, node):
-        """What the other nodes have seen of each drive of this one; None where one has seen nothing."""
+        """Returns each peer's commit watermark for each drive of a node, or None if it has none."""
         return [
             self.processes[peer].peers.node(node).watermarks.get(drive.drive_id)
             for peer in self.nodes
@@ -214,7 +214,7 @@ async def commit_alone(drives, count):
 
 
 async def scenario(rng, trace):
-    """One seed: clients, faults and copies together, then calm, then the checks."""
+    """Runs clients and copies of a node under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = CloneWorld(rng, nursery, trace)
         with world.nasty.applied():

@@ -25,14 +25,14 @@ from tests.sim.world import World, is_harmed
 PROFILE = Profile(4, 2)
 NODES = tuple(NodeId(number) for number in (1, 2, 3))  # some shapes have a fourth
 CLUSTER = ClusterId(b"c" * 16)
-SPACE_SHARE = 0.1  # of the seeds look at space and equality in the end; in these no drive is harmed
+SPACE_SHARE = 0.1  # the share of seeds that damage no drive, and check for leaks and convergence
 FAULTS = (
     "crash", "crash", "isolate", "one-way", "one-way", "clog", "clog", "slow", "hung", "full",
     "harm", "harm", "harm", "clock", "late",
 )  # fmt: skip
 LASTING = ("fsync", "eio", "rot", "misdirect", "row", "row")
 JUMPS_MS = (-20_000, -500, 500, 20_000)
-MAX_SKEW_MS = 25_000  # to either side; wrong_clocks.py has the large errors
+MAX_SKEW_MS = 25_000  # in either direction; wrong_clocks.py covers large errors
 LINKS = {
     "calm": LinkSettings(),
     "lossy": LinkSettings(loss=0.1, jitter=0.01),
@@ -43,7 +43,10 @@ LINKS = {
 
 
 class Process:
-    """One life of a node: what it does after its death has no effect, though its tasks may still wait for deadlines."""
+    """One process of a node, from its start to its crash.
+
+    After the crash its tasks may run until their deadlines, but they have no effect.
+    """
 
     def __init__(self, world: "ClusterWorld", node: NodeId, nursery: trio.Nursery) -> None:
         self.world, self.node = world, node
@@ -74,7 +77,7 @@ class Process:
     def die(self) -> None:
         self.died.set()
         self.scope.cancel()
-        # Whoever waits in this life still has to be told that time is up.
+        # Keep the timers running, so that the pending requests of this process time out.
         self.world._nursery.start_soon(self.core.table.run)
         self.world.network.crash(self.node)
         for drive in self.world.hosted:
@@ -83,7 +86,7 @@ class Process:
 
 
 class ProcessTransport:
-    """The network as one process sees it: gone with its death."""
+    """The transport of one process, which opens no streams after the process has crashed."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
@@ -95,14 +98,14 @@ class ProcessTransport:
         return await self._transport.open_stream(peer, traffic)
 
     def disconnect_silent(self, peer, since):
-        """The simulated network ends silent connections by itself, and may deliver late until then."""
+        """Does nothing. The network times out idle connections, and may deliver until then."""
 
     async def serve(self, handler):
         await self._transport.serve(handler)
 
 
 class LocalFace:
-    """A drive of the process's own node, gone with its death."""
+    """A proxy for a local drive, which stops working when the process crashes."""
 
     def __init__(self, drive: MemoryDrive, died: trio.Event) -> None:
         self._drive, self._died = drive, died
@@ -153,16 +156,16 @@ class LocalStage:
 
 
 class ClusterWorld(World):
-    """The nodes, their drives, the network, and what clients saw."""
+    """A simulated cluster with its nodes, drives, network and client history."""
 
     shapes = CLUSTERS  # each seed takes one of them
-    shares = (0.0, 0.1, 0.1, 0.3)  # of what can be turned nasty
-    layout_seconds = 5.0  # between two looks at the layout's register
+    shares = (0.0, 0.1, 0.1, 0.3)  # the possible shares of settings with extreme values
+    layout_seconds = 5.0  # the interval between polls of the layout register
     grow_after_seconds = math.inf  # scenarios change the layout themselves
     rebuild_seconds = math.inf  # until a drive that is out of service is rebuilt on the others
     profile, make_oracle = PROFILE, PartitionOracle
     feature_level = SUPPORTED_LEVEL
-    harms_drives = True  # in ways that last
+    harms_drives = True  # whether faults include permanent damage
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None) -> None:
         self.rng, self.trace, self._nursery = rng, trace, nursery
@@ -189,7 +192,7 @@ class ClusterWorld(World):
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
         self.faces = [LossyFace(drive, rng, self.nasty.drop_replies) for drive in watched]
-        self.hosted = list(self.faces)  # also those that have no place in the layout
+        self.hosted = list(self.faces)  # includes drives without a position in the layout
         formed = self.shape.form(CLUSTER, self.drives, self.profile, level=self.feature_level)
         self.layout = replace(formed, block=self.nasty.block, chunk=self.nasty.chunk)
         self.links = rng.choice(sorted(LINKS))
@@ -223,23 +226,23 @@ class ClusterWorld(World):
         self._nursery.start_soon(self.processes[node].run)
 
     async def settle(self) -> None:
-        """Until every node sees every other."""
+        """Waits until every node sees all others as up."""
         for process in self.processes.values():
             for peer in self.nodes:
                 if peer != process.node:
                     with trio.fail_after(60):
                         await process.peers.node(peer).wait_up()
 
-    # -- clients: each operation through any node
+    # -- clients
 
     async def client(self, _, name):
-        """One client, whose every turn goes through another node."""
+        """Runs one client, which sends each operation to a random node."""
         for _ in range(self.clients.habits.turns):
             await trio.sleep(self.rng.choice(self.clients.habits.pauses))
             await self.through(self.pick(), name)
 
     async def live_through(self, *around) -> None:
-        """All clients, with these tasks around them for as long; then everything is calm."""
+        """Runs all clients to completion alongside the tasks `around`, and then ends the faults."""
         async with trio.open_nursery() as nursery:
             for task in around:
                 nursery.start_soon(task)
@@ -251,15 +254,15 @@ class ClusterWorld(World):
         await self.settle()
 
     def pick(self) -> NodeId:
-        """Whom a client asks next."""
+        """Returns the node for a client's next request."""
         return self.rng.choice(self.nodes)
 
     def coordinator_of(self, node: NodeId):
-        """The process of that node that takes a client."""
+        """Returns the process of the node that serves the next request."""
         return self.processes[node]
 
     async def through(self, node: NodeId, name: str) -> None:
-        """One turn; when the node dies under it, the outcome of what it does is unknown."""
+        """Runs one step of a client on a node. If the node crashes, the outcome is unknown."""
         process, done = self.coordinator_of(node), trio.Event()
         if process.died.is_set():
             return
@@ -276,8 +279,8 @@ class ClusterWorld(World):
         self._nursery.start_soon(until_dead)
         await done.wait()
 
-    # -- faults, one after the other or two at a time. What passes may take any number of drives; what is lost is lost
-    # to one, for whatever was acknowledged has k + 1 shards.
+    # -- faults, one or two at a time. Transient faults may affect any number of drives. Permanent
+    # damage is limited to one drive, because an acknowledged write may have only k + 1 shards.
 
     async def chaos(self):
         while True:
@@ -313,7 +316,10 @@ class ClusterWorld(World):
                     self.harm()
 
     def harm(self) -> None:
-        """One drive fails for good, or loses something, unless another has. A row is written anew: then it is that one's turn again."""
+        """Fails or corrupts one drive, unless a drive is already damaged.
+
+        A drive with a corrupt row counts as intact again once the row is rewritten.
+        """
         for drive in self.drives:
             if getattr(drive, "lost_row", False) and not drive.disk.index.corrupt:
                 drive.lost_row = drive.damaged = False
@@ -324,7 +330,7 @@ class ClusterWorld(World):
             drive.lost_row = what == "row"
 
     def _how_long(self) -> float:
-        """Shorter and longer than a ping, and than what a connection bears."""
+        """Returns a fault's duration, which may be below or above the ping and idle timeouts."""
         return self.rng.choice([0.05, 0.5, 2, 8])
 
     async def crash(self, node, seconds=None):
@@ -336,7 +342,7 @@ class ClusterWorld(World):
                 self.start(node)
 
     async def come_back_late(self, node):
-        """After months, in which the others were used."""
+        """Crashes a node, and restarts it after the wall clocks have advanced by 90 days."""
         self._nursery.start_soon(self.crash, node, 4.0)
         await trio.sleep(self.rng.uniform(0.5, 3))
         self.calendar.leap(24 * 90)
@@ -352,7 +358,7 @@ class ClusterWorld(World):
             self.network.unblock(other, node)
 
     async def one_way(self, node):
-        """Either nobody hears the node, or it hears nobody."""
+        """Blocks either all outgoing or all incoming traffic of a node for a while."""
         mute = self.rng.random() < 0.5
         pairs = [(node, other) if mute else (other, node) for other in self.nodes if other != node]
         for pair in pairs:
@@ -362,7 +368,7 @@ class ClusterWorld(World):
             self.network.unblock(*pair)
 
     async def swizzle_clog(self):
-        """A random subset of links stops one by one, and goes on in another order."""
+        """Blocks a random subset of links one by one, and unblocks them in a random order."""
         pairs = [(one, other) for one in self.nodes for other in self.nodes if one != other]
         chosen = self.rng.sample(pairs, self.rng.randint(min(1, len(pairs)), len(pairs)))
         for pair in chosen:
@@ -382,18 +388,18 @@ class ClusterWorld(World):
 
 
 async def scenario(rng, trace, *, mutate=None, checks_space=False, make_world=ClusterWorld):
-    """One seed: clients through every node and faults together, then calm, then the checks."""
+    """Runs clients on every node under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = make_world(rng, nursery, trace, mutate)
         world.checks_space = checks_space or rng.random() < SPACE_SHARE
-        # What only a repair can bring back would be missed.
+        # Damage that no repair has found would fail the check for convergence.
         world.harms_drives = not world.checks_space
         trace.say("shape", world.shape)
         trace.say("links", world.links)
         trace.say("nasty", *world.nasty.turned)
         with world.nasty.applied():
             await world.settle()
-            faults = [world.chaos] * rng.choice([1, 1, 2])  # two at once: nothing is lost by that
+            faults = [world.chaos] * rng.choice([1, 1, 2])  # two faults at once must be safe too
             await world.live_through(*faults, world.collect, world.look, world.pass_days)
             await trio.sleep(4)
             await world.check(world.processes[rng.choice(world.nodes)].store)
@@ -402,5 +408,5 @@ async def scenario(rng, trace, *, mutate=None, checks_space=False, make_world=Cl
 
 
 async def space_scenario(rng, trace):
-    """The same; in the end nothing is left that nobody refers to, and all drives hold the same rows."""
+    """Runs `scenario`, and also checks that no garbage remains and that the replicas converge."""
     return await scenario(rng, trace, checks_space=True)

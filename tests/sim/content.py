@@ -1,4 +1,7 @@
-"""Bodies that name their writer: a value is (number, size), and every byte of it follows from the number and the offset."""
+"""Generates object data that identifies its write.
+
+A value is a pair (number, size). Each of its bytes is a function of the number and the offset.
+"""
 
 import hashlib
 from functools import lru_cache
@@ -9,7 +12,7 @@ from cluster.objects.model import PutRequest, Seal
 
 
 class Bytes:
-    """A Source over bytes, in pieces as a network would give them."""
+    """A Source that returns bytes in pieces of random size, as a network does."""
 
     def __init__(self, data, rng):
         self.data, self.at, self.rng = data, 0, rng
@@ -25,24 +28,24 @@ class Bytes:
 
 @lru_cache(maxsize=32)
 def content(value):
-    """No two stripes of it are alike, so that any mixture of generations or places shows."""
+    """Returns the bytes of a value. All stripes differ, so stale or misplaced data is detected."""
     number, size = value
     return hashlib.shake_128(b"%d" % number).digest(size)
 
 
 def tag_of(value):
-    """The validator under which a value is stored."""
+    """Returns the ETag under which a value is stored."""
     return f"{value[0]}-{value[1]}"
 
 
 def value_of(etag):
-    """Inverse of tag_of."""
+    """Returns the value that has this ETag."""
     number, _, size = etag.partition("-")
     return int(number), int(size)
 
 
 def put_request(value, rng, expect=(), source=None):
-    """A PUT of a value."""
+    """Returns a request that stores a value."""
     md5 = hashlib.md5(usedforsecurity=False)
     return PutRequest(
         source=Bytes(content(value), rng) if source is None else source,
@@ -53,13 +56,13 @@ def put_request(value, rng, expect=(), source=None):
 
 
 def part_request(data, rng):
-    """A part of an upload; its validator is the hash of its bytes."""
+    """Returns a request that stores a part, with the hash of its bytes as the ETag."""
     etag = hashlib.sha256(data).hexdigest()
     return PutRequest(source=Bytes(data, rng), seal=lambda _: Seal(etag=etag, attributes=b""))
 
 
 def border_sizes(k, block, chunk):
-    """Sizes around every border that the code knows: empty, inline, a block, a stripe, a chunk, several chunks."""
+    """Returns sizes around each boundary: empty, inline, block, stripe, chunk, several chunks."""
     stripe = k * block
     chunk = max(1, chunk // stripe) * stripe
     borders = (4096, block, stripe, chunk)

@@ -1,6 +1,7 @@
-"""Many writers of one key, through one node or through all: `python -m tests.sim.contention` prints what that comes to.
+"""Measures contention among many writers of one key, through one node or through all.
 
-Virtual time: 0.5 ms from node to node, 3 ms for a commit, as in a rack with flash drives.
+Run it with `python -m tests.sim.contention`. In virtual time, a message takes 0.5 ms and a commit 3
+ms, as in a rack with flash drives.
 """
 
 from contextlib import suppress
@@ -20,13 +21,13 @@ SECONDS = 10
 
 @attrs.define
 class Contention:
-    """What the writers of a run saw: seconds of each write that was acknowledged, and errors."""
+    """The latencies of a run's acknowledged writes, in seconds, and its errors."""
 
     took: list[float] = attrs.field(factory=list)
     errors: list[str] = attrs.field(factory=list)
 
     def percentile(self, share):
-        """Seconds."""
+        """Returns the latency in seconds at the quantile `share`."""
         return sorted(self.took)[int(len(self.took) * share)]
 
 
@@ -71,7 +72,7 @@ def contend(writers, nodes, *, readers=0, slowness=1, seconds=SECONDS, seed=1):
 
 
 def main():
-    """The table of docs/adr/0010."""
+    """Prints the table in ADR 10."""
     print("writers  nodes  writes/s  p50 ms  p99 ms  max ms  errors")
     for writers in (1, 3, 6, 24):
         for nodes in (NODES[:1], NODES):

@@ -162,7 +162,7 @@ class FeedClients:
             backlog = await feed.backlog(PREFIX)
             self.marks.append((asked, trio.current_time(), backlog))
 
-    # -- what must hold
+    # -- checks
 
     def check_deliveries(self):
         for number, write in self.writes.items():
@@ -182,7 +182,10 @@ class FeedClients:
                         raise ViolationError(f"I24: at {asked}, the mark had passed write {number}")
 
     def check_order(self):
-        """Sequencers follow real time. Changes of older versions of a key are only ordered for each version."""
+        """Checks that sequencers follow real time.
+
+        Changes of existing versions are ordered only within each version.
+        """
         lanes = defaultdict(list)
         for number, change in sorted(self.changes.items(), key=lambda item: item[1].sequencer):
             lanes[change.bucket_id, change.key, change.version_id].append(number)
@@ -237,7 +240,7 @@ class WithFeed:
             nursery.cancel_scope.cancel()
 
     async def live_through(self, *around):
-        self.network.use(LinkSettings())  # some seeds can commit next to nothing over their links
+        self.network.use(LinkSettings())  # with some seeds, almost no commit would succeed
         await self.clients.set_up(self.processes[self.nodes[0]].store)
         self.network.use(cluster.LINKS[self.links])
         await super().live_through(*around, self._ask_for_marks)
@@ -254,7 +257,7 @@ class WithFeed:
         return [head.row for head in heads if head.flags & CHANGES]
 
     async def drain(self):
-        """Waits until no drive has a change, and no queue."""
+        """Waits until all outboxes and all queues of subscribers are empty."""
         self.clients.is_moody = False
         feed = self.processes[self.nodes[0]].core.feed
         with trio.move_on_after(DRAIN_SECONDS):
@@ -282,15 +285,15 @@ class WithFeed:
 
 
 class FeedWorld(WithFeed, ClusterWorld):
-    """With crashes, partitions and failing drives."""
+    """The feed under crashes, network partitions and drive failures."""
 
 
 class ChangingFeedWorld(WithFeed, ChangingWorld):
-    """Drives are also replaced and moved, and sets are added."""
+    """The feed while drives are also replaced and moved, and sets are added."""
 
 
 class MovingFeedWorld(WithFeed, moving.MovingWorld):
-    """Partitions split and move."""
+    """The feed while partitions split and move."""
 
 
 moving_scenario = partial(moving.scenario, make_world=MovingFeedWorld)

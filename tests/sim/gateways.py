@@ -16,12 +16,12 @@ GATEWAYS = 2  # of each node
 
 
 class GatewayLife:
-    """One life of a gateway. What it does after its death has no effect."""
+    """One gateway process, from its start to its crash, after which its tasks have no effect."""
 
     def __init__(self, storage: Process) -> None:
         self.storage, self.world, self.node = storage, storage.world, storage.node
         self.died, self.is_serving, self.scope = trio.Event(), trio.Event(), trio.CancelScope()
-        self.is_hung = False  # it takes no control messages
+        self.is_hung = False  # whether it ignores control messages
         self.streams = []
         self.core = None
 
@@ -55,7 +55,7 @@ class GatewayLife:
             self.is_serving.set()
             await self.died.wait()
             nursery.cancel_scope.cancel()
-        await self.core.table.run()  # requests of this life still have to be told that time is up
+        await self.core.table.run()  # so that the pending requests of this process time out
 
     def die(self) -> None:
         self.died.set()
@@ -76,7 +76,7 @@ class SharedClocks:
 
 
 class GatewayNetwork(ProcessTransport):
-    """The streams of a gateway end with it, while those of its node stay."""
+    """The transport of a gateway. Its crash resets its own streams, but not those of its node."""
 
     async def open_stream(self, peer, traffic=Traffic.CALLS, size=0):
         life, stream = self._process, await super().open_stream(peer, traffic)
@@ -139,5 +139,5 @@ class GatewayWorld(ClusterWorld):
 
 
 async def gateway_scenario(rng, trace):
-    """One seed of tests.sim.cluster.scenario in this world."""
+    """Runs tests.sim.cluster.scenario with gateways."""
     return await scenario(rng, trace, make_world=GatewayWorld)

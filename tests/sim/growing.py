@@ -1,7 +1,7 @@
-"""A cluster of one becomes three, with clients and faults all along; in the end the machine with which it began fails.
+"""Grows a cluster from one node to three under load and faults, and then crashes the first node.
 
-Two nodes join, a pool is added over all three, positions of the first set move out to the others, the system set
-spreads: in an order that the seed draws, as far as one step does not need another.
+Two nodes join, a pool is added on all three, positions of the first set move to the new nodes, and
+the system set is spread out. The order of these steps is random, within their dependencies.
 """
 
 from collections import Counter
@@ -25,25 +25,27 @@ SYSTEM_DRIVES = 3
 
 
 class GrowingWorld(ChangingWorld):
-    """One node with all drives of the one set at first."""
+    """A cluster that starts as one node with one erasure set."""
 
     shapes = (Shape(nodes=1),)
 
     def __init__(self, rng, nursery, trace, mutate=None):
         super().__init__(rng, nursery, trace, mutate)
-        self.clients.habits.pauses = (0, 0.1, 0.5, 1.5)  # it takes its time
+        self.clients.habits.pauses = (0, 0.1, 0.5, 1.5)  # so that clients run during the growth
 
     def first_node_of(self, drive):
         return FIRST
 
     async def operate(self):
-        """It grows because it is full."""
+        """Grows the cluster while its first set keeps running out of space."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.fill)
             await self.grow()
 
     async def fill(self):
-        """The first set is short of space again and again; what the pool has is used at once."""
+        """Fills and frees the first set repeatedly once there is a second, so that both are
+        used.
+        """
         while True:
             await trio.sleep(self.rng.uniform(0.1, 3))
             drives = self.sets[0] if len(self.sets) > 1 else []
@@ -53,19 +55,19 @@ class GrowingWorld(ChangingWorld):
                 await trio.sleep(self.rng.choice([0.5, 2, 5] if is_full else [0.5, 2]))
 
     async def grow(self):
-        """Whatever can be done next, until nothing is left to do."""
+        """Takes random steps until the cluster has finished growing."""
         while self.is_growing:
             await trio.sleep(self.rng.uniform(0.1, 1))
             await self.rng.choice([self.join, self.widen, self.spread, self.extend])()
 
     @property
     def is_growing(self):
-        """Whether the loss of a node would still be the loss of the cluster."""
+        """Whether the cluster still has only one set, or cannot write after the loss of a node."""
         layout = self.newest_layout
         return len(layout.partitions) == 1 or tolerates(layout).write_nodes < 1
 
     async def join(self):
-        """The next node. Clients ask it, and faults meet it, from when it is a member."""
+        """Adds the next node. It gets clients and faults once it is a member."""
         members = [node.node for node in self.newest_layout.nodes]
         self.nodes = tuple(members)
         left = [node for node in NODES if node not in members]
@@ -75,19 +77,19 @@ class GrowingWorld(ChangingWorld):
             await self.change("join", lambda now: add_node(now, NodeEntry(left[0], f"n{left[0]}")))
 
     async def extend(self):
-        """A pool over all three."""
+        """Adds a pool on all three nodes."""
         layout = self.newest_layout
         if len(layout.nodes) == len(NODES) and len(layout.partitions) == 1 and self.is_whole:
             await self.pool()
 
     async def widen(self):
-        """The system set, which is all of the first set as yet, comes to lie on three nodes."""
+        """Spreads the system set, which starts as the first set, over the nodes."""
         on = {ref.node for ref in self.newest_layout.system_drives}
         if len(on) < len(self.newest_layout.nodes):
             await self.change("system", lambda now: begin_system_change(now, SYSTEM_DRIVES))
 
     async def spread(self):
-        """One position of the first set moves to where the fewest are."""
+        """Moves one position of the first set to the node that has the fewest."""
         layout = self.newest_layout
         positions = layout.partitions[0].positions
         count = Counter({node.node: 0 for node in layout.nodes})
@@ -103,7 +105,7 @@ class GrowingWorld(ChangingWorld):
         await self.change("move", lambda now: begin_move(now, place, DriveRef(new.drive_id, node)))
 
     async def come_to_rest(self):
-        """It has grown; and without the first node everything can be read and written."""
+        """Finishes the growth, and checks that reads and writes work without the first node."""
         with trio.move_on_after(120):
             async with trio.open_nursery() as operator:
                 operator.start_soon(self.finish)
@@ -120,7 +122,7 @@ class GrowingWorld(ChangingWorld):
 
 
 async def scenario(rng, trace):
-    """One seed."""
+    """Runs tests.sim.changing.scenario in a growing cluster."""
     return await changing.scenario(rng, trace, make_world=GrowingWorld)
 
 
@@ -130,7 +132,7 @@ class SelfGrowingWorld(GrowingWorld):
     grow_after_seconds = 1.0
 
     async def widen(self):
-        """Left to the cluster."""
+        """Does nothing, because the cluster takes this step itself."""
 
 
 async def self_growing_scenario(rng, trace):

@@ -1,7 +1,7 @@
-"""A new or an upgraded store, while the rebalancer splits, moves and rebuilds its partitions.
+"""Simulates a new or upgraded store while the rebalancer splits, moves and rebuilds partitions.
 
-An operator only adds, retires and destroys drives and nodes, and changes their mind. Beside the clients' buckets there
-is one that nobody writes to, so its listing, its usage and its objects must be exact at every moment.
+The operator only adds, retires and destroys drives and nodes, and cancels retirements. No client
+writes to the bucket "still", so its listing, usage and objects must be exact at all times.
 """
 
 from contextlib import suppress
@@ -58,7 +58,7 @@ def upgraded(layout):
 
 
 class MovingWorld(ChangingWorld):
-    """`drives` are all that exist, whether or not they hold anything."""
+    """A cluster that rebalances. `drives` includes the drives that hold nothing."""
 
     make_oracle = PartitionOracle
     profiles = PROFILES
@@ -163,7 +163,7 @@ class MovingWorld(ChangingWorld):
     # -- the operator
 
     async def operate(self):
-        """Change after change, without waiting for the moves of the last one."""
+        """Makes changes until cancelled, without waiting for their moves."""
         left = []
         while True:
             await trio.sleep(self.rng.choice([0.2, 1, 3]))
@@ -171,7 +171,7 @@ class MovingWorld(ChangingWorld):
             await getattr(self, left.pop())(self.follow())
 
     def width(self, layout):
-        """How many drives the store needs."""
+        """Returns the number of drives that the store needs."""
         return layout.n
 
     def _usable(self, layout):
@@ -244,7 +244,7 @@ class MovingWorld(ChangingWorld):
             self.follow()
 
     async def finish(self):
-        """The operator sees to it that there are enough drives, and lists new ones, as a store without parity needs."""
+        """Adds drives when too few are left. Without parity, it also lists them in the layout."""
         while True:
             await trio.sleep(1)
             layout = self.follow()
@@ -260,10 +260,10 @@ class MovingWorld(ChangingWorld):
         active = {one.node for one in layout.nodes if one.state == "active"}
         return [d for d in self.hosted if self.node_of(d) in active and d.state in ANSWERING]
 
-    # -- the end
+    # -- final checks
 
     def unfinished(self):
-        """What the rebalancer has yet to do, in words."""
+        """Returns descriptions of the work that the rebalancer has yet to do."""
         layout = self.follow()
         usable = {one.drive for one in self._usable(layout)}
         left = [
@@ -294,7 +294,7 @@ class MovingWorld(ChangingWorld):
 
 
 async def scenario(rng, trace, *, make_world=MovingWorld):
-    """One seed: clients, faults and an operator together, then calm, then the checks."""
+    """Runs clients and an operator under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = make_world(rng, nursery, trace)
         has_two_sets = world.feature_level < SUPPORTED_LEVEL and rng.random() < 0.6

@@ -1,4 +1,4 @@
-"""The store without a safeguard, which the checkers must notice."""
+"""Mutants of the store. Each removes one safeguard, and the checkers must detect the result."""
 
 import builtins
 import dis
@@ -14,7 +14,7 @@ from cluster.register.messages import Accept, Accepted
 
 
 class Forgetful:
-    """LEARN and confirmation aside, acknowledges what it has not made durable."""
+    """A drive that acknowledges an ACCEPT before it is durable."""
 
     def __init__(self, drive):
         self._drive = drive
@@ -32,7 +32,7 @@ class Forgetful:
 
 @contextmanager
 def replaced(owner, name, value):
-    """`owner.name` is `value` for a while."""
+    """Temporarily replaces `owner.name` with `value(original)`."""
     usual = getattr(owner, name)
     setattr(owner, name, value(usual))
     try:
@@ -42,7 +42,7 @@ def replaced(owner, name, value):
 
 
 def edited(function, old, new):
-    """For a while, `function` runs as if its source had the text `new` in place of `old`."""
+    """Returns a context in which `function` runs with `old` replaced by `new` in its source."""
     source = textwrap.dedent(inspect.getsource(function))
     assert source.count(old) == 1, f"{function.__name__} has changed: adapt its mutant"
     namespace = dict(function.__globals__)

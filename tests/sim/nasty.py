@@ -1,4 +1,7 @@
-"""What a seed may set to its worst: queues, rings, times, caches. Most seeds turn a few of them, some none."""
+"""Gives extreme values to a random selection of queue sizes, timeouts, caches and other limits.
+
+Most seeds change a few settings, and some change none.
+"""
 
 import contextlib
 import math
@@ -20,7 +23,7 @@ from cluster.rpc.node import PeerSettings
 from cluster.rpc.server import ServingSettings
 from tests.drives.memory import drive as memory_drive, index
 
-# Bounds that no settings object holds. Changed for one run at a time, in this process alone.
+# Limits that are module constants instead of settings. They are patched during one run.
 CONSTANTS: tuple[tuple[ModuleType, str, float], ...] = (
     (scan, "_PAGE_ROWS", 2),
     (index, "ROWS_PASSED", 1),
@@ -32,7 +35,8 @@ CONSTANTS: tuple[tuple[ModuleType, str, float], ...] = (
     (group_read, "_MAX_READS", 4),
     (deleted_buckets, "ROWS_AT_A_TIME", 1),
 )
-# Together they make each tick a long one: a commit begins before the writers of the last one have heard of it.
+# Together these simulate long ticks of the event loop, in which a commit begins before the writers
+# of the previous one are notified.
 LONG_TICKS = (
     (group_commit, "_EARLY_COMMIT_OPERATIONS", 1),
     (group_commit, "_SECOND_COMMIT_OPERATIONS", 1),
@@ -42,7 +46,7 @@ LONG_TICKS = (
 
 @attrs.define(kw_only=True)
 class Nasty:
-    """The settings of a run. `turned` names what is not as usual, for the trace."""
+    """The settings of a run. `turned` names those with extreme values, for the trace."""
 
     core: CoreSettings
     limits: Limits
@@ -50,7 +54,7 @@ class Nasty:
     chunk: int
     grace_ms: int
     cache_bytes: int
-    drop_replies: float  # the share of a drive's answers that never arrive
+    drop_replies: float  # the share of a drive's replies that are dropped
     constants: tuple[tuple[ModuleType, str, float], ...]
     turned: tuple[str, ...]
 
@@ -59,7 +63,7 @@ class Nasty:
         cls, rng, *, round_seconds, hedge_seconds, grace_ms, shares=(0.0, 0.1, 0.1, 0.3), layout_seconds=5.0,
         grow_after_seconds=math.inf, rebuild_seconds=math.inf,
     ):  # fmt: skip
-        """A kind of seed: how much is turned, then what."""
+        """Chooses the share of extreme settings, and then the value of each setting."""
         share = rng.choice(shares)
         turned = []
 
@@ -124,7 +128,7 @@ class Nasty:
                 call_seconds=5.0,
                 ping_seconds=1.0,
                 ping_timeout_seconds=1.0,
-                suspect_seconds=3.0,  # within the seconds that faults last
+                suspect_seconds=3.0,  # shorter than the longest faults
                 max_waiting=turn("max_waiting", 4096, 12),
             ),
             server=ServingSettings(max_calls=turn("max_calls", 1024, 8)),
@@ -149,7 +153,7 @@ class Nasty:
 
     @contextlib.contextmanager
     def applied(self):
-        """The bounds that are module constants, for the time of a run."""
+        """Patches the module constants for the duration of a run."""
         usual = [(module, name, getattr(module, name)) for module, name, _ in self.constants]
         for module, name, value in self.constants:
             setattr(module, name, value)
@@ -161,7 +165,7 @@ class Nasty:
 
 
 class LossyFace:
-    """A drive whose answers may get lost on their way, until `rate` is set to 0."""
+    """A proxy for a drive that drops each reply with the probability `rate`."""
 
     def __init__(self, drive, rng, rate):
         self._drive, self._rng, self.rate = drive, rng, rate

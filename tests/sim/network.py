@@ -1,8 +1,10 @@
-"""A network in virtual time: delay, loss, reorder, bandwidth, resets, partitions both ways and one way, clogs, duplicates.
+"""Simulates a network in virtual time.
 
-What QUIC promises is kept: a stream is reliable and ordered in itself, streams are independent. Loss therefore shows as
-delay, reorder between streams, and a link that stays dead breaks the connection with all its streams on both ends. A
-duplicate is a whole call that arrives a second time, as 0-RTT data may. All randomness comes from one Random.
+It models delay, loss, reordering, bandwidth, resets, duplicates, and symmetric and asymmetric
+partitions. As in QUIC, each stream is reliable and ordered, and streams are independent. Packet
+loss therefore appears as delay and as reordering between streams. A link that stays blocked breaks
+the connection and all its streams at both ends. A duplicate is a whole RPC that arrives twice, as
+0-RTT data can. All randomness comes from one Random.
 """
 
 import operator
@@ -26,7 +28,9 @@ SLOW_PATH_SHARE = 0.1
 
 @attrs.define(kw_only=True)
 class LinkSettings:
-    """One direction between two nodes. Seconds, bytes a second, chances per segment or call."""
+    """The properties of a link, in seconds, bytes per second, and probability per segment or
+    RPC.
+    """
 
     delay: float = 0.001
     jitter: float = 0.001
@@ -35,14 +39,14 @@ class LinkSettings:
     duplicate: float = 0.0
     bandwidth: float = 100e6
     retransmit_seconds: float = 0.05
-    idle_seconds: float = 5.0  # a connection that hears nothing for so long is dead
+    idle_seconds: float = 5.0  # a connection breaks after being blocked for this long
     dial_seconds: float = 1.0
     window: int = WINDOW  # bytes that a sender may be ahead of its reader
 
 
 @attrs.define(eq=False, slots=False)
 class Link:
-    """What lies on the way from one node to another."""
+    """One direction of the path between two nodes."""
 
     settings: LinkSettings
     rng: Random
@@ -53,7 +57,7 @@ class Link:
     sent: int = 0
 
     def send(self, pipe: "Pipe", data: bytes | None) -> None:
-        """Put a segment on its way; None: the end of the stream."""
+        """Sends a segment, or the end of the stream if `data` is None."""
         if self.blocked:
             self.held.append((pipe, data))
         else:
@@ -81,8 +85,8 @@ class Pipe:
     def __init__(self, link: Link) -> None:
         self.link = link
         self.segments: deque[tuple[float, bytes | None]] = deque()
-        self.size = 0  # sent and not read
-        self.broken = False  # cut: neither side can use it
+        self.size = 0  # bytes that were sent but not yet read
+        self.broken = False  # after a reset, neither side can use it
         self.deaf = False  # the reader has closed
         self.sender, self.receiver = Waiter(), Waiter()
         self.on_arrival = self.receiver.wake
@@ -288,13 +292,13 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
             self._out.wake()
 
     def reset(self) -> None:
-        """Both directions, on both ends."""
+        """Breaks both directions of the stream, at both ends."""
         self._out.break_off()
         self._into.break_off()
 
 
 class _Connection:
-    """Between two nodes: the streams that break together."""
+    """A connection between two nodes, whose streams break together."""
 
     def __init__(self) -> None:
         self.streams: list[SimStream] = []
@@ -308,7 +312,7 @@ class _Connection:
 
 
 class SimNetwork:
-    """All nodes and what lies between them. `nursery` outlives the run."""
+    """The links and connections between all nodes. `nursery` must outlive the run."""
 
     def __init__(
         self,
@@ -328,7 +332,7 @@ class SimNetwork:
         return SimTransport(self, node)
 
     def link(self, source: NodeId, target: NodeId) -> Link:
-        """One direction, to look at or to change."""
+        """Returns the link from `source` to `target`, which a test may modify."""
         link = self._links.get((source, target))
         if link is None:
             link = self._links[source, target] = self._new_link()
@@ -340,7 +344,7 @@ class SimNetwork:
     # -- faults
 
     def block(self, source: NodeId, target: NodeId) -> None:
-        """Nothing passes in this direction; after the idle time the connection is dead."""
+        """Blocks one direction. The connection breaks after the idle timeout."""
         link = self.link(source, target)
         if not link.blocked:
             link.blocked = True
@@ -366,18 +370,18 @@ class SimNetwork:
         self.block(other, one)
 
     def heal(self) -> None:
-        """Everything passes again."""
+        """Unblocks all links, and restores their settings."""
         for (source, target), link in sorted(self._links.items()):
             link.settings = attrs.evolve(self.settings)
             self.unblock(source, target)
 
     def use(self, settings: LinkSettings) -> None:
-        """Everything passes again, over links with these settings."""
+        """Unblocks all links, and gives them these settings."""
         self.settings = settings
         self.heal()
 
     def crash(self, node: NodeId) -> None:
-        """The node's process is gone, and its connections with it."""
+        """Removes the node's server, and breaks its connections."""
         self._servers.pop(node, None)
         for pair, connection in sorted(self._connections.items()):
             if node in pair:
@@ -448,11 +452,11 @@ class SimTransport:
     async def open_stream(
         self, peer: NodeId, traffic: Traffic = Traffic.CALLS, size: int = 0
     ) -> CallStream:
-        del traffic  # one connection is enough here: calls of all kinds break together
+        del traffic  # all kinds of traffic share one connection here
         return await self.network.open_stream(self.node, peer)
 
     def disconnect_silent(self, peer, since):
-        """The simulated network ends silent connections by itself, and may deliver late until then."""
+        """Does nothing. The network times out idle connections, and may deliver until then."""
 
     async def serve(self, handler: StreamHandler) -> None:
         await self.network.serve(self.node, handler)

@@ -1,7 +1,7 @@
-"""The white box: what drives say is watched at their border, and what they hold is looked at, against the invariants of the protocol.
+"""A white-box oracle that checks the drives' messages and stored state against the invariants.
 
-Nothing of the product is changed for it: `watch` stands between a drive and whoever asks it, and reads the drive's
-disk, which no message shows. Names of invariants (I1, I4, ...) are the protocol's.
+It needs no hooks in the product. `watch` wraps a drive to intercept requests and replies, and the
+oracle reads the simulated disk directly. docs/invariants.md defines the invariants (I1, I4, ...).
 """
 
 import hashlib
@@ -37,7 +37,7 @@ from tests.sim.checkers import ViolationError
 
 
 def holdings_of(drive):
-    """What the drive believes that it holds."""
+    """Returns the drive's own view of the partitions that it holds."""
     return drive._registers.holdings
 
 
@@ -57,52 +57,59 @@ def _counts_for_reads(drive, partition):
 
 
 class Oracle:
-    """Of one world, whose drives are in the order of their positions in the one set, unless it says otherwise in `sets`."""
+    """The oracle of one world.
+
+    Unless the world replaces `sets`, the drives form one erasure set, in the order of positions.
+    """
 
     def __init__(self):
-        self.drives = []  # all that there are
+        self.drives = []  # all drives that exist
         self.sets = lambda: [self.drives]  # for each set its drives, in the order of the positions
         self.system = self.members  # the drives of the system set
-        self._promised = {}  # (drive, row): [(ballot shown, ballot promised)]
+        self._promised = {}  # (drive, row): [(ballot reported, ballot promised)]
         self._states = {}  # (row, ballot): hash of the state
-        self._durable = set()  # (data id, position) that a drive said to be durable
+        self._durable = set()  # (data id, position) of each shard that was reported as durable
         self._prints = {}  # drive: {(data id, position): fingerprint}
-        self._damaged = {}  # (drive, (data id, position)): what a bad disk has made of it
+        self._damaged = {}  # (drive, (data id, position)): fingerprint after injected corruption
         self._buried = {}  # row: the highest ballot at which a tombstone was proposed
         self._deleted = (
             set()
-        )  # buckets of whose deletion a drive was told; it may forget that between two looks
-        self._ballots = {}  # drive: {row: ballot} at the last look
+        )  # buckets whose deletion was sent to a drive, which may drop the fence between checks
+        self._ballots = {}  # drive: {row: ballot} at the last check
         # (drive, row): the partition, and the ids of its drives in the epoch in which the drive was told to purge the row
         self._purges = {}
         self._stays = {}  # drive: the epoch in which it last began to join the system set
 
     def members(self):
-        """The drives of all sets."""
+        """Returns the drives of all sets."""
         return [drive for drives in self.sets() for drive in drives]
 
     def holders(self, drive, row):
-        """Those that hold the row with this drive, and are not gone."""
+        """Returns the existing drives of the set in which this drive holds the row."""
         groups = [self.system()] if bucket_of(row) == SYSTEM_BUCKET else self.sets()
         there = {other.drive_id for other in self.drives}
         for drives in groups:
             if any(other.drive_id == drive.drive_id for other in drives):
                 return [other for other in drives if other.drive_id in there]
-        return []  # it has no place any more
+        return []  # the drive no longer has a position
 
     def forget(self, drive):
-        """It is gone, with what was on it."""
+        """Stops tracking a drive that was destroyed."""
         self.drives = [other for other in self.drives if other.drive_id != drive.drive_id]
 
     def watch(self, drive, bare):
-        """The drive, watched; `bare` is the MemoryDrive that it is, or stands before."""
+        """Returns a proxy for `drive` that reports here. `bare` is the underlying MemoryDrive."""
         self.drives.append(bare)
         return WatchedDrive(self, drive, bare)
 
-    # -- what is said
+    # -- checks of messages
 
     def on_accept_sent(self, message):
-        """I4: no ACCEPT introduces a body before enough of its shards are durable. I1: a ballot names one state."""
+        """Checks an ACCEPT request.
+
+        - I1: each ballot has only one state.
+        - I4: a body is introduced only after enough of its shards are durable.
+        """
         self._same_state(message.row, message.ballot, message.stored.encoded)
         if message.state.is_tombstone:
             buried = self._buried.get(message.row, BALLOT_ZERO)
@@ -116,7 +123,7 @@ class Oracle:
             self._deleted.add(message.bucket)
 
     def on_purge_sent(self, drive, message):
-        """Notes whom a purge concerns, because the layout may have changed by the next look."""
+        """Records the drives that a purge concerns, as the layout may change before the check."""
         holdings = holdings_of(drive)
         if holdings.layout is not None and holdings.layout.epoch == message.epoch:
             for named in message.rows:
@@ -152,7 +159,12 @@ class Oracle:
             raise ViolationError(f"I1: two states of {row!r} at {ballot}")
 
     def on_reply(self, drive, request, reply, asked):
-        """I12: only who may, votes: when it was `asked`, the drive was in this state. What it decided then may become durable later. I1: nothing below a promise. I5, and I11: what is shown is durable."""
+        """Checks a reply. `asked` is the state of the drive when the request arrived.
+
+        - I12: only a voter votes. It may have left that state by the time its vote is durable.
+        - I1: a drive accepts no ballot below one that it has promised.
+        - I5, I11: a drive reports only durable states.
+        """
         if not isinstance(reply, Promise | Accepted | Value | Page):
             return
         if drive.state not in ANSWERING or {drive.state, asked}.isdisjoint(VOTING):
@@ -178,7 +190,10 @@ class Oracle:
 
     @staticmethod
     def _durable_ballot(drive, row, forgotten=BALLOT_ZERO):
-        """`forgotten`, where the row may have been forgotten by right since, or the drive knows that it lost it."""
+        """Returns the ballot of a row on the drive's disk.
+
+        Returns `forgotten` if the row may have been purged legitimately, or is known to be lost.
+        """
         index = drive.disk.index
         if has_lost(index, row):
             return forgotten
@@ -190,14 +205,14 @@ class Oracle:
         return forgotten if gone else BALLOT_ZERO
 
     def on_staged(self, drive, header):
-        """I5: a shard is durable before it is said to be. I6: its bytes are what they were."""
+        """Checks that a shard reported as durable is on disk (I5), and that none changed (I6)."""
         if not drive.disk.holds(header.data_id, header.position):
             raise ViolationError(f"I5: {drive.drive_id[0]} calls a shard durable that it lacks")
         self._durable.add((header.data_id, header.position))
         self._check_prints(drive)
 
     def acknowledged(self, row, version_ballot):
-        """I5: a write that a client was told of is durable on an accept quorum."""
+        """Checks that an acknowledged write is durable on an accept quorum (I5)."""
         self._check_durable(row, version_ballot, self.drives, len(self.drives))
 
     def _check_durable(self, row, version_ballot, drives, n):
@@ -209,24 +224,24 @@ class Oracle:
                 f"I5: {row!r} at {version_ballot} was acknowledged with {have} drives"
             )
 
-    # -- what is held
+    # -- checks of stored state
 
     def damaged(self, drive):
-        """The atlas has changed bytes under this drive. They stay so, or a repair makes them what they were."""
+        """Records injected corruption. A shard may then have its corrupt or its original bytes."""
         known = self._prints.get(drive.drive_id, {})
         for key, shard in drive.disk.shards.items():
             if known.get(key) != (found := _print_of(shard)):
                 self._damaged[drive.drive_id, key] = found
 
     def look(self):
-        """At every drive, as it is on the disk."""
+        """Checks the durable state of every drive."""
         for drive in self.drives:
             self._check_prints(drive)
             self._check_rows(drive)
         self.check_repair_queue()
 
     def _check_prints(self, drive):
-        """I6: a shard's bytes never change under its name, unless the disk changes them."""
+        """Checks that no shard has changed, except by injected corruption (I6)."""
         known = self._prints.setdefault(drive.drive_id, {})
         for key, shard in drive.disk.shards.items():
             found = _print_of(shard)
@@ -237,7 +252,11 @@ class Oracle:
                 raise ViolationError(f"I6: shard {key} of {drive.drive_id[0]} has changed")
 
     def _check_rows(self, drive):
-        """I1: one state for each ballot. I9: a row goes only as a tombstone that all hold, and ballots only rise."""
+        """Checks the rows of a drive against those at the last check.
+
+        - I1: each ballot has only one state.
+        - I9: ballots never fall, and a row is purged only as a tombstone that all its drives hold.
+        """
         self.follow_system_set(drive)
         index = drive.disk.index
         before = self._ballots.get(drive.drive_id, {})
@@ -262,9 +281,10 @@ class Oracle:
         self._ballots[drive.drive_id] = now
 
     def _joins_after_purge(self, other, drive, row):
-        """Whether `other` had no place when `drive` purged the row, has no such row, and is not asked for it yet.
+        """Returns whether `other` joined after the purge, lacks the row, and is not yet read.
 
-        It can only copy the tombstone or nothing, and it copies the floor before reads count it.
+        Such a drive can copy only the tombstone or nothing, and it copies the floor before it
+        counts in read quorums.
         """
         purge = self._purges.get((drive.drive_id, row))
         if purge is None or row in other.disk.index.rows:
@@ -273,11 +293,14 @@ class Oracle:
         return other.drive_id not in concerned and not _counts_for_reads(other, partition)
 
     def dead(self):
-        """Buckets that some drive knows to be gone."""
+        """Returns the buckets that any drive has recorded as deleted."""
         return {bucket for drive in self.members() for bucket in drive.disk.index.control().dead}
 
     def newest(self, drives):
-        """The newest chosen state of every row of a bucket that lives, of those that these drives hold."""
+        """Returns the newest intact copy of each row on these drives, with its index.
+
+        At equal ballots, a copy marked as chosen is preferred. Deleted buckets are skipped.
+        """
         dead, best = self.dead(), {}
         for drive in drives:
             index = drive.disk.index
@@ -296,7 +319,7 @@ class Oracle:
         return best
 
     def parts_of(self, head, index):
-        """All parts of a stored state, those of a list that lies beside it included."""
+        """Yields all parts of a stored state, including those in separately stored part lists."""
         bodies = unpack_bodies(head.bodies)
         for version in decode_state(head.state).versions:
             yield from version.parts
@@ -305,7 +328,10 @@ class Oracle:
                 yield from decode_parts(data) if data is not None else ()
 
     def check_repair_queue(self):
-        """I17: for every chosen state, a position without its shard is a durable debt. What lies in other sets is owed there."""
+        """Checks that each missing shard of a chosen state has a repair entry or a hint (I17).
+
+        Remote bodies are skipped, because their own set tracks them.
+        """
         for set_id, drives in enumerate(self.sets()):
             for row, (head, index) in self.newest(drives).items():
                 if head.flags & CHOSEN and not is_part(row):
@@ -331,12 +357,12 @@ class Oracle:
                     )
 
     def sound_shards(self, part):
-        """How many positions of a body hold their shard, and no block of it is rotten."""
+        """Returns the number of a body's positions that hold an intact shard."""
         drives = self.sets()[part.set_id]
         return sum(is_sound(drive.disk, part.data_id, p) for p, drive in enumerate(drives))
 
     def unreferenced(self):
-        """What nobody refers to and is still there, in words."""
+        """Returns descriptions of the stored shards and bodies to which nothing refers."""
         newest, found = self.newest(self.members()), []
         referred = {part.data_id for state in newest.values() for part in self.parts_of(*state)}
         for drive in self.members():
@@ -355,7 +381,7 @@ class Oracle:
         return found
 
     def strays(self):
-        """Rows of parts whose upload is closed, in words."""
+        """Returns descriptions of the part rows whose upload is closed."""
         newest = self.newest(self.members())
         found = []
         for row in filter(is_part, newest):
@@ -366,7 +392,10 @@ class Oracle:
         return found
 
     def differences(self):
-        """Rows that not all drives of their set hold at one ballot, in words, but for dead buckets, which go drive by drive."""
+        """Returns descriptions of the rows whose ballots differ among the drives of their set.
+
+        Deleted buckets are skipped, because each drive removes their rows independently.
+        """
         dead = self.dead()
         held = {
             drive.drive_id: {
@@ -394,7 +423,7 @@ class Oracle:
 
 
 class WatchedDrive:
-    """A drive, with the oracle at its border."""
+    """A proxy for a drive that reports requests and replies to the oracle."""
 
     def __init__(self, oracle, drive, bare):
         self._oracle, self._drive, self._bare = oracle, drive, bare
@@ -432,7 +461,7 @@ def _print_of(shard):
 
 
 class WatchedStage:
-    """A stage, whose end the oracle hears of."""
+    """A proxy for a shard writer that notifies the oracle when the shard is staged."""
 
     def __init__(self, oracle, drive, header, stage):
         self._oracle, self._drive, self._header, self._stage = oracle, drive, header, stage
@@ -449,7 +478,7 @@ class WatchedStage:
 
 
 def is_sound(disk, data_id, position):
-    """Whether the shard is there, and every block has its checksum."""
+    """Returns whether the shard exists, and all its blocks match their checksums."""
     if not disk.holds(data_id, position):
         return False
     shard = disk.shards.get((data_id, position))

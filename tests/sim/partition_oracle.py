@@ -13,7 +13,7 @@ from tests.sim.oracle import Oracle, has_lost, holdings_of, is_sound
 
 
 def holding_of(drive, head):
-    """The drive's place in the partition of a stored row, or None."""
+    """Returns the drive's holding in the partition of a stored row, or None."""
     holdings = holdings_of(drive)
     return holdings.find(holdings.set_of(head.flags), head.row)
 
@@ -24,13 +24,14 @@ def locate(layout, set_id, row):
 
 
 class PartitionOracle(Oracle):
-    """The world sets `layout` to a function that returns the newest one."""
+    """An oracle that follows the layout. The world sets `layout` to return the newest one."""
 
     def __init__(self):
         super().__init__()
         self.layout = None
         self._owners = {}  # data id: the row by which its shards are placed
-        self._voted = {}  # drive: (epoch, {row: (set, ballot)}) of the rows on which it voted at the last look
+        # drive: (epoch, {row: (set, ballot)}) of the rows on which it voted at the last check
+        self._voted = {}
         self._purged = {}  # row: the highest ballot of a tombstone that a voter has purged
         self._lost = {}  # (drive, row): (epoch, set, ballot) of a chosen state that the drive has lost
 
@@ -93,7 +94,7 @@ class PartitionOracle(Oracle):
         return drives if len(drives) == len(partition.positions) else []
 
     def acknowledged(self, row, version_ballot):
-        """I5: a write that a client was told of is durable on an accept quorum of its partition."""
+        """Checks that an acknowledged write is durable on an accept quorum (I5)."""
         drives = self._first_holders(row) or self.drives
         self._check_durable(row, version_ballot, drives, self.layout().n)
 
@@ -112,7 +113,11 @@ class PartitionOracle(Oracle):
                 yield head
 
     def _check_rows(self, drive):
-        """I1: one state for each ballot. I9: while a drive stays in a partition, ballots rise and only tombstones go."""
+        """Checks the rows of a drive against those at the last check.
+
+        - I1: each ballot has only one state.
+        - I9: while a drive stays in a partition, ballots never fall and only tombstones are purged.
+        """
         index, holdings = drive.disk.index, holdings_of(drive)
         for row, head in index.rows.items():
             if not head.is_corrupt:
@@ -145,7 +150,7 @@ class PartitionOracle(Oracle):
                 )
 
     def _current_heads(self):
-        """Yields the rows on which drives vote, both in their own opinion and by the newest layout."""
+        """Yields the rows on which drives vote, both by their own layout and by the newest one."""
         layout = self.layout()
         for drive in self.drives:
             for head in self._voted_heads(drive):
@@ -195,7 +200,7 @@ class PartitionOracle(Oracle):
         )
 
     def codes(self):
-        """The codes of the bodies of all objects, as pairs of k and m."""
+        """Returns the codes of the bodies of all objects, as pairs of k and m."""
         return {(part.k, part.m) for _, part in self._bodies()}
 
     def _positions_of(self, part):
@@ -207,7 +212,7 @@ class PartitionOracle(Oracle):
         return any(is_sound(one.disk, part.data_id, number) for one in drives)
 
     def differences(self):
-        """Rows and shards that are missing from a drive of their partition, or are on another drive, in words."""
+        """Returns descriptions of the rows and shards that are missing, stale or misplaced."""
         layout, dead, found = self.layout(), self.dead(), []
         copies = {}
         for drive in self.drives:

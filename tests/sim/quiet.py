@@ -1,4 +1,4 @@
-"""The cluster without faults, where every message, commit and read takes a given time: for what is counted and measured."""
+"""A cluster without faults and with fixed latencies, for tests that count or measure."""
 
 import math
 from contextlib import asynccontextmanager
@@ -12,7 +12,7 @@ from tests.sim.shapes import Shape
 
 
 class QuietWorld(ClusterWorld):
-    """All settings as usual, but that no node reads a register unasked."""
+    """A cluster without extreme settings, whose nodes do not poll the layout register."""
 
     shapes = (Shape(),)  # scripts rely on which drive has which position
     shares = (0.0,)
@@ -22,7 +22,10 @@ class QuietWorld(ClusterWorld):
 
 @asynccontextmanager
 async def quiet_world(rng, trace, *, delay, commit, read=0.0, make_world=QuietWorld):
-    """A world whose nodes see each other, and a bucket. Seconds; what else happens takes no time at all."""
+    """Yields a connected cluster and a bucket.
+
+    `delay`, `commit` and `read` are latencies in seconds. Everything else takes no time.
+    """
     async with trio.open_nursery() as nursery:
         world = make_world(rng, nursery, trace)
         links = LinkSettings(delay=delay, jitter=0.0, bandwidth=1e15)
@@ -37,7 +40,7 @@ async def quiet_world(rng, trace, *, delay, commit, read=0.0, make_world=QuietWo
         while world.feature_level > FIRST_LEVEL and not _lists_all_drives(world.newest_layout):  # noqa: ASYNC110
             await trio.sleep(0.1)
         bucket = await world.processes[NODES[0]].store.create_bucket("sim", "root", b"")
-        await trio.sleep(2)  # whoever promised first has made its ceiling durable for a while
+        await trio.sleep(2)  # lets the drives make their ballot ceilings durable
         yield world, bucket
         nursery.cancel_scope.cancel()
 

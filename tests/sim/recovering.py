@@ -57,7 +57,7 @@ class Recovering(Spread):
 
     @property
     def core(self):
-        """That of the node at which the operator works."""
+        """The core of the node that the operator uses."""
         return self.living[0].core
 
     async def open(self):
@@ -127,7 +127,7 @@ class Recovering(Spread):
     # -- the operator
 
     async def recover(self):
-        """Forces the recovery, and believes what it says. Returns the worst risk."""
+        """Forces the recovery, and records the keys reported as lost. Returns the worst risk."""
         core = self.core
         planned, _ = await prepare_recovery(core)
         survey = Survey(core.table, core.layout, core.layout_drives, planned.survivors.drives)
@@ -228,7 +228,7 @@ DISASTERS = {
 
 
 def _survivors(world, disaster):
-    """As many surviving drives of each set as a write quorum can do without."""
+    """Yields as many surviving drives of each set as an accept quorum can omit."""
     dead = [world.bare[-1][position] for position in disaster.positions]
     for drives in world.bare:
         left = [
@@ -238,7 +238,7 @@ def _survivors(world, disaster):
 
 
 async def strike(world, disaster):
-    """The last writes miss as many survivors as a quorum allows, and then the loss follows at once."""
+    """Causes the disaster, just after a system set change or writes that missed some survivors."""
     rng, behind = world.rng, list(_survivors(world, disaster))
     for key in KEYS:
         assert await world.write(key)
@@ -263,7 +263,7 @@ async def strike(world, disaster):
 
 
 async def scenario(rng, trace, disaster=None):
-    """One seed: whatever the recovery promises holds, through it and through the refilling of the set."""
+    """Checks the guarantees of a forced recovery, both after it and while the set is refilled."""
     disaster = disaster or DISASTERS[rng.choice(sorted(DISASTERS))]
     async with trio.open_nursery() as nursery:
         world = Recovering(rng, nursery, disaster.plan, trace.say)

@@ -1,6 +1,6 @@
-"""`python -m tests.sim.replay SEED WORLD`: one run of the simulator, with its trace.
+"""Replays one seed and prints its trace: `python -m tests.sim.replay SEED WORLD`.
 
-Worlds: see docs/simulation.md.
+docs/simulation.md lists the worlds.
 """
 
 import sys

@@ -200,7 +200,7 @@ async def act(rng, side, other, numbers, turns):
 
 
 async def scenario(rng, trace, *, turns=12):
-    """One seed: clients, senders and faults; then calm, a complete exchange, and the comparison."""
+    """Runs clients and replication under faults, then exchanges all versions and compares them."""
     with short_records(rng) if rng.random() < 0.8 else nullcontext():
         async with trio.open_nursery() as nursery:
             a, b = sides = [Side(rng, nursery, trace, name) for name in "ab"]
@@ -225,7 +225,7 @@ async def scenario(rng, trace, *, turns=12):
 
 
 async def compare(rng, a, b):
-    """After each side has sent all that it has, both have the same versions, apart from the deleted ones."""
+    """Sends all versions both ways, and checks that the stores agree on those not deleted."""
     for side, other in (a, b), (b, a):
         versions = await persist(side.versions)
         for version in rng.sample(versions, len(versions)):

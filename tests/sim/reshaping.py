@@ -336,7 +336,7 @@ class Episode:
             await self._propose(partial(change_node, node=node, **keys))
 
     async def switch_off(self):
-        """Takes the status at its word, and writes objects that the drives of those machines then lack."""
+        """Stops as many machines as the status allows, and reads and writes without them."""
         world = self.world
         claim, layout = await world.ask_status(), world.follow()
         unit, count = ("zone", claim.zones) if claim.zones else ("machine", claim.nodes or 0)

@@ -7,7 +7,7 @@ from tests.sim.cluster import ClusterWorld
 
 
 class ReturningWorld(ClusterWorld):
-    """Its disks keep what they have synced, so every drive returns, whether or not its last commit has landed."""
+    """A cluster whose disks keep synced data, so that every failed drive can be reopened."""
 
     harms_drives = False
     returned = 0
@@ -34,7 +34,7 @@ class ReturningWorld(ClusterWorld):
 
 
 async def scenario(rng, trace):
-    """One seed: clients and faults together, then calm, then the checks."""
+    """Runs clients under faults and drive outages, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = ReturningWorld(rng, nursery, trace)
         with world.nasty.applied():

@@ -1,8 +1,9 @@
-"""The one way into virtual time: same seed, same run.
+"""Runs a simulation deterministically in virtual time.
 
-Trio's scheduler shuffles each batch of runnable tasks with a private Random; re-seeding it (as hypothesis-trio does)
-and running under a VirtualClock makes a run a function of its seed. Inside there is no thread, no socket and
-no clock (seal.py sees to that): `SimRuntime.offload` runs in line and `wall_ms` is virtual.
+Trio's scheduler shuffles each batch of runnable tasks with a private Random. Seeding it, as
+hypothesis-trio does, and using a VirtualClock make a run a function of its seed. A run has no
+threads, sockets or real clocks, which seal.py enforces. `SimRuntime.offload` runs inline, and
+`wall_ms` is virtual.
 """
 
 import hashlib
@@ -24,18 +25,21 @@ EPOCH_MS = 1_750_000_000_000
 
 @attrs.define
 class Calendar:
-    """What all wall clocks of a world go by: days can pass at once, while whatever waits for seconds goes on waiting."""
+    """An offset shared by all wall clocks of a world.
+
+    It skips days without firing Trio timeouts.
+    """
 
     leapt_ms: int = 0
 
     def leap(self, hours: float) -> None:
-        """Time passes for everybody's wall clock."""
+        """Advances all wall clocks."""
         self.leapt_ms += int(hours * 3_600_000)
 
 
 @attrs.define
 class SimRuntime:
-    """cluster.base.runtime.Runtime in virtual time: one node's clock with its offset and drift, a seeded Random, a list of events."""
+    """A node's Runtime in virtual time, with clock skew, a seeded Random and recorded events."""
 
     rng: Random
     offset_ms: int = 0
@@ -57,13 +61,13 @@ class SimRuntime:
 
     def emit(self, event: object) -> None:
         if isinstance(event, TaskFailed):
-            raise event.error  # a bug, which a node survives and a simulated world must not
+            raise event.error  # a real node survives such a bug, but a simulation must fail
         self.events.append(event)
 
 
 @attrs.define
 class Trace:
-    """What happened, in order, hashed: two runs of one seed must give one hash, and a person can read the lines."""
+    """The readable log of a run. Two runs of the same seed must have the same digest."""
 
     lines: list[str] = attrs.field(factory=list)
 
@@ -78,7 +82,7 @@ class Trace:
 def simulate(
     main: Callable[[Random, Trace], Awaitable[Any]], *, seed: int, limit: float = 1_000.0
 ) -> Trace:
-    """Run `main(rng, trace)` in virtual time, at most `limit` virtual seconds."""
+    """Runs `main(rng, trace)` in virtual time, for at most `limit` virtual seconds."""
     trace, clock = Trace(), VirtualClock()
 
     async def bounded() -> None:

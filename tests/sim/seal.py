@@ -1,4 +1,4 @@
-"""No thread, socket, clock or entropy of the real world inside a simulated run: whoever reaches for one is told so."""
+"""Makes real threads, sockets, clocks and entropy raise an error during a simulation."""
 
 import contextlib
 import os
@@ -22,12 +22,15 @@ FORBIDDEN = (
 
 
 class LeakError(AssertionError):
-    """The real world was reached for."""
+    """A simulation used a source of nondeterminism."""
 
 
 @contextlib.contextmanager
 def sealed():
-    """For as long as a run takes. What was imported by its bare name before is out of reach of this; the linter bans these."""
+    """Disables the functions in FORBIDDEN for the duration of a run.
+
+    This does not affect names that were already imported with `from`, which are left to the linter.
+    """
     usual = [(owner, name, getattr(owner, name)) for owner, name in FORBIDDEN]
     for owner, name in FORBIDDEN:
         setattr(owner, name, _refuse(f"{owner.__name__}.{name}"))

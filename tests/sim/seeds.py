@@ -1,4 +1,4 @@
-"""Seed after seed of a world: none may fail; or, where a safeguard is switched off, one must be found that shows it."""
+"""Runs a scenario over many seeds, to show that all pass or that one detects a mutant."""
 
 from tests.sim.checkers import ViolationError
 from tests.sim.run import simulate
@@ -15,9 +15,9 @@ def sweep(scenario, seeds, world=""):
 
 
 def see_all(scenario, seeds, wanted, seen, world):
-    """Raises AssertionError unless the worlds of these seeds together show all that is wanted; `seen`: what one shows.
+    """Runs seeds like `sweep`, until everything in `wanted` has occurred.
 
-    It ends when all is seen. Otherwise like sweep.
+    `seen` returns what occurred in one world. Raises AssertionError if the seeds run out first.
     """
     missing = set(wanted)
     for seed in seeds:
@@ -32,14 +32,17 @@ def see_all(scenario, seeds, wanted, seen, world):
 
 
 def violation_of(error):
-    """What a checker has found, however deep in groups; None: the error is another."""
+    """Returns the message of the first ViolationError in an exception or its groups, or None."""
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(violation_of, error.exceptions)), None)
     return str(error) if isinstance(error, ViolationError) else None
 
 
 def find_violation(scenario, seeds, said):
-    """Raises AssertionError when the checkers find nothing that says so in any of these; whatever is no violation passes through."""
+    """Raises AssertionError unless a seed causes a violation whose message contains `said`.
+
+    Exceptions other than violations propagate.
+    """
     for seed in seeds:
         try:
             simulate(scenario, seed=seed)

@@ -1,4 +1,4 @@
-"""Two buckets that deduplicate a few contents, under the faults of away_world.py: nothing is lost, and nothing is left."""
+"""Checks that deduplication loses and leaks no data under the faults of away_world.py."""
 
 import contextlib
 from functools import partial
@@ -45,7 +45,7 @@ async def create_sharing_bucket(store, name, owner="root"):
 
 
 def copy_request(part, etag, rng):
-    """A write that shares the body of a part."""
+    """Returns a request that shares the body of a part."""
     return replace(
         part_request(b"", rng), same_as=part, seal=lambda _: Seal(etag=etag, attributes=b"")
     )
@@ -72,7 +72,7 @@ async def read_and_verify(store, bucket, key):
 
 
 def live_rows(world):
-    """The newest version of each register of a space, as the drives have it."""
+    """Returns the newest live version of each deduplication register on the drives."""
     newest = {}
     for drives in world.bare:
         for drive in drives:
@@ -84,7 +84,7 @@ def live_rows(world):
 
 
 def check_space(world, references):
-    """The spaces hold the referrers and the bodies of these references, and no others."""
+    """Checks that exactly the referrers and shared bodies of these references exist."""
     rows = live_rows(world)
     bodies = {part.shared.row for part in references}
     wanted = bodies | {referrer_row(part.shared.row, part.data_id) for part in references}
@@ -181,7 +181,7 @@ class SharingWorld(AwayWorld):
 
 
 async def scenario(rng, trace, *, turns=10):
-    """One seed: clients and faults together, then calm, then time for the collection, then the checks."""
+    """Runs clients under faults, waits for garbage collection, and checks the store."""
     async with trio.open_nursery() as nursery:
         world = SharingWorld(rng, nursery, trace.say, rng.choice(SHAPES))
         await world.settle()
@@ -200,7 +200,7 @@ async def scenario(rng, trace, *, turns=10):
         await world.drop_brief_bucket()
         await trio.sleep(9)
         await world.last_writes()
-        await trio.sleep(25)  # the age after which nobody can name a reference, and some rounds
+        await trio.sleep(25)  # covers the age rule for references, and several passes
         await world.check()
         nursery.cancel_scope.cancel()
     return world

@@ -1,4 +1,4 @@
-"""One node over MemoryDrives of a random code, in virtual time: faults by an atlas, several proposers, every checker afterwards."""
+"""Simulates one node with a random erasure code, several proposers and a budget of faults."""
 
 from random import Random
 
@@ -31,7 +31,7 @@ FAULTS = (
 
 
 class SingleNode(World):
-    """The node, its drives, and what clients saw."""
+    """A simulated node with its drives and client history."""
 
     further_drives = (0, 1, 2, 2, 3)  # beyond k + m; each seed takes one of these numbers
 
@@ -40,7 +40,7 @@ class SingleNode(World):
         self.calendar = Calendar()
         self.runtime = SimRuntime(Random(rng.getrandbits(64)), calendar=self.calendar)
         profile = rng.choice([Profile(4, 2), Profile(2, 1), Profile(2, 2), Profile(1, 1)])
-        # The atlas: never more than m shards of a set, nor a drive that the accept quorum needs, at once.
+        # At most m drives are impaired at once, and an accept quorum always remains.
         self.budget = min(profile.m, profile.n - Quorum(profile.n).accept)
         self.nasty = Nasty.draw(rng, round_seconds=0.5, hedge_seconds=0.02, grace_ms=1_000)
         # All coordinators know when a register is written, as the gateways of a node do.
@@ -82,7 +82,7 @@ class SingleNode(World):
         return [self.faces[ref.drive[0]] for ref in voters_of(self.layout, partition).refs]
 
     def coordinator(self, nursery):
-        """A store of its own over the same drives: several proposers, as several nodes would be."""
+        """Returns a new ObjectStore on the same drives, which acts as an independent proposer."""
         rng = self.rng
         runtime = SimRuntime(
             Random(rng.getrandbits(64)),
@@ -107,15 +107,15 @@ class SingleNode(World):
         )  # fmt: skip
 
     async def client(self, store, name):
-        """One client of one coordinator."""
+        """Runs one client on one coordinator."""
         for _ in range(self.clients.habits.turns):
             await trio.sleep(self.rng.choice(self.clients.habits.pauses))
             await self.clients.turn(store, name)
 
-    # -- faults: never more at once than the code and the quorums bear, so that any violation is a bug
+    # -- faults, which stay within what the code and the quorums tolerate, so any violation is a bug
 
     async def chaos(self):
-        """One fault after the other."""
+        """Injects one fault after another, until cancelled."""
         while True:
             await trio.sleep(self.rng.uniform(0.01, 0.5))
             fault, drive = self.rng.choice(FAULTS), self.rng.choice(self.drives)
@@ -126,7 +126,7 @@ class SingleNode(World):
                 healed.faults.hung = healed.faults.full = False
 
     def strike(self, fault, drive):
-        """One fault, if the budget allows. False: nothing was done."""
+        """Injects a fault if the budget allows it, and returns whether it did."""
         rng = self.rng
         hurt = [d for d in self.drives if is_hurt(d) or self.owes(d)]
         if fault == "clock":
@@ -153,7 +153,7 @@ def _store_layout(drive, layout):
 
 
 async def scenario(rng, trace, *, mutate=None):
-    """One seed: clients and faults together, then calm, then the checks."""
+    """Runs clients under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = SingleNode(rng, nursery, trace, mutate)
         trace.say("shape", world.shape)

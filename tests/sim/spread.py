@@ -27,16 +27,16 @@ from tests.sim.run import SimRuntime
 from tests.sim.shapes import Shape
 
 CLUSTER = ClusterId(b"c" * 16)
-DRIVES_A_SET = 32  # numbers kept apart
+DRIVES_A_SET = 32  # the drive numbers that are reserved for each set
 
 
 @attrs.define(kw_only=True)
 class Plan:
-    """What a world is made of."""
+    """The hardware and the settings of a world."""
 
     profile: Profile = attrs.field(factory=lambda: Profile(4, 2))
     nodes: int = 3
-    machines: tuple[str, ...] = ()  # of the nodes; none: each has one for itself
+    machines: tuple[str, ...] = ()  # the machine of each node; by default, each has its own
     shape: Shape | None = None  # replaces `nodes`; by default, there are k + m equal drives
     sets: int = 1  # only version 1.0 made several, so such a store has feature level 1
     later_profile: Profile | None = None  # of all sets but the first
@@ -130,7 +130,7 @@ class Spread:
         return self.lives[node]
 
     def crash(self, node: NodeId) -> None:
-        """Process and power: what was pending on the node's drives is lost."""
+        """Cuts the power of a node, which loses the pending writes of its drives."""
         self.say("crash", node)
         self.lives[node].die()
         self.network.crash(node)
@@ -144,7 +144,7 @@ class Spread:
                 self.network.partition(node, other)
 
     async def settle(self) -> None:
-        """Until every node sees every other."""
+        """Waits until every node sees all others as up."""
         for life in self.lives.values():
             for peer in self.nodes:
                 if peer != life.node:
@@ -153,7 +153,10 @@ class Spread:
 
 
 class Life:
-    """One process of a node: what it does after its death has no effect, though its tasks may still wait for deadlines."""
+    """One process of a node, from its start to its crash.
+
+    After the crash its tasks may run until their deadlines, but they have no effect.
+    """
 
     def __init__(self, world: Spread, node: NodeId) -> None:
         self.world, self.node = world, node
@@ -177,13 +180,13 @@ class Life:
         self.store = self.core.store
 
     async def open_stream(self, peer, traffic=Traffic.CALLS, size=0):
-        """The network, as a process sees it: gone with its death."""
+        """Opens a stream to a peer. Raises PeerDownError if this process has crashed."""
         if self.died.is_set():
             raise PeerDownError("we are dead")
         return await self._transport.open_stream(peer, traffic)
 
     def disconnect_silent(self, peer, since):
-        """The simulated network ends silent connections by itself, and may deliver late until then."""
+        """Does nothing. The network times out idle connections, and may deliver until then."""
 
     async def serve(self, handler):
         await self._transport.serve(handler)
@@ -199,7 +202,7 @@ class Life:
 
 
 class Face:
-    """A drive of the process's own node, gone with its death."""
+    """A proxy for a local drive, which stops working when the process crashes."""
 
     def __init__(self, inner, died: trio.Event) -> None:
         self._inner, self._died = inner, died
@@ -245,7 +248,7 @@ class Face:
 
 
 def in_a_spread(plan: Plan, work, seed: int):
-    """Run `work(world)` in virtual time, when every node sees every other."""
+    """Returns a scenario that runs `work(world)` once all nodes are connected."""
 
     async def main(rng, trace):
         async with trio.open_nursery() as nursery:

@@ -1,4 +1,4 @@
-"""Transitions, restores and deletions of tiered versions under faults; afterwards nothing is lost or left (I25)."""
+"""Checks that transitions, restores and deletions under faults lose and leak no data (I25)."""
 
 from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
@@ -33,12 +33,12 @@ FOREIGN = ("COLD", b"of someone else!")
 
 @attrs.define
 class SimTiers:
-    """What the tiers hold, and what is wrong with them. `on_step` is called before and after each change."""
+    """The contents and faults of the tiers. `on_step` is called before and after each change."""
 
     copies: dict = attrs.field(factory=lambda: {FOREIGN: b"not ours"})
     partial: set = attrs.field(factory=set)
     is_down: bool = False
-    corrupts: bool = False  # what is written now
+    corrupts: bool = False  # whether new copies are corrupted
     loses_answers: bool = False  # a change takes effect, and is reported as failed
     on_step: object = lambda: None
 
@@ -242,7 +242,7 @@ class TierWorld(AwayWorld):
             await trio.sleep(self.rng.choice([0.02, 0.5, 2]))
             setattr(self.tiers, fault, False)
 
-    # -- what must hold afterwards
+    # -- final checks
 
     async def calm(self) -> None:
         self.tiers.is_down = self.tiers.corrupts = self.tiers.loses_answers = False
@@ -312,7 +312,7 @@ async def tier_world(rng, trace, versioning=Versioning.ENABLED, *, spills=False,
 
 
 async def scenario(rng, trace, *, turns=12):
-    """One seed: clients and faults together, then calm, then the checks. Sometimes the bucket is deleted first."""
+    """Runs clients under faults, sometimes deletes the bucket, and then checks the store."""
     versioning = rng.choice([Versioning.UNVERSIONED, Versioning.ENABLED, Versioning.ENABLED])
     spills, shape = rng.random() < 0.5, rng.choice(SHAPES)
     async with tier_world(rng, trace, versioning, spills=spills, shape=shape) as (world, bucket):

@@ -1,4 +1,6 @@
-"""Multipart uploads of the workload: opened by one client, filled and closed by others, whenever they please."""
+"""The workload's multipart uploads, which any client may continue, complete or abort at any
+time.
+"""
 
 from functools import partial
 
@@ -11,28 +13,28 @@ from cluster.register.keys import object_row
 from tests.sim.checkers import FOREVER, Op, ViolationError
 from tests.sim.content import content, part_request, tag_of
 
-MANY_PARTS = 18  # more than a record keeps
+MANY_PARTS = 18  # more than fit into a record
 
 
 @attrs.define(kw_only=True, eq=False)
 class SimUpload:
-    """An upload, and what became of it. The object that it makes has one value, however often Complete is sent."""
+    """An upload and its outcome. Its object has the same value however often Complete is sent."""
 
     bucket: object
     key: bytes
     upload_id: bytes
-    op: Op  # its effect on the key: a put from the first Complete to the first answer
-    cuts: list[tuple[int, int]]  # of each part, in the value's bytes
+    op: Op  # its effect on the key: a put that lasts from the first Complete to the first success
+    cuts: list[tuple[int, int]]  # the byte range of each part
     opened: tuple[float, float]
-    parts: dict[int, str] = attrs.field(factory=dict)  # validators of parts that were acknowledged
+    parts: dict[int, str] = attrs.field(factory=dict)  # the ETags of acknowledged parts
     closing: float = FOREVER  # when the first Complete or Abort was sent
     closed: float = FOREVER  # when the first one was answered
-    completed: list = attrs.field(factory=list)  # stamps that Complete was answered with
+    completed: list = attrs.field(factory=list)  # version ballots returned by Complete
     is_aborted: bool = False
     abort_sent: bool = False
 
     def body(self, number):
-        """The bytes of part `number`."""
+        """Returns the bytes of part `number`."""
         start, stop = self.cuts[number - 1]
         return content(self.op.value)[start:stop]
 
@@ -42,12 +44,12 @@ class SimUpload:
         return [n for n in range(1, len(self.cuts) + 1) if n not in self.parts]
 
     def close(self):
-        """An answer says that it is closed."""
+        """Records that a response has shown the upload to be closed."""
         self.closed = min(self.closed, trio.current_time())
 
 
 class Multipart:
-    """The part of the workload that knows uploads."""
+    """The multipart operations of the workload."""
 
     def __init__(self):
         self.uploads: list[SimUpload] = []
@@ -55,11 +57,11 @@ class Multipart:
         self.part_history: list[Op] = []  # (upload id, number)
 
     def of(self, bucket):
-        """The uploads of a bucket's incarnation that somebody may still want to close, and some that are closed."""
+        """Returns all uploads of this incarnation of a bucket, including closed ones."""
         return [u for u in self.uploads if u.bucket.bucket_id == bucket.bucket_id]
 
     async def upload_turn(self, kind, store, bucket, who):
-        """Something about uploads; where there is none, one is opened."""
+        """Runs one multipart operation, or creates an upload if the bucket has none."""
         known = self.of(bucket)
         still_open = [u for u in known if u.closed == FOREVER]
         if kind == "list uploads":
@@ -81,9 +83,9 @@ class Multipart:
                     await self.list_parts(store, upload, who)
 
     async def open_upload(self, store, bucket, key, who):
-        """Open one, and perhaps send all parts and complete it at once, twice, or while it is aborted.
+        """Creates an upload, and usually sends its parts and races Complete and Abort requests.
 
-        Whether it was opened, and nothing else.
+        Returns (whether the upload was created, None).
         """
         rng = self.rng
         value = self.draw_value()
@@ -117,7 +119,7 @@ class Multipart:
         return True, None
 
     async def send_part(self, store, upload, who):
-        """A part that is lacking, or one again; sometimes something else first, which it supersedes."""
+        """Uploads a missing part or repeats one, sometimes after other data for the same number."""
         rng = self.rng
         number = rng.choice(upload.lacking or range(1, len(upload.cuts) + 1))
         bodies = [upload.body(number)]
@@ -141,7 +143,7 @@ class Multipart:
             answered = await self.attempt(op, who, work, "part", number)
             if op.outcome == "failed":
                 op.outcome = (
-                    "unknown"  # what was stored before the upload turned out to be closed is there
+                    "unknown"  # the part may have been stored before the upload was found closed
                 )
             if answered and op.start > upload.closed:
                 raise ViolationError(f"a part was taken after the upload was closed: {upload}")
@@ -154,9 +156,9 @@ class Multipart:
                 upload.parts.pop(number, None)
 
     async def complete(self, store, upload, who):
-        """Complete, which may be the first or a repeat: whether there was an answer, and nothing else.
+        """Sends a first or repeated Complete. Returns (whether the result is definite, None).
 
-        All that it can say is judged together with its likes.
+        All Complete requests of an upload count as one operation in the history of the key.
         """
         choices = [
             PartChoice(number=n, etag=part_request(upload.body(n), self.rng).seal(0).etag)
@@ -195,7 +197,7 @@ class Multipart:
             self._completed(upload, op)
         elif errors and isinstance(errors[0], NotFoundError) and errors[0].kind == "upload":
             upload.close()
-            # What was completed is remembered with the key, and forgotten with its tombstone.
+            # A repeat may find nothing, because completions are purged with the key's tombstone.
             is_first = upload.closing == begun and not upload.completed
             if is_first and not upload.abort_sent:
                 raise ViolationError(f"an upload that nobody closed is not there: {upload}")
@@ -213,7 +215,7 @@ class Multipart:
             whole.outcome, whole.end = "ok", op.end
 
     async def abort(self, store, upload, who):
-        """Abort; Complete may race with it."""
+        """Aborts an upload, possibly in a race with Complete."""
         upload.closing, upload.abort_sent = min(upload.closing, trio.current_time()), True
         op = Op(kind="abort", key=upload.op.key, value=upload.op.value)
 
@@ -230,7 +232,7 @@ class Multipart:
             upload.op.outcome = "failed"
 
     async def list_parts(self, store, upload, who):
-        """What it says of each number is a look at that part, unless the upload was being closed."""
+        """Lists parts, and records a read of each, unless the upload was being closed."""
         after, limit = self.rng.choice([0, 0, 1]), self.rng.choice([1, 2, 1000])
         pages = []
 
@@ -259,7 +261,7 @@ class Multipart:
             ]
 
     async def list_uploads(self, store, bucket, who):
-        """A page of open uploads, kept for the check at the end. Whether there was an answer, and nothing else."""
+        """Records a page of open uploads for the final check. Returns (answered, None)."""
         pages = []
         limit = self.rng.choice([1, 1000])
 
@@ -276,7 +278,7 @@ class Multipart:
         return True, None
 
     def check_uploads(self):
-        """Open uploads are listed, closed ones are not. Raises ViolationError."""
+        """Raises ViolationError if a listing omitted an open upload or included a closed one."""
         for bucket_id, begun, ended, shown, more in self.upload_pages:
             if [key for key, _ in shown] != sorted(key for key, _ in shown):
                 raise ViolationError(f"uploads are out of order: {shown}")

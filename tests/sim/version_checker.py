@@ -1,7 +1,7 @@
-"""What the simulator knows about versions beyond the linearizability checker of `storectl chaos`.
+"""Checks of versions that go beyond the linearizability checker of `storectl chaos`.
 
-That is the versioning modes which a write may have met, and the stamps: they fall within a listing, a version's id is
-its version ballot, and neither ever changes.
+They determine the versioning modes that a write may have seen. They also check that version ballots
+descend within a listing, that a version's id is its ballot, and that neither changes.
 """
 
 import math
@@ -19,7 +19,7 @@ from tests.sim.checkers import ViolationError
 
 @attrs.define
 class ModeChange:
-    """The bucket's mode: asked for, and acknowledged (math.inf: it was not)."""
+    """A change of the versioning mode. `acknowledged` is math.inf unless it was acknowledged."""
 
     mode: Versioning
     called: float
@@ -27,9 +27,9 @@ class ModeChange:
 
 
 def modes_of(op: KeyOperation, changes: Sequence[ModeChange]) -> frozenset[Versioning]:
-    """The modes that a write may follow: none that a later change had ended before the write began.
+    """Returns the versioning modes that may have been in force during a write.
 
-    A write whose outcome is unknown follows the bucket for as long as it may still take effect.
+    A write whose outcome is unknown may take effect under any later mode as well.
     """
     end = op.end if op.is_definite else math.inf
     return frozenset(
@@ -42,12 +42,12 @@ def modes_of(op: KeyOperation, changes: Sequence[ModeChange]) -> frozenset[Versi
 
 @attrs.define
 class Observations:
-    """What every sight of a version says of it, for good: the stamp and the id of a value."""
+    """The version ballot and the id with which each value was first seen."""
 
     known: dict[tuple[bytes, Any], tuple[object, str]] = attrs.field(factory=dict)
 
     def note(self, key: bytes, value: Any, version: Version) -> str:
-        """The version's id. Raises ViolationError where it was seen under another, or with another stamp."""
+        """Returns a version's id. Raises ViolationError if its id or its ballot has changed."""
         version_id = version_text(version.version_id)
         if version_id not in {NULL, version.version_ballot.pack().hex()}:
             raise ViolationError(f"{key!r}: {version_id} is not its version ballot")
@@ -58,7 +58,10 @@ class Observations:
         return version_id
 
     def note_all(self, key: bytes, rows: Sequence[tuple[Any, Version, bool]]) -> list[Any]:
-        """A listing of one key: (value, version, is latest), newest first. Raises ViolationError."""
+        """Checks the listing of one key, and returns its pairs of version id and value.
+
+        `rows` are (value, version, is latest), newest first. Raises ViolationError.
+        """
         stamps = [version.version_ballot for _, version, _ in rows]
         if stamps != sorted(set(stamps), reverse=True):
             raise ViolationError(f"{key!r}: versions out of order: {stamps}")
@@ -70,7 +73,7 @@ class Observations:
 def check_versions(
     history: Mapping[bytes, Sequence[KeyOperation]], changes: Sequence[ModeChange]
 ) -> None:
-    """Raises ViolationError with the history of the first key that no order explains."""
+    """Raises ViolationError with the first history of a key that is not linearizable."""
     for key, operations in history.items():
         for op in operations:
             if isinstance(op, Put):

@@ -38,7 +38,7 @@ async def send(store, request):
         told = {name.decode().lower(): value.decode() for name, value in error.headers}
         return HttpReply(error.status, f"{error.code}: {error.message}".encode(), told)
     except ClusterError:
-        return HttpReply()  # the body was broken off
+        return HttpReply()  # the body was truncated
     length = len(answer.body) if answer.length is None else answer.length
     return HttpReply(answer.status, answer.body, {"content-length": str(length), **answer.headers})
 
@@ -52,7 +52,7 @@ async def send_until_answered(store, request):
 
 
 class RequestClients:
-    """The workload, in the shape that the worlds expect of their clients."""
+    """An adapter that lets a world use the workload as its clients."""
 
     def __init__(self, rng, trace, habits):
         self.rng, self.trace, self.habits = rng, trace, habits
@@ -109,12 +109,12 @@ def pauses(rng):
 
 
 def records(rng):
-    """Most seeds have short records, whose versions move all the time."""
+    """Returns a context that shortens records in most seeds, so that versions spill often."""
     return short_records(rng) if rng.random() < 0.8 else nullcontext()
 
 
 async def run_clients(world, any_store, turns):
-    """All clients to their end, under faults and pauses. Then everything is calm."""
+    """Runs all clients to completion under faults and pauses, and then ends the faults."""
     world.clients.habits.turns = turns
     with pauses(world.rng):
         async with trio.open_nursery() as faults:
@@ -128,7 +128,7 @@ async def run_clients(world, any_store, turns):
 
 
 async def scenario(rng, trace, *, turns=30):
-    """One node with several coordinators."""
+    """Runs the workload on one node with several coordinators."""
     with records(rng):
         async with trio.open_nursery() as nursery:
             world = RequestNode(rng, nursery, trace)
@@ -143,7 +143,7 @@ async def scenario(rng, trace, *, turns=30):
 
 
 async def cluster_scenario(rng, trace, *, turns=30):
-    """Three nodes over a network."""
+    """Runs the workload on a cluster."""
     with records(rng):
         async with trio.open_nursery() as nursery:
             world = RequestCluster(rng, nursery, trace)
@@ -158,7 +158,7 @@ async def cluster_scenario(rng, trace, *, turns=30):
             world.network.use(LINKS[world.links])
             await run_clients(world, any_store, turns)
             await world.settle()
-            world.calendar.leap(100)  # data that no version has is so old that it goes
+            world.calendar.leap(100)  # makes unreferenced data old enough to be collected
             with trio.move_on_after(12):
                 await world.collect()
             await world.clients.check(any_store())

@@ -1,8 +1,9 @@
-"""Versioned buckets under faults: puts, markers, deletions by id, tags, reads and listings, while the bucket's mode changes.
+"""Simulates a versioned bucket under faults, while its versioning mode changes.
 
-On one node with several coordinators, or through each of three nodes; with records as they are, or with so short ones
-that old versions move all the time. `python -m tests.sim.replay SEED versions` (or `versions-cluster`, `spill`,
-`spill-cluster`) replays one seed.
+Clients put, tag, read, list and delete versions, on one node with several coordinators or on a
+cluster. The spill scenarios shorten records, so that old versions keep moving to spill registers.
+`python -m tests.sim.replay SEED versions` (or `versions-cluster`, `spill`, `spill-cluster`) replays
+one seed.
 """
 
 from contextlib import contextmanager, suppress
@@ -43,7 +44,7 @@ WRITES = {"put", "create", "upload"}
 
 
 class Deaf:
-    """A drive that misses most of what it should learn, as over a lossy link: readers must confirm."""
+    """A drive that drops most LEARN messages, so that readers must confirm its states."""
 
     def __init__(self, drive, rng):
         self._drive, self._rng = drive, rng
@@ -57,7 +58,7 @@ class Deaf:
 
 
 class VersionClients:
-    """What clients do in a versioned bucket, and what they saw."""
+    """The clients of a versioned bucket, and their history."""
 
     def __init__(self, rng, trace, habits):
         self.rng, self.trace, self.habits = rng, trace, habits
@@ -65,16 +66,16 @@ class VersionClients:
         self.history = {key: [] for key in KEYS}
         self.observed = Observations()
         self.changes = [ModeChange(Versioning.UNVERSIONED, -1.0, -1.0)]
-        self.ids = {key: [NULL] for key in KEYS}  # that clients know
+        self.ids = {key: [NULL] for key in KEYS}  # the version ids that clients have seen
 
     async def administrator(self, any_store):
-        """Changes the mode now and then: one at a time."""
+        """Sets the versioning mode three times, with random pauses."""
         for mode in (
             Versioning.ENABLED,
             *self.rng.choices([Versioning.ENABLED, Versioning.SUSPENDED], weights=[1, 2], k=2),
         ):
             await trio.sleep(self.rng.choice([0.0, 0.05, 0.5]))
-            with trio.move_on_after(30):  # the node may die over it
+            with trio.move_on_after(30):  # the node may crash meanwhile
                 await self.change(any_store(), mode)
 
     async def change(self, store, mode):
@@ -92,7 +93,7 @@ class VersionClients:
         self.trace.say("mode", mode, change.acknowledged)
 
     async def turn(self, store, name):
-        """One thing that a client does."""
+        """Runs one random step of a client."""
         try:
             bucket = await store.get_bucket("sim")
         except ClusterError as error:
@@ -123,7 +124,7 @@ class VersionClients:
         self.trace.say(name, kind, key, op.outcome)
 
     def draw(self, kind, key):
-        """An operation that starts now."""
+        """Returns an operation of this kind that starts now."""
         rng, start = self.rng, trio.current_time()
         if kind in WRITES:
             value = (next(self.numbers), rng.choice(SIZES))
@@ -177,7 +178,7 @@ class VersionClients:
         return version_id
 
     async def look(self, store, bucket, key, version_id):
-        """The id, content and tags of a version whose bytes are right; None: there is none."""
+        """Verifies a version's bytes. Returns its id, content and tags, or None if it is absent."""
         try:
             found = await store.get(bucket, key, version_id and parse_version_id(version_id))
         except DeleteMarkerError as error:
@@ -195,7 +196,7 @@ class VersionClients:
         }
 
     async def listed(self, store, bucket, key):
-        """The versions of one key, on one page: its state at one moment."""
+        """Returns the versions of one key from a single page, which must be an atomic snapshot."""
         page = await store.list_versions(
             bucket, prefix=key, delimiter=b"", start=VersionPosition(key), limit=1000
         )
@@ -206,7 +207,7 @@ class VersionClients:
         return seen
 
     async def list_page(self, store, bucket):
-        """All keys over small pages: in order, and nothing twice."""
+        """Lists all versions in small pages, and checks for disorder and duplicates."""
         start, rows = VersionPosition(b""), []
         try:
             while start is not None:
@@ -225,7 +226,7 @@ class VersionClients:
             raise ViolationError(f"a version is listed twice: {named}")
 
     async def upload(self, store, bucket, key, value):
-        """A multipart upload of one part or two, completed once or twice."""
+        """Uploads a value in one or two parts, and sends Complete once or twice."""
         data, choices = content(value), []
         upload = await store.create_upload(bucket, key, b"")
         bodies = (data[:100], data[100:]) if len(data) > 100 else (data,)
@@ -252,7 +253,7 @@ class VersionClients:
             raise (unknown or errors)[0]
 
     async def check(self, store):
-        """What is left must be readable, and everything that was seen have one explanation."""
+        """Checks that all remaining versions are readable, and that the history is linearizable."""
         bucket = await persist(lambda: store.get_bucket("sim"))
         for key in KEYS:
             listing = await self.record(
@@ -281,7 +282,7 @@ def value_of(version):
 
 
 class VersionedNode(SingleNode):
-    """One node, whose drives are deaf in half of the seeds."""
+    """One node, whose drives drop most LEARN messages in half of the seeds."""
 
     make_clients = VersionClients
 
@@ -295,7 +296,7 @@ class VersionedNode(SingleNode):
 
 
 class VersionedCluster(ClusterWorld):
-    """Three nodes over a network."""
+    """A cluster with a versioned bucket."""
 
     make_clients = VersionClients
 
@@ -305,7 +306,7 @@ class VersionedCluster(ClusterWorld):
 
 
 async def scenario(rng, trace, *, turns=14):
-    """One seed: clients, an administrator and faults together, then calm, then the checks."""
+    """Runs clients and mode changes on one node under faults, and then checks the store."""
     async with trio.open_nursery() as nursery:
         world = VersionedNode(rng, nursery, trace)
         stores = [world.coordinator(nursery) for _ in range(rng.randint(1, 3))]
@@ -323,7 +324,7 @@ async def scenario(rng, trace, *, turns=14):
 
 
 async def cluster_scenario(rng, trace, *, turns=14):
-    """The same through every node of three."""
+    """Runs clients and mode changes on a cluster under faults, and then checks the store."""
     async with trio.open_nursery() as nursery:
         world = VersionedCluster(rng, nursery, trace)
         trace.say("links", world.links)
@@ -334,7 +335,7 @@ async def cluster_scenario(rng, trace, *, turns=14):
         await world.settle()
 
         async def create():
-            with suppress(ExistsError):  # by an earlier try, whose answer was lost
+            with suppress(ExistsError):  # an earlier attempt succeeded, but its reply was lost
                 await any_store().create_bucket("sim", "root", b"")
 
         # Some seeds give a write less time than two round trips of their links take.
@@ -348,7 +349,7 @@ async def cluster_scenario(rng, trace, *, turns=14):
                 clients.start_soon(world.collect)
         world.calm()
         await world.settle()
-        world.calendar.leap(100)  # data that no version has is so old that it goes
+        world.calendar.leap(100)  # makes unreferenced data old enough to be collected
         with trio.move_on_after(12):
             await world.collect()
         await world.check(any_store())
@@ -358,7 +359,7 @@ async def cluster_scenario(rng, trace, *, turns=14):
 
 @contextmanager
 def short_records(rng):
-    """Records of a few versions."""
+    """Temporarily limits records to between one and three versions."""
     usual = spill.MOST_VERSIONS, spill.KEPT_VERSIONS
     spill.MOST_VERSIONS, spill.KEPT_VERSIONS = rng.choice([(1, 1), (2, 1), (3, 2)])
     try:
@@ -368,19 +369,19 @@ def short_records(rng):
 
 
 async def spill_scenario(rng, trace):
-    """`scenario`, while old versions move."""
+    """Runs `scenario` with short records, so that old versions spill."""
     with short_records(rng):
         return await scenario(rng, trace)
 
 
 async def spill_cluster_scenario(rng, trace):
-    """`cluster_scenario`, while old versions move."""
+    """Runs `cluster_scenario` with short records, so that old versions spill."""
     with short_records(rng):
         return await cluster_scenario(rng, trace)
 
 
 async def run_clients(world, faults, any_store, turns):
-    """Clients and administrator to their end; then the faults stop."""
+    """Runs the clients and the administrator to completion, and then cancels the faults."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(world.clients.administrator, any_store)
         world.clients.habits.turns = turns

@@ -1,4 +1,4 @@
-"""Clients: what they do to buckets and objects, and what they saw. The same for one node and for a cluster."""
+"""Generates client operations on buckets and objects, and records their history."""
 
 import contextlib
 from itertools import count
@@ -30,13 +30,13 @@ TURNS = {
 UPLOAD_TURNS = {"open", "part", "complete", "abort", "list parts", "list uploads"}
 KEYS = (b"a", b"b/1", b"b/2", b"b/2/x", b"b0", b"c", b"c/", b"d/e/f")
 SPANS = ((b"", b""), (b"", b""), (b"", b"/"), (b"", b"/"), (b"b", b"/"), (b"b/", b"/"), (b"b/", b""), (b"c", b""))  # fmt: skip
-LIVE_SECONDS = 5.0  # what an operation may take when nothing is broken any more
+LIVE_SECONDS = 5.0  # the time limit of an operation after the faults have ended
 STILL_BUCKET = "still"  # a world may keep one of this name, which no client touches
 
 
 @attrs.define(kw_only=True)
 class Habits:
-    """What the clients of a seed like to do."""
+    """The parameters of the workload for one seed."""
 
     names: tuple[str, ...]
     keys: tuple[bytes, ...]
@@ -46,11 +46,11 @@ class Habits:
     patience: tuple[float, ...] = (0.01, 30, 30, 30, 30)
     clients: int
     turns: int
-    leaps: int  # how often days pass at once
+    leaps: int  # how often the wall clocks jump ahead
 
     @classmethod
     def draw(cls, rng, k, block, chunk, pauses):
-        """Of every seed another kind."""
+        """Returns random parameters."""
         keys = KEYS[: rng.choice([1, 3, 5, len(KEYS)])]
         sizes = border_sizes(k, block, chunk)
         clients, turns = rng.choice([(2, 10), (3, 10), (4, 10), (5, 13), (1, 30)])
@@ -67,7 +67,10 @@ class Habits:
 
 
 class Workload(Multipart):
-    """All clients of a run together. `acknowledged(row, version_ballot)` is told of every write, the moment it is acknowledged."""
+    """All clients of a run.
+
+    `acknowledged(row, version_ballot)` is called as soon as a write is acknowledged.
+    """
 
     def __init__(self, rng, trace, habits):
         super().__init__()
@@ -76,11 +79,11 @@ class Workload(Multipart):
         self.names: list[Op] = []  # of bucket names
         self.pages: list[ListPage] = []
         self.numbers = count(1)
-        self.held = {}  # the bucket of each name as somebody last saw it: perhaps no longer so
+        self.held = {}  # the bucket that was last seen under each name, which may be stale
         self.acknowledged = lambda row, version_ballot: None
 
     async def turn(self, store, who):
-        """One thing that a client does."""
+        """Runs one random step of a client."""
         rng = self.rng
         name = rng.choice(self.habits.names)
         kind = rng.choices(list(TURNS), list(TURNS.values()))[0]
@@ -104,17 +107,17 @@ class Workload(Multipart):
             await self.on_key(kind, store, bucket, self.draw_key(), who)
 
     def draw_key(self):
-        """Some keys are hot."""
+        """Returns a random key, with a bias towards hot keys."""
         return self.rng.choices(self.habits.keys, self.habits.heat)[0]
 
     def draw_value(self):
-        """A number that nobody wrote before, and a size."""
+        """Returns a value with a unique number and a random size."""
         return next(self.numbers), self.rng.choice(self.habits.sizes)
 
-    # -- how an operation ends
+    # -- outcomes
 
     async def attempt(self, op, who, work, *words):
-        """Carry it out and note how it ended. True: it was answered."""
+        """Runs `work`, and records the outcome in `op`. Returns whether it is ok or refused."""
         op.start = trio.current_time()
         error = None
         try:
@@ -135,7 +138,7 @@ class Workload(Multipart):
         return done
 
     def note_gone(self, bucket, start, error):
-        """Somebody was told that the bucket is no more."""
+        """Records that the bucket no longer exists, if `error` says so."""
         if isinstance(error, NotFoundError) and error.kind == "bucket":
             self.held.pop(bucket.name, None)
             self.names.append(
@@ -145,7 +148,7 @@ class Workload(Multipart):
 
     @contextlib.contextmanager
     def watching(self, bucket):
-        """Notes when the bucket turns out to be gone."""
+        """Records in the history if the block fails because the bucket no longer exists."""
         start = trio.current_time()
         try:
             yield
@@ -156,7 +159,7 @@ class Workload(Multipart):
     # -- buckets
 
     async def find(self, store, name, who):
-        """Whether there was an answer, and the bucket of that name; None: there is none."""
+        """Looks up a bucket. Returns (answered, the bucket or None)."""
         found = []
         op = Op(kind="get", key=name)
         self.names.append(op)
@@ -175,7 +178,7 @@ class Workload(Multipart):
         return answered, None
 
     async def create_bucket(self, store, name, who):
-        """Each incarnation has its own number, which its owner's name keeps."""
+        """Creates a bucket, and stores its unique incarnation number as the name of its owner."""
         op = Op(kind="create", key=name, value=next(self.numbers))
         self.names.append(op)
 
@@ -185,7 +188,7 @@ class Workload(Multipart):
         return await self.attempt(op, who, work, "create bucket"), None
 
     async def list_buckets(self, store, who):
-        """What it says of each name is a look at that name."""
+        """Lists the buckets, and records the result as a read of each name."""
         found = []
 
         async def look():
@@ -203,7 +206,7 @@ class Workload(Multipart):
             ]
 
     async def drop_bucket(self, store, bucket, who, *, clear):
-        """Delete a bucket, after its keys or in spite of them: whether there was an answer, and nothing else."""
+        """Deletes a bucket, after its keys if `clear` is set. Returns (answered, None)."""
         if clear:
             for key in self.habits.keys:
                 await self.on_key("delete", store, bucket, key, who)
@@ -222,13 +225,13 @@ class Workload(Multipart):
 
         answered = await self.attempt(op, who, work, "drop bucket", op.expected)
         if op.outcome == "failed" and not is_gone:  # another deletion must explain that it is gone
-            op.outcome = "unknown"  # whoever meets it half done finishes it
+            op.outcome = "unknown"  # another request may finish a partial deletion
         return answered, None
 
     # -- keys
 
     async def on_key(self, kind, store, bucket, key, who):
-        """One operation on one key."""
+        """Runs and records one operation on a key. Returns (answered, value)."""
         if kind == "copy":
             return await self.copy(store, bucket, key, who)
         op = Op(kind="get" if kind == "head" else kind, key=(int(bucket.owner), key))
@@ -246,7 +249,7 @@ class Workload(Multipart):
         return await self.attempt(op, who, work, kind), op.value
 
     async def carry_out(self, kind, store, bucket, op):
-        """What the store is asked for."""
+        """Sends the request for `op` to the store."""
         key = op.key[1]
         match kind:
             case "get" | "head":
@@ -269,7 +272,7 @@ class Workload(Multipart):
         self.acknowledged(object_row(bucket.bucket_id, op.key[1]), version.version_ballot)
 
     async def copy(self, store, bucket, key, who, *, origin=None):
-        """A copy of whatever lies under another key, perhaps in another bucket; or of the `origin`, a bucket and a key."""
+        """Copies `origin`, a pair of bucket and key, or by default a random key of any bucket."""
         op = Op(kind="put", key=(int(bucket.owner), key))
         self.history.append(op)
         where = self.rng.choice([bucket, *self.held.values()])
@@ -290,7 +293,7 @@ class Workload(Multipart):
         return await self.attempt(op, who, work, "copy"), op.value
 
     async def read(self, store, bucket, key, *, head_only=False):
-        """The value under the key, its bytes looked at; None: absent."""
+        """Returns the value of a key or None, and verifies its bytes unless `head_only` is set."""
         try:
             found = await store.get(bucket, key, for_reading=not head_only)
         except NotFoundError as error:
@@ -327,7 +330,7 @@ class Workload(Multipart):
     # -- listings
 
     async def list_pages(self, store, bucket, who):
-        """One page or a walk over several."""
+        """Lists one or more consecutive pages, and checks that the listing advances."""
         rng = self.rng
         prefix, delimiter = rng.choice(SPANS)
         start = rng.choice([b"", b"", b"", b"b/2", b"c"])
@@ -350,7 +353,7 @@ class Workload(Multipart):
             start = page.resume
 
     async def list_page(self, store, bucket, who, prefix, delimiter, start, limit):
-        """Whether there was an answer, and the page."""
+        """Lists and records one page. Returns (answered, page)."""
         found = []
 
         async def work():

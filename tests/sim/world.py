@@ -1,4 +1,4 @@
-"""What the simulated worlds have in common: drives with a budget of faults, what they hold, and the checks afterwards."""
+"""The drive faults and the final checks that the simulated worlds share."""
 
 import contextlib
 from functools import partial
@@ -18,22 +18,20 @@ from tests.sim.workload import LIVE_SECONDS, Workload
 
 
 class World:
-    """Drives, clients, and what both say. A subclass makes `rng`, `trace`, `drives`, `calendar` and `clients`."""
+    """The base of worlds. A subclass sets `rng`, `trace`, `drives`, `calendar` and `clients`."""
 
     make_clients = Workload
-    checks_space = False  # whether what nobody refers to must be gone when every grace is over
-    space_seconds = (
-        200  # that this may take: a seed may have healing look at one row in two seconds
-    )
+    checks_space = False  # whether the final checks include `check_space`
+    space_seconds = 200  # its time limit; with some seeds, healing handles one row in two seconds
 
     async def look(self):
-        """The oracle, every now and then."""
+        """Runs the oracle's checks at random intervals, until cancelled."""
         while True:
             await trio.sleep(self.rng.uniform(0.5, 3))
             self.oracle.look()
 
     def calm(self):
-        """Nothing is broken any more, but for what is broken for good."""
+        """Ends all transient faults. Permanent damage remains."""
         for drive in self.drives:
             drive.faults.hung = drive.faults.full = False
             drive.faults.commit_seconds = 0.002
@@ -41,17 +39,17 @@ class World:
             face.rate = 0.0
 
     async def collect(self):
-        """What the drives' upkeep does."""
+        """Runs the drives' garbage collection periodically, until cancelled."""
         while True:
             await trio.sleep(self.rng.uniform(0.5, 1.5))
             for drive in self.drives:
                 with contextlib.suppress(DriveError):
                     await drive.collect()
-            # Far more often than a node does, and in the middle of requests.
+            # Drop caches far more often than a real node does, and in the middle of requests.
             self.drives[int(trio.current_time() * 1000) % len(self.drives)].drop_caches()
 
     async def pass_days(self):
-        """Now and then hours or days pass at once, with uploads open and requests under way."""
+        """Advances the wall clocks by up to days, while uploads are open and requests run."""
         for _ in range(self.clients.habits.leaps):
             await trio.sleep(self.rng.uniform(0.1, 4))
             hours = self.rng.choice([0.1, 5, 30, 100])
@@ -59,7 +57,7 @@ class World:
             self.calendar.leap(hours)
 
     def hurt(self, drive, fault):
-        """Something happens to one drive."""
+        """Injects a fault into one drive."""
         match fault:
             case "crash":
                 drive.crash()
@@ -76,10 +74,10 @@ class World:
                 self.oracle.damaged(drive)
             case "row":
                 drive.damaged = drive.disk.corrupt_row(self.rng)
-                drive.crash()  # or the row in memory would hide it
+                drive.crash()  # otherwise the cached row would hide the corruption
 
     def newest(self):
-        """The newest state of every row that some drive holds, but for parts whose upload is closed: these are on their way out."""
+        """Returns the newest state of every row on any drive, except parts of closed uploads."""
         best: dict[bytes, HeadRow] = {}
         for drive in self.drives:
             index = drive.disk.index
@@ -103,7 +101,7 @@ class World:
         return self.oracle.drives_at(locate(self.oracle.layout(), part.set_id, row).positions)
 
     def owes(self, drive):
-        """Whether it missed a shard while it was away: nothing repairs it here, so it cannot be counted on."""
+        """Returns whether the drive lacks a shard that it should hold."""
         return any(
             member is drive and not drive.disk.holds(part.data_id, position)
             for head in self.newest().values()
@@ -112,10 +110,10 @@ class World:
             for position, member in enumerate(self.drives_for(head.row, part))
         )
 
-    # -- what must hold afterwards
+    # -- final checks
 
     async def check(self, store):
-        """Everything can be read and written within seconds, all that was seen makes sense, and the drives hold it."""
+        """Checks liveness, the clients' history, and the data on the drives."""
         await self.use_everything(store)
         self.check_history()
         self.check_storage()
@@ -123,7 +121,7 @@ class World:
             await self.check_space()
 
     async def check_space(self):
-        """When every grace is over, nothing is left that nobody refers to, and all drives hold the same rows."""
+        """Checks that no garbage outlives the grace periods, and that the replicas converge."""
         self.calendar.leap(100)
         left = []
         for _ in range(self.space_seconds // 2):
@@ -138,7 +136,7 @@ class World:
         raise ViolationError(f"space, or equality: {left}")
 
     async def use_everything(self, store):
-        """Each kind of operation once more, with nothing broken."""
+        """Checks that each kind of operation completes after the faults have ended."""
         clients = self.clients
         clients.habits.patience = (2 * LIVE_SECONDS,)
         for name in clients.habits.names:
@@ -169,14 +167,14 @@ class World:
             await self.live(partial(clients.find, store, name, "final"))
 
     async def drop(self, store, name):
-        """As a client would after an answer that left it open: look first whether the bucket is there."""
+        """Empties and deletes a bucket, unless an earlier attempt has already deleted it."""
         answered, bucket = await self.clients.find(store, name, "final")
         if bucket is None:
             return answered, None
         return await self.clients.drop_bucket(store, bucket, "final", clear=True)
 
     async def live(self, call):
-        """`call` says first whether it was answered; it is repeated for as long as an operation may take."""
+        """Retries `call`, which returns (answered, result), for up to LIVE_SECONDS."""
         with trio.move_on_after(LIVE_SECONDS):
             while True:
                 answered, found = await call()
@@ -186,7 +184,7 @@ class World:
         raise ViolationError(f"the store did not recover in {LIVE_SECONDS} s: {call}")
 
     def check_history(self):
-        """Buckets, keys, parts, listings."""
+        """Checks the histories of buckets, keys, parts and listings."""
         clients = self.clients
         keys = by_key(clients.history)
         check_buckets(clients.names)
@@ -200,7 +198,7 @@ class World:
         clients.check_uploads()
 
     def check_storage(self):
-        """The oracle's last word; and enough shards of every chosen version are left, but for deleted buckets."""
+        """Runs the oracle, and checks that each chosen version has enough intact shards."""
         self.oracle.look()
         rows = self.newest().keys()
         spare = 0 if any(is_harmed(drive) for drive in self.drives) else 1
@@ -217,7 +215,7 @@ class World:
 
 
 def is_harmed(drive):
-    """Whether something is wrong with the drive that does not pass."""
+    """Returns whether the drive has permanent damage."""
     return (
         drive.state not in ANSWERING
         or drive.faults.fsync_fails
@@ -227,12 +225,12 @@ def is_harmed(drive):
 
 
 def is_hurt(drive):
-    """Whether the drive cannot be counted on."""
+    """Returns whether the drive is inactive, hung or permanently damaged."""
     return drive.state is not DriveState.ACTIVE or drive.faults.hung or is_harmed(drive)
 
 
 async def persist(call):
-    """Repeat what may be refused for a moment."""
+    """Retries `call` after transient errors. Raises ViolationError after 200 attempts."""
     for _ in range(200):
         try:
             return await call()

@@ -1,4 +1,4 @@
-"""The cluster with clocks that are wrong by hours or years: one or all, ahead or behind, from a start on or later."""
+"""Simulates a cluster in which some or all clocks are ahead or behind, by up to ten years."""
 
 from collections import defaultdict
 
@@ -13,7 +13,7 @@ ERRORS_MS = (100_000, 2 * HOUR_MS, 400 * DAY_MS, 3650 * DAY_MS)
 
 
 class WrongClocksWorld(ClusterWorld):
-    """Each node's drives go by its clock, and the error of a clock survives a restart."""
+    """A cluster whose drives use their node's clock, and whose clock errors survive restarts."""
 
     def __init__(self, rng, nursery, trace):
         self.errors_ms = defaultdict(int)
@@ -40,7 +40,7 @@ class WrongClocksWorld(ClusterWorld):
                 nursery.start_soon(self.crash, node, 0.5)
 
     async def mislead_clocks(self):
-        """Clocks go wrong and are corrected, each with or without a restart."""
+        """Sets clocks wrong and corrects them, each time with or without a restart."""
         rng = self.rng
         while True:
             nodes = rng.sample(self.nodes, rng.choice([1, 1, 2, *[len(self.nodes)] * 2]))
@@ -51,7 +51,7 @@ class WrongClocksWorld(ClusterWorld):
                     await self.restart(nodes)
 
     async def check_ballots_rise(self):
-        """Once the nodes have heard each other, none draws a ballot at or below one that a drive holds."""
+        """Checks that, after the nodes have exchanged messages, new ballots exceed stored ones."""
         held = max((head.ballot for head in self.newest().values()), default=BALLOT_ZERO)
         await trio.sleep(3)
         for process in self.processes.values():
@@ -60,7 +60,7 @@ class WrongClocksWorld(ClusterWorld):
 
 
 async def scenario(rng, trace):
-    """One seed: clients, wrong clocks and other faults; then right clocks, all checks, and no garbage is left."""
+    """Runs clients with wrong clocks and faults, then corrects the clocks and checks the store."""
     async with trio.open_nursery() as nursery:
         world = WrongClocksWorld(rng, nursery, trace)
         world.checks_space, world.harms_drives = True, False
