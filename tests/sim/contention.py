@@ -72,7 +72,7 @@ def contend(writers, nodes, *, readers=0, slowness=1, seconds=SECONDS, seed=1):
 
 
 def main():
-    """Prints the table in ADR 10."""
+    """Prints the figures behind ADR 10."""
     print("writers  nodes  writes/s  p50 ms  p99 ms  max ms  errors")
     for writers in (1, 3, 6, 24):
         for nodes in (NODES[:1], NODES):
