@@ -1,4 +1,4 @@
-"""Bodies in another set than their registers: none that is referred to is lost, none that is not is left, and what is missing is owed."""
+"""Referenced remote bodies are kept, unreferenced ones collected, and missing shards queued."""
 
 import pytest
 
@@ -13,7 +13,7 @@ TRIES = 40
 
 
 @pytest.mark.long  # a search through random runs
-def test_one_seed_is_one_run_and_the_runs_do_what_they_are_for():
+def test_runs_are_deterministic_and_store_remote_bodies():
     away_bodies, outcomes = 0, []
 
     async def watched(rng, trace):
@@ -32,7 +32,7 @@ def test_one_seed_is_one_run_and_the_runs_do_what_they_are_for():
 @pytest.mark.long  # a search through random runs
 def test_a_hint_that_is_forgotten_before_it_is_delivered_is_noticed(monkeypatch):
     async def forget(*_):
-        """Nobody is told."""
+        """Drops the hint."""
 
     mark_sent = reference_checks.ReferenceChecks.mark_sent
     monkeypatch.setattr(reference_checks.ReferenceCheckWorker, "_deliver_to", forget)
@@ -45,7 +45,7 @@ def test_a_hint_that_is_forgotten_before_it_is_delivered_is_noticed(monkeypatch)
 
 
 @pytest.mark.long
-def test_a_drive_that_collects_without_asking_is_noticed(monkeypatch):
+def test_collecting_a_body_without_a_reference_check_is_caught(monkeypatch):
     async def guess(_, checks):
         return [BodyVerdict.COLLECT] * len(checks)
 

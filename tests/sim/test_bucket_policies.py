@@ -55,7 +55,7 @@ MUTANTS = {
 
 
 async def _replace_policy(_, here, there):
-    """Each new policy is first used on the node that has cached the old one: by a revoked caller, or an admitted one."""
+    """Uses each new policy first on the node that has cached the old one."""
     for number, method, key, expected in [
         (2, "GET", "1/key", 403), (3, "PUT", "2/key", 403), (4, "PUT", "4/key", 200),
     ]:  # fmt: skip

@@ -1,4 +1,4 @@
-"""Layout changes in the simulated cluster: nothing is lost and nothing stale is read, and all that is begun comes to its end."""
+"""Layout changes in the simulated cluster lose no data, cause no stale reads, and complete."""
 
 import pytest
 
@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 @pytest.mark.long  # the simpler worlds show it, too
-def test_one_seed_is_one_run():
+def test_the_same_seed_gives_the_same_trace():
     assert simulate(scenario, seed=3).digest == simulate(scenario, seed=3).digest
 
 

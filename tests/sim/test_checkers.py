@@ -1,4 +1,4 @@
-"""The checkers have teeth: each tells a broken history from a sound one."""
+"""Each checker accepts valid histories and rejects invalid ones."""
 
 import attrs
 import pytest
@@ -52,7 +52,7 @@ def op(kind, value=None, start=0.0, end=1.0, outcome="ok", expected=None, key=b"
         ),
     ],
 )
-def test_linearizability_is_told_from_its_absence(history, sound):
+def test_only_linearizable_histories_are_accepted(history, sound):
     assert check_key(history) is sound
 
 
@@ -66,7 +66,7 @@ def test_linearizability_is_told_from_its_absence(history, sound):
         ([b"a", b"c", b"x"], False),
     ],
 )
-def test_a_page_shows_what_was_there(keys, sound):
+def test_a_page_must_list_exactly_the_existing_keys_in_order(keys, sound):
     history = [
         op("put", 1, key=b"a"),
         op("put", 1, key=b"b"),
@@ -92,9 +92,9 @@ def test_a_page_shows_what_was_there(keys, sound):
     ("shown", "sound"),
     [
         ({b"a": 1, b"d/": PREFIX}, True),
-        ({b"a": 1}, False),  # something lives under d/
-        ({b"a": 1, b"b/": PREFIX, b"d/": PREFIX}, False),  # nothing does under b/
-        ({b"a": 1, b"d/x": 3}, False),  # is to be rolled up
+        ({b"a": 1}, False),  # d/ has a key
+        ({b"a": 1, b"b/": PREFIX, b"d/": PREFIX}, False),  # b/ has no key
+        ({b"a": 1, b"d/x": 3}, False),  # d/x must be rolled up
     ],
 )
 def test_a_common_prefix_is_shown_if_and_only_if_a_key_lives_under_it(shown, sound):
@@ -129,7 +129,7 @@ def test_a_common_prefix_is_shown_if_and_only_if_a_key_lives_under_it(shown, sou
         ([op("put", 2, 5, 6, key=(2, b"k")), op("get", 1, 7, 8, key=(2, b"k"))], False),
     ],
 )
-def test_a_bucket_takes_its_keys_with_it(later, sound):
+def test_no_key_is_read_or_written_after_its_bucket_is_deleted(later, sound):
     names = [
         op("create", 1, 0, 0.5, key="sim"),
         op("delete", None, 3, 4, expected=1, key="sim"),
@@ -145,7 +145,7 @@ def test_a_bucket_takes_its_keys_with_it(later, sound):
             check_linearizable(history)
 
 
-def test_a_bucket_is_not_deleted_with_a_key_in_it_nor_refused_without():
+def test_a_bucket_deletion_must_succeed_if_and_only_if_the_bucket_is_empty():
     names = [
         op("create", 1, 0, 0.5, key="sim"),
         op("delete", None, 3, 4, expected=1, key="sim"),
@@ -169,11 +169,11 @@ def test_a_bucket_is_not_deleted_with_a_key_in_it_nor_refused_without():
         ([op("create", 1, 2, 3), op("delete", None, 4, 9, "unknown", expected=1), op("lacks", None, 6, 7, expected=1)], True),
     ],
 )  # fmt: skip
-def test_histories_of_bucket_names_are_told_apart(ops, sound):
+def test_only_linearizable_histories_of_bucket_names_are_accepted(ops, sound):
     assert check_key(ops, step_bucket) is sound
 
 
-def test_one_seed_gives_one_trace():
+def test_the_seed_determines_the_trace():
     async def main(rng, trace):
         async def worker(name):
             for _ in range(20):

@@ -45,7 +45,10 @@ async def quiet_world(rng, trace):
 
 
 async def start_beside_the_original(rng, trace):
-    """The copy is current, so only the original's answer gives it away. It stays refused when that is gone."""
+    """Starts a current copy, which only the original's reply can expose.
+
+    The copy must stay refused after the original has stopped.
+    """
     async with quiet_world(rng, trace) as world:
         copies = world.copy_drives(FIRST)
         clone = world.start_copy(FIRST, copies)
@@ -73,7 +76,7 @@ async def start_after_running_alone(rng, trace):
 
 
 async def take_over(rng, trace):
-    """The operator's word admits an old copy, but does not give its drives a vote."""
+    """Admits an old copy by an operator's takeover. Its drives must not vote."""
     async with quiet_world(rng, trace) as world:
         copies = world.copy_drives(FIRST)
         await world.outdate(FIRST)

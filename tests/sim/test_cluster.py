@@ -1,4 +1,4 @@
-"""The simulator over three nodes: histories of clients through every node, under crashes and partitions, make sense."""
+"""The cluster simulation is deterministic, covers every fault, and detects a mutant."""
 
 from random import Random
 
@@ -14,10 +14,10 @@ from tests.sim.seeds import find_violation, see_all
 from tests.sim.workload import Habits
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-WATCHED = 90  # the first seeds are looked at until they have met everything
+WATCHED = 90  # the number of seeds within which every fault must occur
 
 
-def test_one_seed_is_one_run():
+def test_the_same_seed_gives_the_same_trace():
     assert simulate(scenario, seed=2).digest == simulate(scenario, seed=2).digest
 
 
@@ -46,7 +46,7 @@ def test_the_runs_meet_every_fault_and_most_operations_succeed():
     assert outcomes.count("ok") + outcomes.count("refused") > 0.75 * len(outcomes)
 
 
-def test_the_clients_store_bodies_of_all_sizes_at_which_something_changes():
+def test_the_workload_covers_all_boundary_sizes():
     stripe, chunk = PROFILE.k * BLOCK_BYTES, CHUNK_BYTES
     wanted = {0, 1, *(border + step for border in (4096, stripe, chunk) for step in (-1, 0, 1))}
     drawn = set()

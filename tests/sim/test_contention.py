@@ -1,4 +1,4 @@
-"""Writers of one key through one node take turns: none of them fails, and none waits much longer than those before it take."""
+"""A per-key write lock serializes the writers on one node, so that none fails or starves."""
 
 import pytest
 import trio
@@ -13,7 +13,7 @@ ROW = RowKey(b"row")
 
 
 @pytest.mark.sim
-def test_writers_of_one_node_take_turns():
+def test_writers_on_one_node_are_serialized_fairly():
     alone, many = contend(1, NODES[:1], seconds=1), contend(24, NODES[:1], seconds=2)
     assert not many.errors
     assert many.percentile(0.99) < 1.5 * 24 * alone.percentile(0.5)
@@ -21,20 +21,20 @@ def test_writers_of_one_node_take_turns():
 
 @pytest.mark.long
 @pytest.mark.sim
-def test_writers_of_several_nodes_come_through():
+def test_writers_on_several_nodes_make_progress():
     seen = contend(6, NODES, seconds=2)
     assert len(seen.errors) <= len(seen.took) / 100
     assert len(seen.took) > 200
 
 
 @pytest.mark.sim
-def test_clients_of_one_key_come_through_on_slow_drives_and_networks():
+def test_clients_of_one_key_make_progress_on_slow_drives_and_networks():
     seen = contend(3, NODES, readers=3, slowness=50, seconds=20)
     assert not seen.errors
     assert len(seen.took) > 50
 
 
-async def test_turns_come_in_order(autojump_clock):
+async def test_write_locks_are_granted_in_order(autojump_clock):
     turns, order = WriteLocks(), []
 
     async def write(number):
@@ -51,19 +51,19 @@ async def test_turns_come_in_order(autojump_clock):
     assert turns.try_acquire(ROW)
 
 
-async def test_whoever_waited_too_long_goes_without(autojump_clock):
+async def test_a_waiter_that_times_out_does_not_get_the_lock(autojump_clock):
     turns = WriteLocks()
     assert await turns.acquire(ROW, 1)
     assert not await turns.acquire(ROW, 1)
     with trio.move_on_after(1) as scope:
         await turns.acquire(ROW, 100)
-    assert scope.cancelled_caught  # one that gave up is not called
+    assert scope.cancelled_caught  # a cancelled waiter must not get the lock
     turns.release(ROW)
     assert await turns.acquire(ROW, 1)
 
 
-async def test_whoever_is_called_when_it_gives_up_calls_the_next(autojump_clock):
-    """Both happen in one tick where the writer before it is cancelled by the same scope."""
+async def test_a_waiter_that_is_cancelled_as_it_gets_the_lock_passes_it_on(autojump_clock):
+    """Both happen in one tick if the same scope also cancels the previous holder."""
     turns, order = WriteLocks(), []
 
     async def write(number):

@@ -1,7 +1,7 @@
-"""What operations cost between nodes: round trips and waits for durability, by a clock that counts nothing else.
+"""Counts the round trips, RPCs and waits for durability that each operation needs.
 
-Every message takes DELAY, every commit takes COMMIT, everything else takes no time at all: the virtual time of an
-operation is its round trips and its sequential waits, to the microsecond.
+A message takes DELAY, a commit about COMMIT, and everything else no time. The virtual duration of
+an operation is therefore the sum of its round trips and its sequential commits.
 """
 
 from collections import Counter
@@ -29,7 +29,7 @@ LARGE = 1_000_000  # several chunks of this world, sent while they are staged
 
 
 async def costs_of(rng, trace, work):
-    """Virtual seconds of each of the named operations of `work(store, bucket)`."""
+    """Returns the virtual seconds of each operation that `work` measures, by name."""
     found = {}
     async with quiet_world(rng, trace, delay=DELAY, commit=COMMIT, read=READ) as (world, bucket):
         store = world.processes[NODES[0]].store
@@ -39,7 +39,7 @@ async def costs_of(rng, trace, work):
             begun = trio.current_time()
             result = await operation()
             found[name] = trio.current_time() - begun
-            await trio.sleep(1.5)  # what follows an answer (LEARN) is not waited for by anybody
+            await trio.sleep(1.5)  # lets the asynchronous LEARN messages arrive
             return result
 
         await work(store, bucket, measure)
@@ -56,7 +56,7 @@ def costs(work, seed):
     return found
 
 
-# What goes to other nodes on behalf of operations; all else is healing, pings and heartbeats.
+# The RPCs of client operations. All others are for healing, pings and heartbeats.
 COUNTED = {
     "Prepare",
     "Accept",
@@ -71,7 +71,7 @@ COUNTED = {
 
 
 def counting(monkeypatch):
-    """Calls to other nodes from now on, by what they ask: one for all drives of the node."""
+    """Returns a live count of RPCs by request type. One RPC serves all drives of a node."""
     calls, encode = Counter(), RemoteNode.encode
 
     def counted(self, word, seconds):
@@ -103,7 +103,7 @@ async def every_operation(store, bucket, measure):
 
 
 async def warmed_up(store, bucket, measure):
-    """Every operation right after a write: a promise has to wait for its drive's ceiling once a second, and not here."""
+    """Runs each operation just after a write, so that no promise waits for a new ballot ceiling."""
 
     async def warm(name, operation):
         await store.put(bucket, b"warm", put_request((9, 100), Random(1)))
@@ -132,7 +132,7 @@ def test_round_trips_and_waits_are_what_the_protocol_says(seed):
     found = costs(warmed_up, seed)
     for name, (trips, waits) in EXPECTED.items():
         least = trips * TRIP + waits * COMMIT
-        # A commit takes half as long, or half as long again, by chance.
+        # The duration of a commit varies randomly by up to 50 %.
         slack = waits * COMMIT / 2
         assert least - slack - 1e-6 <= found[name] <= least + slack + 1e-6, (name, found[name])
 
@@ -153,7 +153,7 @@ CALLS = {
 
 
 @pytest.mark.sim
-def test_each_operation_takes_as_many_calls_as_the_protocol_says(monkeypatch):
+def test_each_operation_takes_as_many_rpcs_as_the_protocol_specifies(monkeypatch):
     found, calls = {}, counting(monkeypatch)
 
     async def work(store, bucket, measure):

@@ -45,7 +45,7 @@ def fill_up(world: Spread, set_id: int, count: int = 6) -> None:
 
 
 async def bucket_in_the_first_set(world: Spread):
-    """As one that was made before the other sets were added."""
+    """Returns a store, a bucket, and a function that generates keys whose home set is the first."""
     layout, store = world.layout, world.lives[world.nodes[0]].store
     keys = iter(range(1_000_000))
     bucket = await store.create_bucket("sim", "me", b"")
@@ -116,7 +116,7 @@ def test_a_new_bucket_leaves_out_a_set_that_is_unused():
     run(work)
 
 
-def test_without_enough_drives_anywhere_there_is_no_place():
+def test_a_put_fails_if_no_set_has_enough_drives():
     async def work(world):
         await timed_put(world, SIZE)
         for node in world.nodes[1:]:
@@ -173,14 +173,14 @@ def test_a_drive_that_only_votes_takes_no_bodies():
     run(work, Plan(sets=1))
 
 
-def test_a_listing_that_one_of_several_sets_cannot_answer_fails_as_itself():
-    """What goes wrong in one set is said in the words of the store, not as a group of errors that nobody expects."""
+def test_a_listing_raises_quorum_error_if_one_of_several_sets_is_unavailable():
+    """The error must not be wrapped in an exception group, which callers do not expect."""
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
         await store.put(bucket, key(), put_request((1, 10), Random(1)))
         with pytest.raises(NotEmptyError):
-            await store.delete_bucket(bucket)  # fences it: what is known of it here is out of date
+            await store.delete_bucket(bucket)  # fences the bucket, which makes our record stale
         shown = await store.list(bucket, prefix=b"", delimiter=b"", start=b"", limit=9)
         assert len(shown.entries) == 1
         for drive in world.bare[1]:
@@ -193,7 +193,7 @@ def test_a_listing_that_one_of_several_sets_cannot_answer_fails_as_itself():
 
 
 @bodies_leave_weak_sets()
-def test_a_drive_that_takes_over_a_position_owes_what_other_sets_registers_keep_there():
+def test_a_replacement_drive_queues_the_shards_of_remote_bodies_for_repair():
     limits = Limits(op_ttl_ms=2_000, max_put_ms=5_000)
 
     async def work(world):
@@ -205,7 +205,7 @@ def test_a_drive_that_takes_over_a_position_owes_what_other_sets_registers_keep_
             await store.put(bucket, key(), put_request((1, SIZE), Random(1))) for _ in range(3)
         ]
         assert {version.parts[0].set_id for version in versions} == {1}
-        await trio.sleep(20)  # every drive has asked, and knows its shards to be referred to
+        await trio.sleep(20)  # until every drive has completed its reference checks
         old, place = world.bare[1][2], PositionRef(1, 2)
         node = world.node_of(old.drive_id)
         new = MemoryDrive(
@@ -228,7 +228,7 @@ def test_a_drive_that_takes_over_a_position_owes_what_other_sets_registers_keep_
     run(work, Plan(sets=2, limits=limits, healing=healing))
 
 
-def test_what_lies_in_a_set_that_a_node_has_not_heard_of_is_unavailable():
+def test_keys_in_a_set_that_a_node_does_not_know_yet_are_unavailable():
     async def work(world):
         store, behind = (world.lives[node] for node in world.nodes[:2])
         bucket = await store.store.create_bucket("sim", "me", b"")

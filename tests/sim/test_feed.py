@@ -39,7 +39,7 @@ LEADER, SECOND, THIRD = NODES
 
 
 class QuietFeed(WithFeed, QuietChanges):
-    """Nothing goes wrong unless the test does it."""
+    """A world with a change feed, and with no faults but those that the test injects."""
 
 
 @asynccontextmanager
@@ -165,7 +165,7 @@ async def the_leader_dies(rng, trace):
 
 
 async def all_drives_are_replaced(rng, trace):
-    """One after the other, while the change is still in its record."""
+    """Replaces one drive after another, while the change is still in its record."""
     async with subscribed(rng, trace) as (world, clients, store, bucket):
         with stalled_collectors():
             await clients.put(store, bucket, b"key")

@@ -1,4 +1,4 @@
-"""What the simulator found in the store, each as a scenario of its own."""
+"""Regression tests for bugs that the simulator has found."""
 
 from functools import partial
 
@@ -47,8 +47,8 @@ pytestmark = pytest.mark.sim
 ROW, BALLOT = object_row(b"b" * 16, b"x"), Ballot(1, 0, 1)
 
 
-def test_drives_that_break_under_a_body_fail_the_put_and_nothing_else():
-    """The reader of the body, whose chunks nobody takes any more, has no say in why it failed."""
+def test_drive_failures_during_a_put_raise_a_single_cluster_error():
+    """The task that reads the body must not add its own error when its consumers are gone."""
 
     async def main(rng, trace):
         async with trio.open_nursery() as nursery:
@@ -79,7 +79,7 @@ def test_drives_that_break_under_a_body_fail_the_put_and_nothing_else():
 
 
 def test_a_drive_that_failed_while_a_row_was_read_has_no_vote():
-    """What it had made durable before is not wrong, but nobody may count on it any more (I12, I14)."""
+    """Its durable state is still correct, but must no longer count in a quorum (I12, I14)."""
 
     async def main(rng, trace):
         async with trio.open_nursery() as nursery:
@@ -105,8 +105,8 @@ def test_a_drive_that_failed_while_a_row_was_read_has_no_vote():
 
 
 @pytest.mark.parametrize("is_listed", [False, True])
-def test_a_drive_that_missed_a_body_and_takes_the_next_write_owes_the_shard(is_listed):
-    """The confirmation of a state, or an upload opened beside it, introduces nothing: the debt is older (I17)."""
+def test_a_drive_that_missed_a_body_queues_its_shard_when_it_accepts_the_next_write(is_listed):
+    """A confirmation or a new upload introduces no body, but the older one needs repair (I17)."""
 
     async def main(rng, trace):
         async with trio.open_nursery() as nursery:
@@ -124,7 +124,7 @@ def test_a_drive_that_missed_a_body_and_takes_the_next_write_owes_the_shard(is_l
             bodies = {}
             if (
                 is_listed
-            ):  # and the parts' own registers, which knew of the debt, go with the upload
+            ):  # the part registers, which recorded the missing shard, end with the upload
                 body = BodyRef(id=BodyId(b"b" * 16), size=1, digest=bytes(16), count=1)
                 bodies = {body.id: encode_parts((part,))}
                 version = replace(version, parts=(), body=body)
@@ -144,7 +144,7 @@ def test_a_drive_that_missed_a_body_and_takes_the_next_write_owes_the_shard(is_l
 
 
 def test_a_prefix_is_not_shown_for_keys_before_the_start_of_the_listing():
-    """Where its witness is in doubt the prefix is searched for a living key: from where the listing begins."""
+    """The search for a live key under an uncertain prefix must begin at the listing's start."""
 
     async def main(rng, trace):
         async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, bucket):
@@ -153,7 +153,7 @@ def test_a_prefix_is_not_shown_for_keys_before_the_start_of_the_listing():
                 await store.put(bucket, key, put_request((number, 1), rng))
             await store.delete(bucket, b"b/2")
             await trio.sleep(2)
-            (drive, *_) = world.drives  # of a copy that cannot be read nobody knows what it is
+            (drive, *_) = world.drives  # its corrupt copy makes the state of b/2 uncertain
             drive.crash()
             drive.disk.index.corrupt.add(object_row(bucket.bucket_id, b"b/2"))
             for start, shown in ((b"b/1", [b"b/"]), (b"b/2", []), (b"", [b"b/"])):
@@ -163,8 +163,8 @@ def test_a_prefix_is_not_shown_for_keys_before_the_start_of_the_listing():
     simulate(main, seed=1)
 
 
-def test_bytes_that_cannot_be_read_do_not_make_the_bucket_vanish():
-    """A bucket whose deletion was refused since then stands, under another fence."""
+def test_unreadable_data_is_not_reported_as_a_missing_bucket():
+    """After a refused deletion, the bucket still exists with a newer fence."""
 
     async def main(rng, trace):
         async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, bucket):
@@ -181,11 +181,11 @@ def test_bytes_that_cannot_be_read_do_not_make_the_bucket_vanish():
     simulate(main, seed=1)
 
 
-def test_a_system_drive_that_stays_when_others_go_has_taken_what_it_missed(monkeypatch):
-    """It is one of few then, or the only one: what the others knew, and it not yet, would be lost."""
+def test_a_drive_that_stays_in_a_shrinking_system_set_copies_the_writes_it_missed(monkeypatch):
+    """Otherwise, writes that only the departing drives hold would be lost."""
 
     async def not_yet(*_):
-        """What the drive missed does not come by itself."""
+        """Disables anti-entropy, which would deliver the missed write."""
 
     async def deliver_nothing(*_):
         return DeliveredHints()
@@ -215,7 +215,7 @@ def test_a_system_drive_that_stays_when_others_go_has_taken_what_it_missed(monke
 
 
 def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
-    """Else a bucket that is being deleted is in nobody's reach for seconds."""
+    """Otherwise, a bucket that is being deleted would be unavailable for seconds."""
 
     @attrs.frozen
     class Busy:

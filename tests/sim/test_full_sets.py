@@ -1,4 +1,4 @@
-"""A set whose drives are full, and one whose drives have hardly room for records: what is still taken, and what is refused."""
+"""Tests which requests a set accepts when its drives have no space for bodies or for records."""
 
 from random import Random
 
@@ -39,8 +39,8 @@ def test_a_full_set_refuses_a_small_body_but_takes_an_empty_one(sets):
 
 
 @pytest.mark.parametrize("sets", [1, 2])
-def test_drives_with_hardly_room_for_records_only_forget(sets):
-    """Or their index would run full, and with it the set could not even be read."""
+def test_drives_that_are_out_of_space_refuse_new_objects_but_allow_deletions(sets):
+    """Otherwise their indexes would fill up, and the set could not even be read."""
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
@@ -80,8 +80,8 @@ def test_drives_with_hardly_room_for_records_only_forget(sets):
     run(work, Plan(sets=sets))
 
 
-def test_a_few_crowded_drives_get_records_but_no_bodies_in_them():
-    """The others alone are a quorum: nothing is refused, and who is full is spared what can lie elsewhere."""
+def test_a_minority_of_drives_out_of_space_gets_records_without_inline_bodies():
+    """The other drives form a quorum, so the write succeeds and stores its data on them."""
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
@@ -90,7 +90,7 @@ def test_a_few_crowded_drives_get_records_but_no_bodies_in_them():
         version = await store.put(bucket, name, put_request((1, SMALL), Random(1)))
         assert (version.body, version.parts[0].k) == (None, 2)
         await read(store, bucket, name, SMALL)
-        world.crash(world.nodes[1])  # with two of the six: that is no matter of room
+        world.crash(world.nodes[1])  # losing two drives must not cause an out-of-space error
         await trio.sleep(3)
         await store.put(bucket, key(), put_request((1, 0), Random(1)))
 
@@ -111,8 +111,8 @@ def test_a_new_bucket_leaves_out_sets_that_take_no_records():
     run(work)
 
 
-def test_a_body_whose_home_set_became_crowded_while_it_came_in_is_taken(monkeypatch):
-    """Its shards are durable: to throw them away would cost more than a record."""
+def test_a_put_succeeds_if_its_home_set_runs_out_of_space_after_staging(monkeypatch):
+    """Its shards are already durable, and discarding them would cost more than a record."""
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)

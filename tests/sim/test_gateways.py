@@ -1,4 +1,4 @@
-"""Nodes with several coordinators keep every promise, and a node speaks for its gateways."""
+"""Gateways take part in their node's maintenance, revocations, clock checks and healing."""
 
 from functools import partial
 from random import Random
@@ -42,7 +42,7 @@ def test_maintenance_waits_for_an_upload_in_a_gateway_of_another_node():
         ticket = notices.begin_upload()
         assert "still in flight (1)" in (await maintenance.enter()).reason
         notices.end_upload(ticket, trio.current_time(), lacks_shards=False)
-        gateway.is_hung = True  # then nobody knows what it does
+        gateway.is_hung = True  # its uploads are now unknown
         assert "still in flight (1)" in (await maintenance.enter()).reason
         gateway.is_hung = False
         assert await maintenance.enter() is None

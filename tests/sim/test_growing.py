@@ -1,4 +1,4 @@
-"""A cluster of one becomes three under load: nothing is lost on the way, and in the end any node may go."""
+"""A cluster grows from one node to three under load, and then tolerates the loss of a node."""
 
 import pytest
 from msgspec.structs import replace
@@ -16,7 +16,7 @@ TRIES = 60
 
 
 @pytest.mark.long  # the simpler worlds show it, too
-def test_one_seed_is_one_run():
+def test_the_same_seed_gives_the_same_trace():
     assert simulate(scenario, seed=3).digest == simulate(scenario, seed=3).digest
 
 
@@ -38,7 +38,7 @@ def test_a_system_set_that_takes_over_at_once_is_caught(monkeypatch):
 
 
 @pytest.mark.long
-def test_keys_that_go_to_new_sets_when_there_are_any_are_missed(monkeypatch):
+def test_rehashing_existing_keys_to_new_sets_is_caught(monkeypatch):
     key_ref = StoreContext.key_ref
 
     def by_layout(self, bucket, key):

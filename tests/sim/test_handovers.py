@@ -1,4 +1,4 @@
-"""Moves of partitions, each in the one situation where a safeguard shows. Every scenario fails with its mutants."""
+"""Scenarios that each depend on one safeguard of partition moves, and fail with its mutant."""
 
 import math
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -52,7 +52,7 @@ LARGE = (1, 70_000)
 
 
 class QuietMoves(MovingWorld):
-    """No faults, and only the test adds and retires drives."""
+    """A world without faults, in which only the test adds and retires drives."""
 
     new_share = 0
     shares = (0.0,)
@@ -161,7 +161,7 @@ async def moves(rng, trace, k, m, *, base=QuietMoves):
 
 
 def without(owner, name):
-    """For a while, an async method does nothing."""
+    """Returns a context in which an async method does nothing."""
 
     async def nothing(*_):
         await trio.lowlevel.checkpoint()
@@ -170,7 +170,7 @@ def without(owner, name):
 
 
 def refused(module, step):
-    """For a while, a module cannot take this step of a handover."""
+    """Returns a context in which a module cannot take this step of a handover."""
 
     def refuse(*_, **__):
         raise WrongStepError("not yet")
@@ -185,7 +185,7 @@ no_completion = partial(refused, completion, "completed")
 
 @contextmanager
 def missed_by(*drives):
-    """For a while, the drives hear of no write, and no other drive keeps a hint of that."""
+    """Temporarily drops all writes to these drives, and stores no hints for them."""
     deaf = {drive.drive_id for drive in drives}
 
     def lossy(usual):
@@ -451,7 +451,7 @@ def not_comparing_shards():
     return edited(Completion._compare_with_previous, "in by_previous.items()", "in ()")
 
 
-# Each with its scenario, and the words of the violation.
+# Each entry has a scenario, a mutant, and text from the expected violation.
 MUTANTS = {
     "a drive keeps the rows of a partition that returns": (
         partition_that_returns, keeping_stale_rows, "I31",
@@ -532,7 +532,7 @@ def test_a_forced_recovery_ends_a_handover_without_loss(step, lost):
 
 
 async def hints_that_nobody_else_asks_for(rng, trace):
-    """One names the position that its drive has got since, and one a drive that has left the system set."""
+    """Adds one hint for the drive's own position, and one for a former system drive."""
     async with moves(rng, trace, 2, 1) as (world, bucket):
         await world.store.put(bucket, b"key", put_request((1, 1), rng))
         await trio.sleep(3)

@@ -1,4 +1,4 @@
-"""What a store with many drives asks of each of them, and what it says about a move while that goes on."""
+"""Tests the load that listings and moves put on each drive, and the reported progress of moves."""
 
 from collections import Counter
 from functools import partial
@@ -93,7 +93,7 @@ def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
 
 
 @pytest.mark.long
-def test_every_node_tells_the_progress_and_the_end_of_a_move():
+def test_every_node_reports_the_progress_and_the_end_of_a_move():
     async def work(world):
         core, seen = world.lives[3].core, []
 

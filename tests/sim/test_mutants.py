@@ -52,7 +52,7 @@ def find_replaced(source):
                     yield owner, name
 
 
-def test_what_the_tests_replace_exists():
+def test_all_attributes_that_tests_patch_exist():
     missing = []
     for path in sorted(Path(__file__).parent.glob("test_*.py")):
         known = vars(importlib.import_module(f"tests.sim.{path.stem}"))

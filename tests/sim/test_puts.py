@@ -1,4 +1,4 @@
-"""A PUT over several nodes: one that is slow, stuck or dead is left out of it, or fed afterwards, and never waited for long."""
+"""A PUT does not wait long for a slow, hung or dead node, which gets its shards later or never."""
 
 from functools import partial
 from random import Random
@@ -23,7 +23,8 @@ MI = 1 << 20
 LARGE, SMALL = 40 * MI, 300_000
 SETTINGS = ObjectSettings()
 LINKS = LinkSettings(jitter=0.0, bandwidth=1e9)
-SIX = Plan(nodes=6, links=LINKS)  # a drive of the set each: D is reached without one of them
+# one drive on each node, so k + 1 shards are possible without one node
+SIX = Plan(nodes=6, links=LINKS)
 THREE = Plan(nodes=3, links=LINKS)
 
 
@@ -32,7 +33,7 @@ def run(work, plan=SIX, seed=1):
 
 
 class Sender(Bytes):
-    """A body, and what happens when so many bytes of it are sent."""
+    """A body that calls `happens` once `at` bytes have been read."""
 
     def __init__(self, data, at, happens):
         super().__init__(data, Random(1))
@@ -61,7 +62,7 @@ async def timed_put(world: Spread, size, *, happens=None, key=b"key"):
 
 
 def slow_down(world, node, seconds):
-    """Each run of blocks takes so long."""
+    """Delays each write of blocks on a node by `seconds`."""
     for drive in world.drives_on(node):
 
         def open_stage(*args, inner=drive.open_stage, **options):
@@ -78,7 +79,7 @@ async def slow_write(write, seconds, blocks):
 
 
 def stuck(world, node):
-    """From now on no drive of the node takes another block: no credit comes back."""
+    """Makes all writes of blocks on a node hang, so that flow control stalls the sender."""
     for drive in world.drives_on(node):
 
         def open_stage(*args, inner=drive.open_stage, **options):
@@ -134,7 +135,7 @@ def test_a_node_that_fails_in_the_middle_is_left_out_within_the_straggler_deadli
         took, part = await timed_put(world, size, happens=lambda: FAULTS[fault](world, bad))
         assert part.staged == 0b101111
         assert part.k == 4
-        # A queue that stays full, and then shards that do not become durable: each is borne with once.
+        # The PUT waits once for the full queue, and once for the shards to become durable.
         assert took < usual + SETTINGS.overflow_seconds + SETTINGS.straggler_max_seconds
         if fault == "dead":
             assert took < usual + SETTINGS.straggler_max_seconds
@@ -148,8 +149,8 @@ def test_a_node_that_fails_in_the_middle_is_left_out_within_the_straggler_deadli
 
 
 @pytest.mark.parametrize("size", [SMALL, 6 * MI])
-def test_a_slow_node_is_fed_after_the_acknowledgement(size):
-    """Its disks take seconds: not waited for, and fully redundant all the same."""
+def test_a_slow_node_gets_its_shard_after_the_acknowledgement(size):
+    """The PUT does not wait for the slow disks, but the object still gets full redundancy."""
 
     async def work(world):
         usual, _ = await timed_put(world, size)
@@ -167,7 +168,7 @@ def test_a_slow_node_is_fed_after_the_acknowledgement(size):
 
 
 @pytest.mark.long
-def test_a_node_that_is_too_slow_is_not_fed_for_ever():
+def test_the_transfer_to_a_very_slow_node_is_abandoned():
     async def work(world):
         await timed_put(world, SMALL)
         slow_down(world, world.nodes[4], 20.0)
@@ -235,8 +236,8 @@ def test_a_put_waits_for_late_drives_if_it_cannot_do_without_them():
 
 
 @pytest.mark.parametrize("size", [200_000, 4 * MI])
-def test_a_node_that_is_silent_from_the_start_is_coded_around(size):
-    """Nobody knows yet; when it shows, the body, still at hand, is coded anew for fewer drives."""
+def test_a_put_uses_fewer_data_shards_if_a_node_is_silent_from_the_start(size):
+    """The body is still buffered when the failure is detected, so it can be encoded again."""
 
     async def work(world):
         usual, _ = await timed_put(world, size)
@@ -251,7 +252,7 @@ def test_a_node_that_is_silent_from_the_start_is_coded_around(size):
 
 @pytest.mark.parametrize("size", [5 * MI, LARGE])
 def test_a_body_of_several_chunks_fails_as_soon_as_a_node_is_known_to_be_silent(size):
-    """Its first stripes are not at hand any more. The next request succeeds."""
+    """Its first stripes are no longer buffered. The next request succeeds."""
 
     async def work(world):
         usual, _ = await timed_put(world, size)
@@ -308,7 +309,7 @@ def test_with_too_few_shards_nothing_is_proposed_and_nothing_left(when, profile)
     run(work, attrs.evolve(THREE, profile=profile))
 
 
-def test_full_drives_elsewhere_are_told_from_dead_ones():
+def test_full_remote_drives_are_distinguished_from_dead_ones():
     async def work(world):
         await timed_put(world, SMALL)
         for node in world.nodes[1:]:
@@ -328,7 +329,7 @@ def test_the_acknowledgement_may_wait_until_a_node_can_be_lost(ack, seconds):
         usual, _ = await timed_put(world, 200_000)
         slow_down(
             world, world.nodes[2], seconds
-        )  # two drives: D are durable with one, four with none
+        )  # the node has two drives, and k + 1 durable shards need one of them
         keep_quick(world.drives_on(world.nodes[2])[0])
         took, part = await timed_put(world, 200_000)
         if ack == "node" and seconds < SETTINGS.straggler_max_seconds:
@@ -364,7 +365,7 @@ def keep_quick(drive):
     del drive.open_stage
 
 
-def test_nothing_is_waited_for_when_a_node_is_down_already():
+def test_a_put_does_not_wait_for_a_node_that_is_already_down():
     async def work(world):
         usual, _ = await timed_put(world, 200_000)
         world.crash(world.nodes[2])

@@ -1,4 +1,4 @@
-"""Reads over several nodes: the near ones first, late ones doubled, and never many of these."""
+"""Reads prefer nearby drives, and hedge late replies within a budget."""
 
 from random import Random
 
@@ -114,7 +114,7 @@ def slow_disks(world, node, seconds):
 
 @pytest.mark.parametrize("objects", [HEDGED, PLAIN], ids=["hedged", "not hedged"])
 def test_a_node_that_becomes_slow_does_not_make_reads_slow(objects):
-    """Its pings are quick, its disks are not: what is late is read elsewhere, and soon nobody asks there first."""
+    """Its pings are fast but its disks are slow, so reads are hedged and soon avoid it."""
 
     async def work(world):
         before = await timed_reads(world, 20)
@@ -135,7 +135,7 @@ def test_a_node_that_becomes_slow_does_not_make_reads_slow(objects):
     run(work, Plan(objects=objects))
 
 
-def test_a_slow_local_drive_is_left_for_remote_ones():
+def test_reads_prefer_remote_drives_to_a_slow_local_one():
     async def work(world):
         await timed_reads(world, 20)
         slow_disks(world, world.nodes[0], 1.0)
@@ -147,7 +147,7 @@ def test_a_slow_local_drive_is_left_for_remote_ones():
     run(work)
 
 
-def test_when_everything_is_slow_reads_are_not_doubled_for_long():
+def test_hedged_reads_stay_within_their_budget_when_all_drives_are_slow():
     async def work(world):
         await timed_reads(world, 20)
         store = world.lives[world.nodes[0]].store

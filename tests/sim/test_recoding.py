@@ -326,7 +326,7 @@ def without_anti_entropy():
 
 
 async def try_to_write(world, bucket, missed):
-    """Returns whether a write of which these drives hear nothing is acknowledged."""
+    """Returns whether a write that the drives `missed` do not receive is acknowledged."""
     is_written = False
     with missed_by(*missed):
         with suppress(ClusterError), trio.move_on_after(5):
@@ -446,7 +446,7 @@ def accepting_with(group):
     return edited(votes.voters_of, both, f"all_vote(resize.{group}).accept")
 
 
-# Each with its scenario, and the words of the violation.
+# Each entry has a scenario, a mutant, and text from the expected violation.
 MUTANTS = {
     "a write during a resize needs only the old drives": (
         write_that_the_new_drives_miss, partial(accepting_with, "old"), "lost",

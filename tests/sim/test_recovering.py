@@ -1,4 +1,4 @@
-"""Forced recovery: what it promises, the old members that come back, and the pause of garbage collection."""
+"""Tests the guarantees of forced recovery, returning members, and paused garbage collection."""
 
 from contextlib import asynccontextmanager
 from functools import partial
@@ -40,7 +40,7 @@ pytestmark = pytest.mark.sim
         "most of a moving system set",
     ],
 )
-def test_what_a_recovery_promises_holds(name):
+def test_the_guarantees_of_a_forced_recovery_hold(name):
     simulate(partial(scenario, disaster=DISASTERS[name]), seed=1)
 
 

@@ -1,4 +1,4 @@
-"""A node that the stop gate lets go is missed by no request, and the gate opens under load."""
+"""Stopping a node with the stop gate's approval fails no request, and the gate opens under load."""
 
 from random import Random
 
@@ -24,7 +24,7 @@ def core_of(world: Spread, node):
 
 
 async def enter(world: Spread, node) -> None:
-    """As `node maintenance on --wait`."""
+    """Enters maintenance, as `node maintenance on --wait` does."""
     with trio.fail_after(120):
         while await core_of(world, node).maintenance.enter() is not None:  # noqa: ASYNC110
             await trio.sleep(world.rng.uniform(0.5, 1.5))
@@ -96,7 +96,7 @@ def test_a_rolling_restart_under_load_fails_no_request(has_slow_node):
 @pytest.mark.parametrize("is_remote", [False, True])
 @bodies_leave_weak_sets()
 def test_a_node_that_has_returned_keeps_the_gate_shut_until_it_has_its_shards(is_remote):
-    """At first it does not even know what it has missed. Of bodies in another set it learns by reference checks."""
+    """It does not yet know what it missed, and learns of remote bodies from reference checks."""
 
     async def work(world):
         first, second, third = world.nodes
@@ -124,7 +124,7 @@ def test_a_node_that_has_returned_keeps_the_gate_shut_until_it_has_its_shards(is
     run(work, TWO_SETS if is_remote else THREE)
 
 
-def test_of_two_nodes_that_ask_at_once_at_most_one_gets_in():
+def test_at_most_one_of_two_concurrent_requests_for_maintenance_succeeds():
     async def work(world):
         async with trio.open_nursery() as nursery:
             for node in world.nodes[:2]:
@@ -143,7 +143,7 @@ def test_of_two_nodes_that_ask_at_once_at_most_one_gets_in():
     run(work, THREE)
 
 
-def test_as_many_nodes_get_in_as_the_code_tolerates():
+def test_as_many_nodes_enter_maintenance_as_the_code_tolerates():
     async def work(world):
         found = [await core_of(world, node).maintenance.enter() for node in world.nodes[:3]]
         assert [obstacle is None for obstacle in found] == [True, True, False]
@@ -200,7 +200,7 @@ def test_new_objects_do_without_a_node_only_while_it_is_in_maintenance():
     run(work, THREE)
 
 
-def test_forced_maintenance_takes_no_writes_away():
+def test_writes_still_succeed_during_forced_maintenance():
     async def work(world):
         client = await Client(world).begin()
         await client.leave(world.nodes[2])

@@ -1,4 +1,4 @@
-"""A node is emptied, alive or dead: its places go to the drives of another one, and nothing is missed after that."""
+"""Retiring a live or dead node moves its positions to another node without loss of data."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""Inside a simulated run the real world is out of reach."""
+"""Real clocks, threads, sockets and entropy are unavailable during a simulation."""
 
 import pytest
 import trio
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.sim
 @pytest.mark.parametrize(
     ("owner", "name"), FORBIDDEN, ids=lambda part: getattr(part, "__name__", part)
 )
-def test_what_differs_from_run_to_run_is_refused(owner, name):
+def test_sources_of_nondeterminism_are_refused(owner, name):
     usual = getattr(owner, name)
 
     async def reach(rng, trace):

@@ -186,7 +186,7 @@ def test_a_new_reference_and_the_deletion_of_the_body_in_every_order(is_copy):
 
 
 async def crashes(rng, trace, *, kind):
-    """The node of an operation dies before each of its steps. What others refer to stays, and the rest goes."""
+    """Crashes the coordinator before each step, and checks that only referenced data remains."""
     async with scene(rng, trace, checks=kind != "release") as world:
         keys = [b"kept"]
         await world.put(b"kept")

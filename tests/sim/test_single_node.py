@@ -1,4 +1,4 @@
-"""The simulator over one node: hundreds of seeds, each a history of clients and faults that must make sense."""
+"""The single-node simulation is deterministic, and detects mutants."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from tests.sim.single_node import scenario
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
-def test_one_seed_is_one_run():
+def test_the_same_seed_gives_the_same_trace():
     assert simulate(scenario, seed=1).digest == simulate(scenario, seed=1).digest
 
 
@@ -28,7 +28,7 @@ def test_acknowledging_before_the_commit_is_caught():
 
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_store_without_a_safeguard_is_caught(name):
-    """The simulator runs the code of production: a fault there shows, and shows as a violation."""
+    """The simulator runs the production code, so a bug there must cause a ViolationError."""
     for seed in range(150):
         with MUTANTS[name]():
             try:

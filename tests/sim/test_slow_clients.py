@@ -1,4 +1,4 @@
-"""Slow clients, many of them: nobody waits for them, and they get all of their bytes."""
+"""Many slow clients complete their transfers without delaying other clients."""
 
 from random import Random
 
@@ -16,13 +16,13 @@ from tests.sim.test_reads import read
 
 pytestmark = pytest.mark.sim
 KI, MI = 1 << 10, 1 << 20
-PAUSE = 10  # a socket is ready again when a good part of its queue is gone
+PAUSE = 10  # a socket becomes ready only after much of its buffer has drained
 SETTINGS = ObjectSettings(buffer_budget=16 * MI)
 LINKS = LinkSettings(jitter=0.0, bandwidth=1e9)
 
 
 def run(work, settings=SETTINGS, seed=1):
-    """`work` with a store of six drives and a bucket."""
+    """Runs `work` with a store of six drives and a bucket."""
 
     async def with_store(world):
         store = world.lives[world.nodes[0]].store
@@ -50,7 +50,7 @@ class Slow(Bytes):
 
 
 async def take_slowly(store, bucket, size, step):
-    """Read an object as the front end does for a client that takes `step` bytes in `PAUSE` seconds."""
+    """Reads an object as the server does for a client that takes `step` bytes per `PAUSE`."""
     found = await store.get(bucket, b"key")
     reader = await found.open(0, size)
     data, room = bytearray(), step
@@ -70,7 +70,7 @@ async def take_slowly(store, bucket, size, step):
 
 
 async def timed_requests(store, bucket, size):
-    """The longest of some reads and writes."""
+    """Returns the highest latency of five reads and five writes."""
     times = []
     for number in range(5):
         begun = trio.current_time()
@@ -84,7 +84,7 @@ async def timed_requests(store, bucket, size):
 
 @pytest.mark.long
 @pytest.mark.parametrize("burst", [0, 300 * KI])
-def test_nobody_waits_for_slow_clients(burst):
+def test_slow_clients_do_not_delay_others(burst):
     size, clients = 16 * MI, 100
 
     async def work(store, bucket):
@@ -96,7 +96,7 @@ def test_nobody_waits_for_slow_clients(burst):
                 nursery.start_soon(store.put, bucket, b"slow%d" % number, slow)
                 nursery.start_soon(take_slowly, store, bucket, size, 20 * KI)
             await trio.sleep(0.1)
-            # They have not shown yet how slow they are.
+            # The clients have not been classified as slow yet.
             assert await timed_requests(store, bucket, size) < usual + 1.5
             await trio.sleep(30)
             assert await timed_requests(store, bucket, size) < usual + 0.05
@@ -106,7 +106,7 @@ def test_nobody_waits_for_slow_clients(burst):
 
 
 @pytest.mark.long
-def test_slow_clients_get_on_side_by_side():
+def test_slow_clients_make_progress_concurrently():
     size, clients = 600 * KI, 40
 
     async def work(store, bucket):

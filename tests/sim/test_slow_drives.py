@@ -173,7 +173,7 @@ def test_abandoned_scans_are_dropped(nodes):
     run(work, nodes=nodes)
 
 
-def test_the_folders_of_a_bucket_cost_a_few_rows_each():
+def test_the_common_prefixes_of_a_bucket_cost_a_few_rows_each():
     async def work(world, store, bucket):
         set_faults(world.drives(), row_seconds=0.0001)
         assert await list_keys(store, bucket, b"/") == [b"%d/" % folder for folder in range(8)]

@@ -1,4 +1,4 @@
-"""What a node says of all drives of the cluster, its own and the others'."""
+"""Tests the status that a node reports for its own drives and those of its peers."""
 
 import itertools
 from functools import partial
@@ -43,7 +43,7 @@ async def test_drives_of_all_nodes_are_shown_by_position(world, core):
 
 
 @in_quiet_world
-async def test_those_of_a_node_that_is_down_are_missing(world, core):
+async def test_the_drives_of_a_node_that_is_down_are_missing(world, core):
     world.processes[NODES[1]].die()
     await trio.sleep(5)
     lost = [d for d in await core.drive_statuses() if d.state is DriveState.MISSING]
@@ -92,7 +92,7 @@ async def test_a_machine_that_has_just_died_gets_one_warning(world, core):
 
 @in_quiet_world
 async def test_without_the_system_set_nothing_is_ready(world, core):
-    """No bucket is found then, though every set is whole."""
+    """No bucket can be looked up, although every erasure set has its quorum."""
     await core.agreement.propose(core.table, partial(begin_system_change, size=1))
     with trio.fail_after(30):
         while core.layout.system_set != SYSTEM or core.layout.system_previous:

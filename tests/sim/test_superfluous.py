@@ -1,4 +1,4 @@
-"""What becomes of bodies in another set than their register's, when nothing refers to them any more."""
+"""Tests the garbage collection of remote bodies, and the cleanup after deleted buckets."""
 
 import contextlib
 from random import Random
@@ -45,7 +45,7 @@ async def upkeep(world):
 
 
 async def bucket_of_before_the_pool(world, store):
-    """Its registers are all in the first set."""
+    """Creates a bucket whose registers are all in the first set."""
     agreement = world.lives[world.nodes[0]].core.agreement
     agreement._put_in_force(
         msgspec.structs.replace(world.layout, partitions=world.layout.partitions[:1])
@@ -56,7 +56,7 @@ async def bucket_of_before_the_pool(world, store):
 
 
 async def object_of_a_long_list_away(world):
-    """An object whose parts are too many for its record, all of them in the other set; its store and bucket."""
+    """Stores an object with remote bodies and a separate part list. Returns store and bucket."""
     world.nursery.start_soon(upkeep, world)
     life = world.lives[world.nodes[0]]
     bucket = await bucket_of_before_the_pool(world, life.store)
@@ -78,8 +78,8 @@ def is_empty(world, set_id):
     return not any(drive.disk.index.shards for drive in world.bare[set_id])
 
 
-def test_a_note_that_names_a_set_which_is_not_there_waits():
-    """Notes come from other nodes: whatever they say, asking does no harm."""
+def test_a_reference_check_for_an_unknown_set_is_postponed():
+    """Reference checks come from other nodes, so invalid ones must be harmless."""
 
     async def work(world):
         drive, worker = world.bare[1][0], world.lives[world.nodes[0]].core.reference_checks
@@ -91,8 +91,9 @@ def test_a_note_that_names_a_set_which_is_not_there_waits():
         await worker.check()
         await worker.deliver()
         await trio.sleep(1)
-        assert not await drive.reference_checks.due(CheckKind.OWN)  # asked, and to be asked again
-        assert len(drive.disk.index.checks) == 1  # the other has no owner to ask
+        # the check ran, and was rescheduled
+        assert not await drive.reference_checks.due(CheckKind.OWN)
+        assert len(drive.disk.index.checks) == 1  # the other check has no valid owner
         assert not drive.disk.index.garbage
 
     run(work)
@@ -100,7 +101,7 @@ def test_a_note_that_names_a_set_which_is_not_there_waits():
 
 @pytest.mark.long
 @bodies_leave_weak_sets()
-def test_a_hint_about_what_some_drives_lacked_does_not_hide_that_it_is_superfluous():
+def test_a_hint_about_missing_shards_does_not_prevent_collection():
     async def work(world):
         world.crash(world.nodes[2])
         await trio.sleep(2)
@@ -118,14 +119,17 @@ def test_a_hint_about_what_some_drives_lacked_does_not_hide_that_it_is_superfluo
 
 @pytest.mark.long
 @bodies_leave_weak_sets()
-def test_a_hint_that_was_lost_is_made_up_for(monkeypatch):
-    """All nodes lose power between the ACCEPT and the LEARN of a deletion: of a long list nothing else tells."""
+def test_the_periodic_reference_check_makes_up_for_a_lost_hint(monkeypatch):
+    """All nodes lose power between the ACCEPT and the LEARN of a deletion.
+
+    For a separately stored part list, only the LEARN would have produced the hint.
+    """
     monkeypatch.setattr(ReferenceChecks, "on_unreferenced", lambda *_: None)
     monkeypatch.setattr(reference_checks, "RECHECK_MS", 30_000)
 
     async def work(world):
         store, bucket = await object_of_a_long_list_away(world)
-        await trio.sleep(20)  # every drive has asked, and knows its shards to be referred to
+        await trio.sleep(20)  # until every drive has completed its reference checks
         await store.delete(bucket, b"key")
         await trio.sleep(10)
         assert not is_empty(world, 1)
@@ -135,7 +139,7 @@ def test_a_hint_that_was_lost_is_made_up_for(monkeypatch):
     run(work, Plan(sets=2, limits=QUICK, healing=QUICKLY, grace_ms=3_000))
 
 
-def test_debt_for_a_body_that_no_record_names_goes_though_the_first_drive_does_not_know_of_it():
+def test_a_repair_entry_for_an_unreferenced_body_is_dropped_even_if_only_one_drive_has_it():
     """Each drive lacks the body, but only one accepted a state that names it. That state was never chosen."""
 
     async def work(world):
@@ -152,8 +156,8 @@ def test_debt_for_a_body_that_no_record_names_goes_though_the_first_drive_does_n
 
 
 @bodies_leave_weak_sets()
-def test_what_is_due_is_done_page_after_page(monkeypatch):
-    """And not a page in a period: whoever overwrites faster than that would fill the set."""
+def test_all_pages_of_due_reference_checks_are_processed_in_one_period(monkeypatch):
+    """With one page in each period, a client that overwrites faster would fill the set."""
     monkeypatch.setattr(reference_checks, "CHECKS_AT_A_TIME", 4)
     monkeypatch.setattr(healing_checks, "CHECKS_AT_A_TIME", 4)
     monkeypatch.setattr(ReferenceChecks.due, "__defaults__", (4,))
@@ -176,8 +180,8 @@ def test_what_is_due_is_done_page_after_page(monkeypatch):
     run(work, Plan(sets=2, limits=QUICK, healing=QUICKLY, grace_ms=3_000))
 
 
-def test_a_body_that_no_record_names_goes_when_its_bucket_is_gone():
-    """The drives of the other set do not hear of the deletion; and the registers say nothing of a dead bucket any more."""
+def test_an_unreferenced_remote_body_is_collected_after_its_bucket_is_deleted():
+    """The other set is not told of the deletion, and the bucket's registers cannot be read."""
     limits = Limits(op_ttl_ms=1_000, max_put_ms=1_000)
 
     async def work(world):
@@ -206,8 +210,8 @@ def test_a_body_that_no_record_names_goes_when_its_bucket_is_gone():
 
 
 @pytest.mark.long
-def test_a_bucket_whose_end_was_told_to_nobody_leaves_nothing(monkeypatch):
-    """Whoever deleted it died when its record was gone; an upload was open in it."""
+def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage(monkeypatch):
+    """The coordinator crashes after it has deleted the record of a bucket with open uploads."""
     fence_set = bucket_deletion.fence_set
 
     async def work(world):
@@ -248,8 +252,8 @@ def test_a_bucket_whose_end_was_told_to_nobody_leaves_nothing(monkeypatch):
 
 
 @pytest.mark.long
-def test_fences_of_deleted_buckets_are_forgotten_and_keep_out_who_knew_them():
-    """One node knows a deleted bucket from before, and all know one that stands."""
+def test_stale_bucket_records_are_refused_after_their_fences_are_removed():
+    """The nodes use old records of deleted buckets, and of one bucket that still exists."""
     healing = HealingSettings(
         limits=QUICK, gone_buckets_seconds=5.0, cleanup_seconds=2.0, purge_margin_ms=1_000
     )

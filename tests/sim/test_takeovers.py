@@ -1,4 +1,4 @@
-"""Drives that take over from others, each in the one situation where it would show that they take over too early."""
+"""Scenarios that fail if a drive or a set takes over from another too early."""
 
 from contextlib import suppress
 
@@ -30,7 +30,7 @@ class QuietChanges(ChangingWorld):
     shares, layout_seconds = QuietWorld.shares, QuietWorld.layout_seconds
 
     async def cut_off_third(self):
-        """Until nothing is on its way to the third node any more."""
+        """Isolates the third node, and waits until no message to it is in flight."""
         for other in (FIRST, SECOND):
             self.network.partition(other, THIRD)
         await trio.sleep(LinkSettings().idle_seconds + 1)
@@ -139,7 +139,7 @@ async def read_after_a_new_set(rng, trace):
                 raise ViolationError("a key vanished") from error
 
 
-def test_keys_that_go_to_new_sets_when_there_are_any_are_missed(monkeypatch):
+def test_rehashing_existing_keys_to_new_sets_is_caught(monkeypatch):
     simulate(read_after_a_new_set, seed=1)
     key_ref = StoreContext.key_ref
 

@@ -1,4 +1,4 @@
-"""What looks at the drives has teeth: without a safeguard each invariant, the space check and liveness find something."""
+"""The oracle, the space check and the liveness check each detect a missing safeguard."""
 
 import pytest
 import trio
@@ -26,13 +26,13 @@ from tests.sim.seeds import find_violation
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
-def test_a_body_that_is_named_before_enough_shards_are_durable(monkeypatch):
+def test_committing_a_body_before_enough_shards_are_durable_is_caught(monkeypatch):
     for module in (moved_shards, staging):
         monkeypatch.setattr(module, "needed_shards", lambda *_: 1)
     find_violation(cluster.scenario, range(20), "I4")
 
 
-def test_a_shard_that_changes_under_its_name(monkeypatch):
+def test_modifying_a_stored_shard_is_caught(monkeypatch):
     keep_shard = MemoryDrive.keep_shard
 
     async def rewrite(self, header, shard, **how):
@@ -46,7 +46,7 @@ def test_a_shard_that_changes_under_its_name(monkeypatch):
 
 
 async def deleted_while_a_node_is_away(rng, trace):
-    """So long that its tombstone is old, and the others would forget it."""
+    """Deletes a key while a node is isolated, until the tombstone is old enough to be purged."""
     async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, bucket):
         store = world.processes[NODES[0]].store
         await store.put(bucket, b"key", put_request((1, 1), rng))
@@ -61,7 +61,7 @@ async def deleted_while_a_node_is_away(rng, trace):
 
 
 @pytest.mark.long
-def test_a_tombstone_that_goes_before_all_hold_it(monkeypatch):
+def test_purging_a_tombstone_before_all_drives_hold_it_is_caught(monkeypatch):
     ask_each = Copier.ask_each
 
     async def take_silence_for_yes(self, questions):
@@ -79,7 +79,7 @@ def test_a_tombstone_that_goes_before_all_hold_it(monkeypatch):
     find_violation(deleted_while_a_node_is_away, [1], "I9")
 
 
-def test_a_drive_that_answers_though_it_has_failed(monkeypatch):
+def test_a_vote_from_a_failed_drive_is_caught(monkeypatch):
     def show(self, seq, reply, answer):
         if seq <= self._commits.durable:
             reply(answer)
@@ -90,13 +90,13 @@ def test_a_drive_that_answers_though_it_has_failed(monkeypatch):
 
 
 @pytest.mark.long
-def test_a_shard_that_nobody_owes(monkeypatch):
+def test_a_missing_shard_without_a_repair_entry_is_caught(monkeypatch):
     monkeypatch.setattr(acceptor, "_own_parts", lambda holding, parts: ())
     find_violation(cluster.scenario, range(5, 45), "I17")
 
 
 async def garbage(rng, trace):
-    """A body is replaced, and an upload is aborted: of neither anything may be left."""
+    """Overwrites a body and aborts an upload, and checks that both are collected."""
     async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, bucket):
         store = world.processes[NODES[0]].store
         for number in (1, 2):
@@ -112,24 +112,25 @@ async def drop_nothing(*_):
 
 
 async def find_nothing(*_):
-    """The walk over all bodies adds no reference checks."""
+    """Replaces the scan for unreferenced bodies, and adds no reference checks."""
 
 
 @pytest.mark.long
-def test_data_that_nobody_discards(monkeypatch):
+def test_leaked_data_is_caught(monkeypatch):
     simulate(garbage, seed=1)
     monkeypatch.setattr(SupersededData, "discard", lambda *_, **__: None)
-    simulate(garbage, seed=1)  # the walk finds it
+    simulate(garbage, seed=1)  # the scan for unreferenced bodies finds it
     monkeypatch.setattr(ReferenceChecks, "add_unreferenced", find_nothing)
     find_violation(garbage, [1], "space, or equality")
 
 
-def test_parts_that_nobody_drops(monkeypatch):
+def test_leaked_parts_are_caught(monkeypatch):
     monkeypatch.setattr(SupersededData, "_close_upload", lambda self, *_: None)
     monkeypatch.setattr(anti_entropy_scan, "drop_closed_parts", drop_nothing)
     find_violation(garbage, [1], "closed upload")
 
 
-def test_a_peer_that_is_full_for_ever(monkeypatch):
-    monkeypatch.setattr(OpenOperations, "__len__", lambda self: self._next)  # counts all there were
-    find_violation(cluster.scenario, range(8, 68), "did not recover")  # the first showed it
+def test_a_peer_queue_that_stays_full_is_caught(monkeypatch):
+    # also counts finished operations
+    monkeypatch.setattr(OpenOperations, "__len__", lambda self: self._next)
+    find_violation(cluster.scenario, range(8, 68), "did not recover")  # seed 8 has detected it

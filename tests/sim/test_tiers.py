@@ -28,7 +28,7 @@ pytestmark = pytest.mark.sim
 
 
 @pytest.mark.long  # a search through random runs
-def test_the_runs_do_what_they_are_for():
+def test_the_seeds_cover_every_tier_operation():
     wanted = {"tier", "STARTED", "EXTENDED", "IN_PROGRESS", "read", "delete", "hide"}
     see_all(scenario, range(40), wanted, lambda world: world.done, "tiers")
 
@@ -44,7 +44,7 @@ async def until_state(world, bucket, key, version, *, is_cold):
 
 
 async def whole_life(world, store, bucket, key, version):
-    """To one tier, back for a day, on to the other tier, and away."""
+    """Transitions a version, restores it for a day, moves it to the other tier, and deletes it."""
 
     async def find():
         return (await store.get(bucket, key, id_of(version))).version

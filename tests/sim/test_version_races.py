@@ -42,7 +42,7 @@ class Key:
             await trio.sleep(1)  # a move that the write began ends in the background
 
     async def upload(self):
-        """A version whose part list is too long for the record."""
+        """Stores a version whose part list is too long for the record."""
         store, bucket, data, choices = self.other, self.bucket, content(VALUE), []
         upload = await store.create_upload(bucket, KEY, b"")
         for number in range(1, 18):

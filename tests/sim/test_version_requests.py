@@ -45,7 +45,7 @@ BUGS = {
 }  # fmt: skip
 
 
-def test_one_seed_is_one_run():
+def test_the_same_seed_gives_the_same_trace():
     assert simulate(scenario, seed=3).digest == simulate(scenario, seed=3).digest
 
 

@@ -1,4 +1,4 @@
-"""The simulator over versioned buckets, and its checker: it explains what may happen, and nothing else."""
+"""The simulation of versioned buckets is deterministic, and its checker detects mutants."""
 
 import pytest
 import trio
@@ -24,11 +24,11 @@ MUTANT_SEEDS = 300
 @pytest.mark.parametrize(
     "world", [scenario, pytest.param(cluster_scenario, marks=pytest.mark.long)]
 )
-def test_one_seed_is_one_run(world):
+def test_the_same_seed_gives_the_same_trace(world):
     assert simulate(world, seed=3).digest == simulate(world, seed=3).digest
 
 
-# -- what goes unnoticed is not checked
+# -- mutants
 
 
 @pytest.mark.sim
@@ -45,7 +45,7 @@ def test_a_null_version_that_replaces_the_others_is_caught(monkeypatch):
 
 @pytest.mark.sim
 @pytest.mark.slow
-def test_a_confirmation_that_changes_a_stamp_is_caught(monkeypatch):
+def test_a_confirmation_that_changes_a_version_ballot_is_caught(monkeypatch):
     right = Proposer._propose
 
     def wrong(self, state, base, then, bodies=None):
@@ -84,7 +84,7 @@ def test_a_change_of_mode_without_its_fence_is_caught(monkeypatch):
     find_violation(write_with_a_stale_bucket, range(2), "no order explains")
 
 
-# -- modes and stamps
+# -- modes and version ballots
 
 
 def test_a_write_follows_no_mode_that_had_ended_before_it():
@@ -95,7 +95,7 @@ def test_a_write_follows_no_mode_that_had_ended_before_it():
     assert len(modes_of(Put(start=2, end=3, content="a"), changes)) == 2  # its outcome is unknown
 
 
-def test_a_version_keeps_its_stamp_and_its_name():
+def test_a_version_keeps_its_ballot_and_its_id():
     version_ballot = Ballot(5, 0, 1)
     version = Version(
         version_id=version_ballot.pack(), delete_marker=False, version_ballot=version_ballot, op_hlc=5, size=0, etag="", attributes=b"", mtime_ms=1,

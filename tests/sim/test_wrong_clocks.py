@@ -1,4 +1,4 @@
-"""Wrong clocks cost no data and no service, and garbage goes neither early nor never."""
+"""Wrong clocks cause no data loss or outage, and garbage is still collected on time."""
 
 from random import Random
 
@@ -17,7 +17,7 @@ FIRST, SECOND, THIRD = NODES
 
 
 class World(QuietWorld, WrongClocksWorld):
-    """No faults but those of the clocks."""
+    """A world whose only faults are wrong clocks."""
 
 
 def run(story):
@@ -72,7 +72,7 @@ def test_garbage_from_a_start_in_the_future_goes_after_its_grace_period(restarts
 
 
 async def named(world):
-    """The nodes whose clocks are called wrong, on which all must agree, and which these must believe themselves."""
+    """Returns the nodes whose clocks are reported as wrong, and checks that all nodes agree."""
     await trio.sleep(5)
     watches = {node: process.core.clock_watch for node, process in world.processes.items()}
     (found,) = {frozenset(watch.problems()) for watch in watches.values()}
