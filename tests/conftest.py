@@ -1,4 +1,4 @@
-"""Options of our own, and the order of the tests."""
+"""Defines the project's pytest options and the order of the tests."""
 
 import gc
 import os
@@ -104,6 +104,6 @@ def pytest_pyfunc_call(pyfuncitem):
 
 
 def pytest_collection_finish():
-    """Keeps the cycle collector off the modules and the list of tests: it would hold up a test that takes the time."""
+    """Exempts modules and collected tests from garbage collection, which would disturb timings."""
     gc.collect()
     gc.freeze()

@@ -94,7 +94,7 @@ WITH_OWN_FLOORS = ["gateways", "list", "memory"]  # which need no other commit
 
 
 def main(arguments):
-    """The exit status."""
+    """Runs the benchmarks, and returns the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="less of everything")
     other = parser.add_mutually_exclusive_group()
@@ -244,13 +244,13 @@ def _compare(chosen, scratch, commit, pairs):
 
 
 def run_cases(bench, chosen):
-    """Run the cases, whatever becomes of each; the names of those that could not be run to their end."""
+    """Runs all chosen cases, and returns the names of those that failed."""
     failed = []
     for name in chosen:
         try:
             CASES[name](bench)
         except Exception as error:
-            # The other cases still have something to say; the exit status tells of this one.
+            # The other cases still run, and the exit status reports this failure.
             failed.append(name)
             traceback.print_exc()
             bench.add(Row(row=name, case=name, error=_in_a_line(error)))

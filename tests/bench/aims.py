@@ -1,8 +1,8 @@
-"""What each row of the bench aims at: bounds by column. Ratios are to a baseline of the same run."""
+"""The targets of each benchmark, by column. Ratios are relative to a baseline of the same run."""
 
 from collections.abc import Mapping
 
-# Of these columns more is better; of all others less is.
+# Higher is better in these columns, and lower is better in all others.
 MORE_IS_BETTER = frozenset({"ratio", "ops", "mib_s"})
 NONE_SET = "none set"
 _RSS = {"rss_mib": 250}
@@ -145,7 +145,7 @@ CPU_AIMS: Mapping[str, float] = {  # hoped for, but not promised
 
 
 def aim_text(name: str) -> str:
-    """The aim of a row, or of all rows of a case."""
+    """Describes the target of a row, or of all rows of a case."""
     if name in AIMS:
         return _text(AIMS[name])
     mine = {row: aim for row, aim in AIMS.items() if row.startswith(f"{name}.")}

@@ -1,4 +1,7 @@
-"""The baseline: Trio and h11, answering signed requests without looking at them. `python -m tests.bench.bare`; prints its port."""
+"""The baseline server, which answers requests with Trio and h11 but does not process them.
+
+`python -m tests.bench.bare` starts it and prints its port.
+"""
 
 import h11
 import trio

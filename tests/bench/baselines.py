@@ -1,4 +1,4 @@
-"""What the same machine does in the same run without storectl: ratios carry over, absolutes do not."""
+"""Measures the machine without storectl, because only ratios are comparable between machines."""
 
 import contextlib
 import hashlib
@@ -19,7 +19,7 @@ _NOBODY = ("AKNOBODY", "the responder looks at no signature")
 
 @contextlib.contextmanager
 def responder():
-    """The endpoint of tests.bench.bare, in a process of its own."""
+    """Runs tests.bench.bare in its own process, and yields its endpoint."""
     command = [sys.executable, "-m", "tests.bench.bare"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -29,7 +29,7 @@ def responder():
 
 
 def measure_baselines(scratch, seconds):
-    """Answers a second and MiB a second, by name."""
+    """Returns each baseline by name, in responses or MiB per second."""
     base = {}
     with responder() as endpoint:
         for name, size, clients in (

@@ -22,7 +22,7 @@ ROW_BYTES = 48 * KIB  # on six drives, of an object of 4 KiB: rows, pages half f
 
 
 def small(bench):
-    """4 KiB: records with the bytes inline, rows from the caches."""
+    """Measures inline objects of 4 KiB, whose rows are cached."""
     count = 2000 if bench.quick else 12_000
     with bench.fresh_node() as node:
         bench.report(
@@ -42,11 +42,11 @@ def small(bench):
 
 
 def index(bench):
-    """4 KiB without row caches: every GET asks the drives' indexes."""
+    """Measures objects of 4 KiB without row caches, so that every GET reads the indexes."""
     count = 5000 if bench.quick else 50_000
     with bench.fresh_node(room=count * ROW_BYTES, MEMORY_ROW_CACHE_MIB=0) as node:
         node.put_many("index-", count, 4 * KIB)
-        wait_until_quiet(bench.scratch)  # what the PUTs left to write is not the GETs' affair
+        wait_until_quiet(bench.scratch)  # the PUTs' writeback must not count for the GETs
         gets = [node.request("GET", f"/bench/index-{n}") for n in range(count)]
         random.Random(1).shuffle(gets)
         bench.report(
@@ -56,7 +56,7 @@ def index(bench):
 
 
 def middle(bench):
-    """64 KiB: shards that are rows of the index."""
+    """Measures objects of 64 KiB, whose shards are stored in the index."""
     with bench.fresh_node() as node:
         bench.report(
             "middle.put",
@@ -67,7 +67,7 @@ def middle(bench):
 
 
 def large(bench):
-    """1 and 16 MiB: shards that are files."""
+    """Measures objects of 1 and 16 MiB, whose shards are files."""
     for name, row, size, clients, count in (
         ("1 MiB", "1m", MIB, 8, 100),
         ("16 MiB", "16m", 16 * MIB, 4, 16),
@@ -142,7 +142,7 @@ def _list_first(bench, node, keys):
 
 
 def delete_request(node, keys):
-    """A signed DeleteObjects."""
+    """Returns a signed DeleteObjects request."""
     named = "".join(f"<Object><Key>{key}</Key></Object>" for key in keys)
     xml = f"<Delete><Quiet>true</Quiet>{named}</Delete>".encode()
     md5 = base64.b64encode(hashlib.md5(xml).digest())
@@ -152,7 +152,7 @@ def delete_request(node, keys):
 
 
 def memory(bench):
-    """Many large bodies at once. The node's start is this case's own, and so is its peak."""
+    """Measures the peak memory of a new node under many concurrent large transfers."""
     clients, size = (16, 16 * MIB) if bench.quick else (64, 64 * MIB)
     name = f"{size // MIB} MiB, {clients} clients at once"
     with bench.fresh_node(room=coded(clients * size)) as node:
@@ -182,7 +182,10 @@ def amplification_16m(bench):
 
 
 def _amplification(bench, row, name, size, count, clients):
-    """From a quiet disk to a quiet disk. The node is stopped in between: closing an index checkpoints it."""
+    """Measures disk writes between two idle states.
+
+    The node is stopped before the second one, because closing an index checkpoints it.
+    """
     with bench.fresh_node(room=count * max(coded(size), ROW_BYTES)) as node:
         was_quiet = wait_until_quiet(bench.scratch)
         disk, ended = disk_bytes(bench.scratch), ended_bytes()

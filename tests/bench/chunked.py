@@ -29,7 +29,7 @@ class ChunkedBody:
         self.length = sum(map(len, self.buffers(b"", "", "", "")))
 
     def request(self, endpoint, keys, path):
-        """A signed PUT: its buffers."""
+        """Returns the buffers of a signed PUT."""
         headers = [
             (b"content-encoding", b"aws-chunked"), (b"x-amz-trailer", self.name),
             (b"x-amz-decoded-content-length", b"%d" % self.size),
@@ -42,7 +42,9 @@ class ChunkedBody:
         return [head, *self.buffers(key, date, scope, seed)]
 
     def buffers(self, key, date, scope, signature):
-        """The body behind a head with that signature, from which the chain of signatures goes on."""
+        """Returns the encoded body, with a signature chain that starts at the head's
+        `signature`.
+        """
 
         def sign(kind, *lines):
             text = "\n".join((f"AWS4-HMAC-SHA256-{kind}", date, scope, signature, *lines))

@@ -49,7 +49,7 @@ def _change(node, changes):
     """Puts each key with its size, or deletes it. One client does all changes of a key, in order."""
     bodies = {size: os.urandom(size or 0) for size in (*SIZES, None)}
     digests = {size: hashlib.sha256(body).hexdigest() for size, body in bodies.items()}
-    for start in range(0, len(changes), 10_000):  # signatures get old
+    for start in range(0, len(changes), 10_000):  # signatures expire
         batches = [[] for _ in range(CLIENTS)]
         for key, size in changes[start : start + 10_000]:
             method = "DELETE" if size is None else "PUT"
@@ -85,7 +85,7 @@ def _wait_until_clean(node, live):
 
 
 def _used_bytes(node):
-    """Of shard files, and of the indexes without their free pages."""
+    """Returns the size of the shard files, plus that of the indexes without their free pages."""
     files = sum(path.stat().st_size for path in node.directory.glob("drive*/shards/*/*"))
     return files, sum(_read_indexes(node, lambda index: index.file_bytes() - index.spare_bytes()))
 

@@ -1,7 +1,7 @@
-"""The case `cluster`: three nodes with two drives each beside one node with all six, under the same load.
+"""Compares three nodes of two drives with one node of six drives, under the same load.
 
-All of them share one machine, so rates say little. What the network between the nodes costs is seen in the seconds of
-processor that an operation takes, of all servers together.
+All nodes share one machine, so rates mean little. The cost of the network shows in the CPU time per
+operation, summed over all servers.
 """
 
 from tests.bench.core import KIB, MIB, coded
@@ -11,7 +11,7 @@ SMALL, LARGE = 4 * KIB, 16 * MIB
 
 
 def cluster(bench):
-    """The ratio is what one node spends on an operation, to what three spend."""
+    """Reports the CPU time per operation of one node, divided by that of three nodes."""
     small, large = (1500, 12) if bench.quick else (6000, 32)
     room = 2 * coded(large * LARGE)
     with bench.fresh_node(room=room) as node:

@@ -1,4 +1,4 @@
-"""A run of the bench: nodes of its own for every case, load on them, and the rows that come of it."""
+"""Starts new nodes for each benchmark case, puts load on them, and collects the results."""
 
 import contextlib
 import functools
@@ -39,17 +39,19 @@ ALL = 600.0  # seconds for a load that ends by itself
 
 
 def coded(size):
-    """Bytes on disk for bodies of so many bytes, 4+2."""
+    """Returns the disk space that `size` bytes take with the code 4+2."""
     return size * 3 // 2
 
 
 class NoSpaceError(Exception):
-    """The disk has too little room for the case."""
+    """The disk has too little free space for the case."""
 
 
 @attrs.frozen
 class Measured:
-    """A load, and what each of its operations cost: seconds of the server's processor, bytes; peak RSS in MiB."""
+    """The result of a load, with server CPU seconds and bytes per operation, and peak RSS in
+    MiB.
+    """
 
     result: Result
     cpu: float
@@ -75,7 +77,7 @@ class LoadedNode:
         return signed(self.node.endpoint, keys, method, path, **more)
 
     def ask(self, method, path, body=b"", query=""):
-        """One request now; the answer's body. Fails where the status is not 2xx."""
+        """Sends one request, and returns the response body. Fails unless the status is 2xx."""
         client = Client(self.node.endpoint, self.node.access_key, self.node.secret_key)
         try:
             status, _, answer = client.ask(method, path, body, query)
@@ -125,11 +127,11 @@ class LoadedNode:
         return self.get_again(gets, clients)
 
     def get_again(self, requests, clients, **more):
-        """Ask these requests over and over."""
+        """Measures these requests, which the clients send repeatedly."""
         return self.measure([itertools.cycle(requests[c::clients]) for c in range(clients)], **more)
 
     def measure(self, batches, *, seconds=None, is_head=False):
-        """Each batch is one client's requests. Fails where an answer is an error."""
+        """Measures a load in which each client sends one batch. Fails on any error response."""
 
         def total(figure):
             return sum(figure(pid) for pid in pids)
@@ -177,10 +179,10 @@ class Bench:
 
     @contextlib.contextmanager
     def fresh_node(self, room=0, *, tls=False, drives=DRIVES, url=None, **settings):
-        """A node on new directories, so that a case's memory and disk are its own; nothing of it is left afterwards.
+        """Yields a node on new directories, which are removed afterwards.
 
-        `room`: bytes that the case will have on the disk at once. `settings`: STORECTL_…, without the prefix. Raises
-        NoSpaceError.
+        `room` is the free space that the case needs, in bytes. `settings` are environment variables
+        without the prefix STORECTL_. Raises NoSpaceError.
         """
         directory = self.make_scratch(room)
         node = NodeProcess(

@@ -45,7 +45,7 @@ def key_of(number):
 
 
 def body_of(number, *, sharded=False):
-    """Its bytes."""
+    """Returns the data of object `number`."""
     is_large = sharded and number % SHARDED_EVERY == 0
     return number.to_bytes(BODY_BYTES, "big") * (INLINE_LIMIT // BODY_BYTES + 1 if is_large else 1)
 

@@ -1,4 +1,4 @@
-"""The cases without load: what an idle node takes, and how soon the store for tests serves."""
+"""Measures the resources of an idle node, and the startup time of the store for tests."""
 
 import contextlib
 import statistics
@@ -36,7 +36,7 @@ def _measure_idle(bench, node, row, case):
 
 
 def start(bench):
-    """From the call until the first answer."""
+    """Measures the time from the start to the first response."""
     found = []
     for _ in range(5 if bench.quick else 41):
         begun = time.perf_counter()

@@ -1,4 +1,4 @@
-"""The cases that need much room or time: a start with a million keys, and an object of 5 GiB."""
+"""The cases that need much space or time: a start with a million keys, and an object of 5 GiB."""
 
 import random
 import subprocess
@@ -25,7 +25,7 @@ FILLED_BYTES = 4 * KIB  # of a filled key on all six drives (measured: 2.3 KiB)
 
 
 def restart(bench):
-    """From the start of the process to answers, after a clean stop and after SIGKILL; then listings."""
+    """Measures the startup time after a clean stop and after SIGKILL, and then listings."""
     count, small = (50_000, 2000) if bench.quick else (1_000_000, 2000)
     with bench.fresh_node(room=count * FILLED_BYTES) as node:
         node.ask("PUT", "/million")
@@ -39,7 +39,7 @@ def restart(bench):
                 node, "restart.stopped", f"restart with {count} keys, clean stop", count, filled
             )
         )
-        # Something must lie in the logs, for the start to replay.
+        # Leave writes in the logs, which the next start has to replay.
         node.put_many("unclean-", 500 if bench.quick else 5000, 4 * KIB)
         node.node.kill()
         bench.add(
@@ -89,7 +89,7 @@ def page_query(after):
 
 
 def _count_keys(loaded, bucket):
-    """The keys of a bucket, by listing all of it."""
+    """Counts the keys of a bucket by listing it."""
     total, last = 0, b""
     while True:
         page = loaded.ask("GET", f"/{bucket}", query=page_query(last))
@@ -100,7 +100,7 @@ def _count_keys(loaded, bucket):
 
 
 def _list_pages(bench, node, count, small):
-    """Pages from all over the big bucket, beside the one of a small bucket."""
+    """Compares listing pages from all over the large bucket with a page of a small one."""
     starts = list(range(0, count - PAGE_KEYS, max(1, count // 500)))
     random.Random(1).shuffle(starts)
     pages = [node.request("GET", "/million", query=page_query(key_of(start))) for start in starts]
@@ -112,7 +112,7 @@ def _list_pages(bench, node, count, small):
 
 
 def big(bench):
-    """One object of 5 GiB, the most that a PUT may carry; neither side holds it."""
+    """Streams one object of 5 GiB, the limit of a PUT, which neither side keeps in memory."""
     size = 512 * MIB if bench.quick else 5 * GIB
     name = f"{size // MIB} MiB as one stream, UNSIGNED-PAYLOAD"
     with bench.fresh_node(room=coded(size)) as node:
@@ -126,7 +126,7 @@ def big(bench):
 
 
 def _metered(loaded, work):
-    """What `work` gives, and its costs as a load of one operation that took so many seconds."""
+    """Returns the result of `work`, and its cost as a load of one operation."""
     pid = loaded.node.process.pid
     reset_peak_rss(pid)
     cpu, disk, own = cpu_seconds(pid), disk_bytes(loaded.directory), process_bytes(pid)

@@ -22,7 +22,7 @@ GRACE_SECONDS = 60.0  # for the answers that are under way when the time is over
 
 @attrs.frozen
 class Result:
-    """Of one run: operations, seconds, sorted latencies in seconds, and the statuses of errors."""
+    """A run's operation count, duration, sorted latencies in seconds, and error statuses."""
 
     operations: int
     seconds: float
@@ -38,9 +38,10 @@ class Result:
 
 
 def signed(endpoint, keys, method, path, body=b"", query="", headers=(), digest=None, length=None):
-    """One signed request: its head and its body, which many requests may share.
+    """Returns the head and the body of a signed request. Many requests may share the body.
 
-    `digest`: the body's, where it is known; `length`: of a body that the caller sends behind the head.
+    `digest` is the body's digest, if known. `length` is the size of a body that the caller sends
+    separately.
     """
     host = urllib.parse.urlsplit(endpoint).netloc
     items = [(b"host", host.encode()), *headers]
@@ -82,7 +83,7 @@ class _Client:
         self.buffer.clear()
 
     def flush(self):
-        """Whether the request is out."""
+        """Continues sending, and returns whether the whole request has been sent."""
         try:
             sent = self.sock.sendmsg(self.out)
         except BlockingIOError:
@@ -94,7 +95,7 @@ class _Client:
         return not self.out
 
     def receive(self):
-        """The status when the answer is complete, else 0."""
+        """Returns the status once the response is complete, and 0 until then."""
         count = self.sock.recv_into(self.scratch)
         if not count:
             raise ConnectionError("the server hung up")
@@ -180,9 +181,9 @@ def _worker(batches, is_head, seconds, pipe):
 
 
 def run_load(endpoints, batches, *, seconds, is_head=False, processes=1):
-    """Each batch is one client's requests, sent one after the other for at most `seconds`. The endpoints share them.
+    """Runs one client for each batch, spread over the endpoints, for at most `seconds`.
 
-    Raises EOFError where a worker died: the server hung up, or fell silent.
+    Raises EOFError if a worker died because the server disconnected or stopped responding.
     """
     urls = [urllib.parse.urlsplit(endpoint) for endpoint in endpoints]
     batches = list(zip(itertools.cycle(urls), batches, strict=False))
@@ -195,7 +196,7 @@ def run_load(endpoints, batches, *, seconds, is_head=False, processes=1):
             daemon=True,
         )  # fmt: skip
         process.start()
-        theirs.close()  # so that a worker that dies is heard of
+        theirs.close()  # so that the death of a worker is detected
         workers.append((process, ours))
     began = time.perf_counter()
     for _, pipe in workers:

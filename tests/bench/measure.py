@@ -1,4 +1,4 @@
-"""What Linux says of a process and of the disk: processor seconds, peak memory, bytes written, room."""
+"""Reads CPU time, peak memory, bytes written and free space from Linux."""
 
 import contextlib
 import math
@@ -25,7 +25,7 @@ def cpu_seconds(pid):
 
 
 def main_thread_seconds(pid):
-    """The same of its first thread alone, which runs the event loop."""
+    """Returns the CPU time of a process's main thread, which runs the event loop."""
     return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 
@@ -46,7 +46,7 @@ class OtherWork:
         self.began = self._seconds()
 
     def share(self):
-        """Their part of the processors' time so far; ours is this process, and its children that have ended."""
+        """Returns the share of CPU time used by all but this process and its finished children."""
         passed, worked, ours = (a - b for a, b in zip(self._seconds(), self.began, strict=True))
         return max(0.0, worked - ours) / passed
 
@@ -63,7 +63,7 @@ def peak_rss_mib(pid):
 
 
 def reset_peak_rss(pid):
-    """Forget the peak, so that the next one belongs to what comes next."""
+    """Resets the peak RSS of a process, for the next measurement."""
     Path(f"/proc/{pid}/clear_refs").write_text(_RESET_PEAK)
 
 
@@ -103,12 +103,12 @@ def _io_counter(pid, name):
 
 
 def ended_bytes():
-    """The same of all child processes that have ended and been waited for."""
+    """Returns the bytes written by all child processes that have exited and been reaped."""
     return resource.getrusage(resource.RUSAGE_CHILDREN).ru_oublock * SECTOR_BYTES
 
 
 def wait_until_quiet(path, *, kib_a_second=256, limit_seconds=20.0):
-    """Wait until the disk has had next to nothing to write for a second; False: others do not let it."""
+    """Waits until the disk is nearly idle for a second. Returns False on a timeout."""
     deadline = time.monotonic() + limit_seconds
     before = disk_bytes(path)
     while time.monotonic() < deadline:
@@ -121,12 +121,12 @@ def wait_until_quiet(path, *, kib_a_second=256, limit_seconds=20.0):
 
 
 def free_bytes(path):
-    """Room that is left for a user of the file system."""
+    """Returns the free space that is available to an ordinary user."""
     return shutil.disk_usage(path).free
 
 
 def forget_pages(directory):
-    """Have the kernel drop its clean pages of the files below `directory`, so that the next reader meets the disk."""
+    """Drops the clean pages of the files below `directory` from the page cache."""
     for path in directory.rglob("*"):
         if path.is_file():
             fd = os.open(path, os.O_RDONLY)

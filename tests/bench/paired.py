@@ -25,7 +25,7 @@ class UnknownCommitError(Exception):
 
 
 def check_out(commit: str, directory: Path) -> str:
-    """Copy the files of a commit to `directory`; its short name. Raises UnknownCommitError."""
+    """Copies a commit to `directory`, and returns its short hash. Raises UnknownCommitError."""
     found = _git("rev-parse", "--verify", "--short", "--end-of-options", f"{commit}^{{commit}}")
     if found.returncode:
         raise UnknownCommitError(f"git knows no commit {commit!r}")

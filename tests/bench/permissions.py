@@ -71,7 +71,7 @@ def permissions(bench):
 
 
 def _guard(node):
-    """Make a bucket with a policy and a quota; the keys of a user with a policy and a quota."""
+    """Creates a bucket and a user, each with a policy and a quota. Returns the user's keys."""
     policy = node.directory / "policy.json"
     policy.write_text(json.dumps(_OF_USER))
     for arguments in (

@@ -61,7 +61,7 @@ def rebuild(bench):
 
 
 def rebuild_small(bench):
-    """Objects that lie in their records, and objects whose shards are rows."""
+    """Measures the rebuild of inline objects, and of objects whose shards are in the index."""
     count = 3000 if bench.quick else 10_000
     for kib in (4, 32):
         with bench.fresh_node() as node:
@@ -137,7 +137,7 @@ def _replace(loaded, old, new):
 
 
 def drive_returns(bench):
-    """The time from a drive's return until it lacks nothing: on an idle store, and under clients that never rest."""
+    """Measures how long a returning drive takes to catch up, both idle and under constant load."""
     with bench.fresh_node(room=8192 * MIB) as node:
         seconds = _take_away(node, lambda: node.put_many("missed-", 200, MIB, 4))
         bench.add(Row(row="return.idle", case="200 objects of 1 MiB missed", seconds=seconds))

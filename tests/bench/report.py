@@ -1,4 +1,4 @@
-"""What a row found, beside what it aims at: one JSON line each, one table at the end. Pure."""
+"""Formats the results and their targets as JSON lines and as a table, without any I/O."""
 
 import json
 from collections.abc import Sequence
@@ -23,7 +23,7 @@ class Row:
     """
 
     row: str  # CASE.WHAT, a key of AIMS; only CASE where it failed
-    case: str  # what was done, for people
+    case: str  # a readable description of the case
     ops: float | None = None
     mib_s: float | None = None
     p50_ms: float | None = None
@@ -55,7 +55,7 @@ class Row:
 
     @property
     def verdict(self) -> str:
-        """What the figures say of the aim."""
+        """The result of comparing the figures with the target."""
         if self.error:
             return f"FAILED: {self.error}"
         if not AIMS[self.row]:
@@ -69,13 +69,13 @@ class Row:
 
 
 def json_line(row: Row) -> str:
-    """The row for machines."""
+    """Returns the row as a line of JSON."""
     cells = {column: getattr(row, column) for column in (*COLUMNS, "note")}
     return json.dumps(cells, ensure_ascii=False)
 
 
 def table(rows: Sequence[Row]) -> str:
-    """The rows for people, as Markdown."""
+    """Returns the rows as a Markdown table."""
     lines = ["| " + " | ".join(COLUMNS) + " |", "|" + "---|" * len(COLUMNS)]
     for row in rows:
         cells = [getattr(row, column) for column in COLUMNS]

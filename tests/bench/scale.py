@@ -103,7 +103,7 @@ class LargeStore:
     def fill(self):
         """Creates the buckets through S3, and loads the objects below it. The node is stopped afterwards."""
         request = self._loaded.request
-        for start in range(0, self._buckets, 1000):  # signatures get old
+        for start in range(0, self._buckets, 1000):  # signatures expire
             names = [f"more-{n:05}" for n in range(start, min(start + 1000, self._buckets))]
             self._send([request("PUT", f"/{name}") for name in names])
             self._send([request("PUT", f"/{name}/empty") for name in names])

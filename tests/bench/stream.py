@@ -1,4 +1,4 @@
-"""A client for bodies that nobody holds: made block by block, sent, received and hashed as a stream."""
+"""A client that generates, sends, receives and hashes bodies as streams, without buffering them."""
 
 import datetime as dt
 import http.client
@@ -16,7 +16,7 @@ TIMEOUT_SECONDS = 120.0  # without a byte
 
 
 def put_stream(endpoint, keys, path, size):
-    """PUT `size` bytes that differ from block to block. Seconds, and the hash of what was sent."""
+    """Uploads `size` bytes in distinct blocks. Returns the seconds taken and their hash."""
     connection, headers = _open(endpoint, keys, "PUT", path)
     block, digest = bytearray(os.urandom(BLOCK_BYTES)), xxhash.xxh3_128()
     try:
@@ -39,7 +39,7 @@ def put_stream(endpoint, keys, path, size):
 
 
 def get_stream(endpoint, keys, path):
-    """GET to the end. Seconds, the number of bytes, and their hash."""
+    """Downloads an object. Returns the seconds taken, its size and its hash."""
     connection, headers = _open(endpoint, keys, "GET", path)
     buffer, digest, size = memoryview(bytearray(BLOCK_BYTES)), xxhash.xxh3_128(), 0
     try:

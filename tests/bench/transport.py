@@ -1,4 +1,4 @@
-"""The case `transport`: shards and small calls between two processes, over QUIC and over TCP with TLS 1.3 in one run."""
+"""Measures shards and small RPCs between two processes, over QUIC and over TCP with TLS 1.3."""
 
 import multiprocessing
 import os
@@ -107,7 +107,7 @@ def peer(prefer):
     here, there = context.Pipe()
     process = context.Process(target=_serve, args=(there, prefer, issue(SERVER)), daemon=True)
     process.start()
-    there.close()  # so that the end of the process is heard
+    there.close()  # so that the exit of the process is detected
     cores = os.sched_getaffinity(0)
     try:
         os.sched_setaffinity(0, {min(cores)})
@@ -119,7 +119,7 @@ def peer(prefer):
 
 
 def open_client(credentials, prefer, addresses):
-    """The transport of a node that nobody knows the address of, unless it is told."""
+    """Opens the transport of the calling node."""
     peers = Cluster(addresses=addresses)
     return open_peer_transport(credentials, _Runtime(), "127.0.0.1:0", peers, prefer)
 
@@ -129,7 +129,7 @@ def _serve(pipe, prefer, credentials):
     tune_malloc()  # as nodes do
 
     async def answer(peer, stream):
-        """Each call is answered with as many bytes, a shard with one."""
+        """Answers each RPC with as many bytes as it has, and each shard with one byte."""
         with suppress(trio.BrokenResourceError, PeerDownError):  # at the end of a measurement
             is_call = await receive_exactly(stream, 1) == CALL[:1]
             while is_call:
@@ -168,7 +168,7 @@ async def _measure(load, prefer, size, address, credentials):
 
 @attrs.frozen
 class _Found:
-    """MiB and calls in a second, what each call took, and seconds of processor in a second of the busier process."""
+    """MiB and RPCs per second, the RPC latencies, and the CPU utilization of the busier process."""
 
     moved: float
     calls: float
@@ -176,7 +176,7 @@ class _Found:
     cpu: float
 
     def cpu_us(self, rate):
-        """For each operation: where others use the machine, this tells more than the rate."""
+        """Returns the CPU time per operation, which is steadier than the rate on a busy machine."""
         return round(self.cpu / rate * 1e6)
 
 
@@ -189,7 +189,7 @@ class _Load:
     latencies: list[float] = attrs.field(factory=list)
 
     async def run(self, *, shards=0, calls=0):
-        """So many workers at once."""
+        """Runs these numbers of workers concurrently."""
         async with trio.open_nursery() as nursery:
             for _ in range(shards):
                 nursery.start_soon(self._put)
@@ -217,7 +217,7 @@ class _Load:
             self.moved += len(SHARD) / MIB
 
     async def _call(self, pause):
-        """One call after the other over one stream, as operations on registers go."""
+        """Sends RPCs sequentially over one stream, as register operations do."""
         stream = await self.transport.open_stream(SERVER)
         while True:
             begun = trio.current_time()

@@ -87,7 +87,7 @@ class LocalBench:
             min_free_bytes=0, min_free_ratio=0.0, ballast_bytes=0,
             limits=Limits(ceiling_lease_ms=1000),
             scrubber=partial(Scrubber, period_seconds=7 * 86400),
-            background=BackgroundSwitch(),  # without orders the scrubber changes nothing behind a test's back
+            background=BackgroundSwitch(),  # the scrubber stays off unless a test configures it
         )  # fmt: skip
         self.plan = plan_drives(
             [inspect_directory(self.root)],
@@ -98,7 +98,7 @@ class LocalBench:
         mark_formed(self.plan, FileOps())
 
     def fresh(self) -> "LocalBench":
-        """Another one of the same kind."""
+        """Returns a new bench of the same kind."""
         directory = Path(tempfile.mkdtemp(dir=self.directory))
         return type(self)(directory, cache_bytes=self.cache_bytes)
 
@@ -112,7 +112,7 @@ class LocalBench:
             yield drive
 
     def crash(self) -> None:
-        """What is opened next is what was durable now."""
+        """Simulates a crash, so that the next `open` sees the files as they are now."""
         copy = self.root.with_name(str(int(self.root.name) + 1))
         # The second name of the log would become a file of its own, which is outdated when the log is written again.
         shutil.copytree(self.root, copy, ignore=shutil.ignore_patterns("*-log"))
@@ -131,7 +131,7 @@ class LocalBench:
         self.tools.failing, self.tools.error = "append", OSError(28, "no space left on device")
 
     def rot_shard(self, header: ShardHeader) -> None:
-        """Flip a bit of its first block."""
+        """Flips a bit in the first block of a shard."""
         path = shard_path(self.root, header.data_id, header.position)
         with path.open("r+b") as file:
             file.seek(SHARD_HEADER_BYTES + 7)
@@ -143,7 +143,7 @@ class LocalBench:
         shard_path(self.root, header.data_id, header.position).unlink()
 
     def rot_row(self, row: RowKey) -> None:
-        """The row fails its checksum, though its page does not; the drive must not be open."""
+        """Corrupts a row, but keeps its page's checksum valid. The drive must be closed."""
         (self.root / f"{INDEX_FILE}-log").unlink(
             missing_ok=True
         )  # it would undo what another program does
@@ -163,7 +163,7 @@ class MemoryBench:
         self.drive: MemoryDrive | None = None
 
     def fresh(self) -> "MemoryBench":
-        """Another one of the same kind."""
+        """Returns a new bench of the same kind."""
         return MemoryBench(cache_bytes=self.cache_bytes)
 
     @contextlib.asynccontextmanager
@@ -214,7 +214,7 @@ class SucceedingBench(MemoryBench):
     """A drive that has taken over the position of another one, which is empty."""
 
     def fresh(self) -> "SucceedingBench":
-        """Another one of the same kind."""
+        """Returns a new bench of the same kind."""
         return SucceedingBench()
 
     @contextlib.asynccontextmanager
@@ -228,12 +228,12 @@ class SucceedingBench(MemoryBench):
 Bench = LocalBench | MemoryBench
 
 
-# -- asking
+# -- sending requests
 
 
 @attrs.define
 class Answers:
-    """Replies as they come."""
+    """Collects replies as they arrive."""
 
     replies: list[Reply] = attrs.field(factory=list)
     _more: trio.Event = attrs.field(factory=trio.Event)
@@ -262,7 +262,7 @@ async def expect(drive: Drive, request: Request, kind: type[R]) -> R:
     return reply
 
 
-# -- saying
+# -- building requests
 
 
 def at(bench: Bench, step: int, proposer: int = 1) -> Ballot:
@@ -331,7 +331,7 @@ def stored(ballot: Ballot, header: ShardHeader, *, staged: int = 1) -> KeyState:
 
 
 def header(number: int = 1, ballot: Ballot | None = None) -> ShardHeader:
-    """A shard of ROW; its data id is drawn at the ballot, or long ago."""
+    """Returns the header of a shard of ROW, whose data id dates from `ballot` or from long ago."""
     hlc = ballot.hlc if ballot is not None else 0
     data_id = DataId(hlc.to_bytes(6, "big") + number.to_bytes(10, "big"))
     return ShardHeader(
@@ -340,7 +340,7 @@ def header(number: int = 1, ballot: Ballot | None = None) -> ShardHeader:
 
 
 async def stage(drive: Drive, shard: ShardHeader, blocks: list[bytes]) -> bytes:
-    """Write a shard, block by block; its digests."""
+    """Writes a shard block by block, and returns its digests."""
     digests = random.Random(1).randbytes(16 * len(blocks))
     writing = drive.open_stage(shard, sum(map(len, blocks)))
     for block in blocks:

@@ -39,7 +39,7 @@ class PostgresBench:
         PostgresKind().write_format(self.url, self.drive_id, b"format")
 
     def fresh(self) -> "PostgresBench":
-        """Another one of the same kind."""
+        """Returns a new bench of the same kind."""
         return PostgresBench(cache_bytes=self.cache_bytes)
 
     @contextlib.asynccontextmanager

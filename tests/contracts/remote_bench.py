@@ -1,4 +1,4 @@
-"""A MemoryDrive of another node: what is asked of it goes over frames, a network, a server, and back."""
+"""A MemoryDrive on another node, which is reached by RPC over a transport."""
 
 import contextlib
 import random
@@ -49,14 +49,16 @@ async def serving(
 
 
 class RemoteBench(MemoryBench):
-    """Faults are the MemoryDrive's; the verbs are asked of a RemoteDrive."""
+    """A bench that sends requests through a RemoteDrive, and injects faults into its
+    MemoryDrive.
+    """
 
     def fresh(self) -> "RemoteBench":
         return type(self)()
 
     @contextlib.asynccontextmanager
     async def transports(self) -> AsyncIterator[tuple[Transport, Transport]]:
-        """Of the node that asks, and of the one that answers."""
+        """Yields the transports of the client and of the server."""
         async with trio.open_nursery() as nursery:
             network = SimNetwork(random.Random(1), nursery, LinkSettings(delay=0, jitter=0.0005))
             yield network.transport(HERE), network.transport(THERE)
@@ -75,7 +77,7 @@ class RemoteBench(MemoryBench):
 
 
 class RealRemoteBench(RemoteBench):
-    """The same over QUIC on loopback."""
+    """A RemoteBench that uses QUIC on loopback."""
 
     @contextlib.asynccontextmanager
     async def transports(self) -> AsyncIterator[tuple[Transport, Transport]]:

@@ -1,4 +1,4 @@
-"""A small S3 client of our own for chaos tests: signed requests over http.client, so that every status is seen."""
+"""A minimal S3 client on http.client for fault tests, which exposes every response status."""
 
 import datetime as dt
 import hashlib
@@ -47,7 +47,7 @@ class Client:
         query: str = "",
         headers: Mapping[str, str] | None = None,
     ) -> tuple[int, dict[str, str], bytes]:
-        """Status, headers and body. Raises OSError or HTTPException where the node does not answer."""
+        """Returns the status, headers and body. Raises OSError or HTTPException without a reply."""
         sent = self.sign(method, path, body, query, headers)
         target = urllib.parse.quote(path) + (f"?{query}" if query else "")
         try:
@@ -64,7 +64,7 @@ class Client:
             raise
 
     def begin(self, method: str, path: str, body: bytes, sent: int) -> http.client.HTTPConnection:
-        """Send the head and the first bytes of a request; the connection takes the others."""
+        """Sends the head and `sent` bytes of the body. Returns the connection for the remainder."""
         self.connection.putrequest(method, urllib.parse.quote(path), skip_host=True)
         for name, value in self.sign(method, path, body).items():
             self.connection.putheader(name, value)
@@ -80,7 +80,7 @@ class Client:
         query: str = "",
         headers: Mapping[str, str] | None = None,
     ) -> dict[str, str]:
-        """The headers of a request."""
+        """Returns the signed headers of a request."""
         items = [(b"host", self.host.encode())] + [
             (n.lower().encode(), v.encode()) for n, v in (headers or {}).items()
         ]

@@ -34,10 +34,9 @@ _ports = _share_of_ports()
 
 
 def free_port(count: int = 1) -> int:
-    """A port that is free for UDP and TCP now, as are the next `count` - 1.
+    """Returns the first of `count` consecutive ports that are free for UDP and TCP.
 
-    It lies below those that the system gives to clients: a node that is stopped finds its port free when it starts
-    again.
+    They are below the ephemeral range, so that a stopped node finds its port free when it restarts.
     """
     while True:
         ports = list(itertools.islice(_ports, count))
@@ -63,7 +62,7 @@ def use_transport(monkeypatch, transport: str) -> str:
 
 
 def is_ready(node: NodeProcess) -> bool:
-    """What the node says of itself."""
+    """Returns whether the node reports itself as ready."""
     try:
         with contextlib.closing(connect_to(node.endpoint, timeout=5)) as connection:
             connection.request("GET", "/-/ready")
@@ -74,7 +73,7 @@ def is_ready(node: NodeProcess) -> bool:
 
 @attrs.frozen
 class Place:
-    """Where a node runs: its address, the command that its own follows, and a checkout other than this one."""
+    """The address of a node, its wrapper command, and optionally another checkout to run."""
 
     host: str = "127.0.0.1"
     wrapper: tuple[str, ...] = ()
@@ -104,7 +103,7 @@ class ClusterOfProcesses:
     workers: int = 1  # of each node
 
     def wait_ready(self, *numbers: int) -> None:
-        """Until these nodes serve; all where none is named."""
+        """Waits until these nodes are ready, or all nodes if none is given."""
         deadline = time.monotonic() + READY_SECONDS
         for number in numbers or range(len(self.nodes)):
             node = self.nodes[number]
@@ -115,7 +114,7 @@ class ClusterOfProcesses:
                 time.sleep(0.05)
 
     def wait_connected(self) -> None:
-        """Until all nodes serve, and each has heard from all the others. To be ready, a node needs only a quorum."""
+        """Waits until all nodes are ready and fully connected. Readiness needs only a quorum."""
         self.wait_ready()
         deadline = time.monotonic() + READY_SECONDS
         for node in self.nodes:
@@ -140,7 +139,7 @@ class ClusterOfProcesses:
             time.sleep(0.1)
 
     def join(self, root: Path, drives: int, token: str, *seeds: int) -> NodeProcess:
-        """Start one more node, which asks the nodes of these numbers."""
+        """Starts another node, which joins through the nodes with these numbers."""
         first, port = self.nodes[0], free_port()
         file = root.parent / f"{root.name}.token"
         file.write_text(token)
@@ -173,7 +172,7 @@ def running_cluster(
     workers: int = 1,
     place_of: Callable[[int], Place] = lambda _: Place(),
 ) -> Iterator[ClusterOfProcesses]:
-    """A cluster that serves; what still runs is killed at the end."""
+    """Yields a cluster that is ready, and kills its remaining processes afterwards."""
     port, keys = (
         free_port(),
         ("AK" + secrets.token_hex(9).upper(), secrets.token_hex(20)),

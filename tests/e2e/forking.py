@@ -58,7 +58,7 @@ class Forks:
 
 @functools.cache
 def forks() -> Forks:
-    """The one of this process."""
+    """Returns the fork server of this process."""
     return Forks()
 
 
@@ -76,7 +76,7 @@ class ForkedProcess:
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
-        """The exit status; None: it runs."""
+        """Returns the exit status, or None if the process is running."""
         if self.returncode is None:
             self.returncode = forks().ask("poll", self.pid)
         return self.returncode
@@ -96,7 +96,7 @@ class ForkedProcess:
             os.kill(self.pid, number)
 
     def kill(self) -> None:
-        """End it at once."""
+        """Kills the process."""
         self.send_signal(9)
 
 
@@ -113,7 +113,10 @@ def run_forked(
 
 
 def serve() -> list[str] | None:
-    """Fork for each request. Returns the arguments of storectl in a new process, and None when nobody asks any more."""
+    """Forks for each request.
+
+    Returns the arguments of storectl in the child, and None in the parent when the requests end.
+    """
     for line in sys.stdin:
         what, *rest = json.loads(line)
         if what == "start":
@@ -130,7 +133,7 @@ def serve() -> list[str] | None:
 def become(
     arguments: list[str], environment: dict[str, str], directory: str, output: str, errors: str
 ) -> list[str]:
-    """Take up what a new process gets from its parent."""
+    """Sets up the state that a new process would inherit from its parent."""
     os.environ.clear()
     os.environ.update(environment)
     os.chdir(directory)

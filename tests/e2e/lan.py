@@ -53,23 +53,23 @@ class Lan:
         self._is_over = False
         self._count = count
 
-    # -- what tests do
+    # -- fault injection
 
     def place(self, node: int) -> Place:
         """Where a node runs."""
         return Place(f"{self._subnet}.{node + 1}", self._inside(self._namespaces[node]))
 
     def set(self, source: int, target: int, wire: Wire) -> None:
-        """From now on this happens to packets from one node to another; those of clients are never touched."""
+        """Sets the faults of packets from one node to another. Client traffic is not affected."""
         self._wires[source + 1, target + 1] = wire
 
     def set_all(self, wire: Wire) -> None:
-        """The same for all pairs of nodes."""
+        """Sets the faults of packets between all pairs of nodes."""
         for source, target in itertools.permutations(range(self._count), 2):
             self.set(source, target, wire)
 
     def cut_off(self, node: int) -> None:
-        """No packet passes between this node and the others."""
+        """Drops all packets between this node and the others."""
         for other in range(self._count):
             self.set(node, other, Wire(loss=1))
             self.set(other, node, Wire(loss=1))
@@ -149,7 +149,7 @@ class Lan:
                     _write(target, packet)
 
     def _send(self, packet: bytes) -> tuple[float, int] | None:
-        """Pass a packet on at once. Else returns when, and to which device; None: it is dealt with, or lost."""
+        """Forwards or drops a packet and returns None, or returns when and where to deliver it."""
         if packet[0] >> 4 != 4:  # IPv6 looks for neighbours
             return None
         source, target = packet[15], packet[19]
@@ -200,7 +200,7 @@ def open_lan(count: int, mtu: int = 1500) -> Iterator[Lan]:
 
 
 def _free_subnet() -> str:
-    """Of the range that is set aside for tests of networks (RFC 2544); other tests may use one now."""
+    """Returns an unused subnet of the range that is reserved for network tests (RFC 2544)."""
     while True:
         subnet = f"198.{random.choice([18, 19])}.{random.randrange(256)}"
         with socket.socket(type=socket.SOCK_DGRAM) as probe, contextlib.suppress(OSError):

@@ -1,4 +1,4 @@
-"""A real node as a real process, for tests: started on free ports, found by its state directory, ended by its process id."""
+"""Runs a real node as a separate process on free ports."""
 
 import contextlib
 import json
@@ -78,7 +78,7 @@ class NodeProcess:
         return json.loads((self.state / "endpoint.json").read_text())["admin_url"]
 
     def start(self, *, wait: bool = True) -> None:
-        """Start the process; with `wait`, until it says that it is ready."""
+        """Starts the process and, with `wait`, waits until it is ready."""
         assert self.process is None
         self.starts += 1
         (self.state / "endpoint.json").unlink(missing_ok=True)
@@ -97,7 +97,7 @@ class NodeProcess:
             self.wait_ready()
 
     def wait_ready(self) -> None:
-        """Until endpoint.json stands there, which the node writes when it accepts requests."""
+        """Waits for endpoint.json, which the node writes once it accepts requests."""
         deadline = time.monotonic() + READY_SECONDS
         while not (self.state / "endpoint.json").exists():
             assert self.process is not None
@@ -106,18 +106,21 @@ class NodeProcess:
             time.sleep(0.02)
 
     def wait_logged(self, text: str) -> None:
-        """Until the log says `text`. A thread of the node writes it, some time after what it tells of."""
+        """Waits until the log contains `text`. The node writes its log asynchronously."""
         deadline = time.monotonic() + READY_SECONDS
         while text not in self.log.read_text():
             assert time.monotonic() < deadline, f"{text!r} is missing:\n{self.log.read_text()}"
             time.sleep(0.02)
 
     def status(self) -> Any:
-        """What `cluster status` says, whatever its exit status."""
+        """Returns the output of `cluster status`, regardless of its exit status."""
         return json.loads(self.storectl("cluster", "status", "--json").stdout)
 
     def wait_for_shards(self, *paths: str) -> None:
-        """Until each /BUCKET/KEY has all its shards, and none is owed: a PUT does not wait for a late drive."""
+        """Waits until each /BUCKET/KEY has all its shards, and none is queued for repair.
+
+        A PUT does not wait for the slowest drive.
+        """
         for path in paths:
             deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
             while '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout:
@@ -126,7 +129,7 @@ class NodeProcess:
         self.wait_caught_up()
 
     def wait_caught_up(self) -> None:
-        """Until no drive is known to lack a shard or a row."""
+        """Waits until no drive is known to lack a shard or a row."""
         deadline = time.monotonic() + READY_SECONDS
         while (status := self.status())["missing_shards"] != 0 or status["catching_up"]:
             assert time.monotonic() < deadline, status
@@ -138,14 +141,14 @@ class NodeProcess:
         self.access_key, self.secret_key = pair["access_key"], pair["secret_key"]
 
     def kill(self) -> None:
-        """SIGKILL: as if the process had been struck by lightning."""
+        """Kills the node with SIGKILL."""
         assert self.process is not None
         self.process.kill()
         self.process.wait()
         self.process = None
 
     def stop(self) -> int:
-        """SIGTERM, and the exit status of the graceful stop."""
+        """Stops the node with SIGTERM, and returns its exit status."""
         assert self.process is not None
         self.process.send_signal(signal.SIGTERM)
         return self.wait_stopped()
@@ -197,7 +200,7 @@ def running_node(
     wrapper: tuple[str, ...] = (),
     extensions: str = "",
 ) -> Iterator[NodeProcess]:
-    """A started node on fresh directories below `root`; killed at the end, if it still runs."""
+    """Yields a running node on new directories below `root`, and kills it afterwards."""
     node = NodeProcess(
         root,
         drives,

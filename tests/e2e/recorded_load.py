@@ -17,8 +17,8 @@ from tests.e2e.cluster import ClusterOfProcesses
 from tests.sim.checkers import ListPage, Op, by_key, check_linearizable, check_page
 
 BUCKET = "shared"
-TRIES = 12  # SDKs do so many when they are told to; the machine may be very busy
-GENERATION_SECONDS = 4.0  # then the clients turn to other keys: short histories are judged fast
+TRIES = 12  # as with an SDK that is configured for a very busy machine
+GENERATION_SECONDS = 4.0  # clients then switch keys, since short histories are checked faster
 KEYS = 6  # of a generation
 SIZES = (40, 40, 40, 5_000, 300_000)
 LARGE = 9_000_000
@@ -27,7 +27,7 @@ DEFINITE = {*DONE, 404, 412}  # no client calls these an error
 
 
 def body_of(value: str) -> bytes:
-    """The bytes of a value, which ends with their number: a mixture of two bodies would show."""
+    """Returns the bytes of a value, whose name ends with its size. Mixed bodies are detectable."""
     size = int(value.rpartition(":")[2])
     filling = hashlib.sha256(value.encode()).hexdigest().encode()
     return (value.ljust(40).encode() + filling * (size // 64 + 1))[:size]
@@ -42,7 +42,7 @@ def value_of(body: bytes) -> str:
 
 @attrs.frozen(kw_only=True)
 class Answer:
-    """One try of a request. Status 0: the connection failed."""
+    """One attempt of a request. The status is 0 if the connection failed."""
 
     node: int
     what: str
@@ -102,7 +102,7 @@ class RecordedLoad:
             client.close()
 
     def go_on(self, answers: int) -> None:
-        """Until so many more requests were served."""
+        """Waits until this many more requests have been served."""
         deadline = time.monotonic() + 120
         first = len(self.answers)
         while sum(answer.status in DEFINITE for answer in self.answers[first:]) < answers:
@@ -110,7 +110,7 @@ class RecordedLoad:
             time.sleep(0.1)
 
     def median_seconds(self, since: float, until: float, *, without: int) -> float:
-        """How long the requests took that began in this time at the other nodes."""
+        """Returns the median latency of the requests in this interval, except on node `without`."""
         seconds = [
             answer.seconds
             for answer in list(self.answers)
@@ -120,7 +120,7 @@ class RecordedLoad:
         return statistics.median(seconds)
 
     def judge(self) -> None:
-        """Each key's history is linearizable, with all that was listed, and with a last read through every node."""
+        """Checks that each key's history, with listings and final reads, is linearizable."""
         if self.faults:
             raise self.faults[0]
         for number in range(len(self.cluster.nodes)):
@@ -135,7 +135,7 @@ class RecordedLoad:
 
 @attrs.define
 class RecordingClient:
-    """A client that starts at one node, and goes to the next where that does not answer."""
+    """A client that starts with one node, and fails over to the next if that does not answer."""
 
     load: RecordedLoad
     home: int
@@ -167,7 +167,7 @@ class RecordingClient:
             self.get(key)
 
     def write(self, kind: str, key: bytes, value: str | None) -> None:
-        """Put, create (where nothing is) or delete."""
+        """Puts, conditionally creates or deletes a key."""
         body = b"" if value is None else body_of(value)
         if value is not None:
             self.load.etags[hashlib.md5(body).hexdigest()] = value
@@ -221,7 +221,7 @@ class RecordingClient:
     def _write(
         self, kind: str, key: bytes, value: str | None, method: str, body: bytes, query: str, headers: dict[str, str],
     ) -> None:  # fmt: skip
-        """Every try is an operation of its own: one without an answer may still take effect after the next."""
+        """Records each attempt separately, as an unanswered one may take effect after its retry."""
         what = "complete" if query else kind
 
         def record(answer: Answer) -> None:
@@ -241,7 +241,7 @@ class RecordingClient:
         self, what: str, method: str, path: str, body: bytes = b"", query: str = "",
         headers: dict[str, str] | None = None, record: Any = None,
     ) -> tuple[int, bytes, Answer]:  # fmt: skip
-        """The last answer's status, body and times."""
+        """Returns the status, body and times of the last attempt."""
         tries: list[Answer] = []
         node = self.home
         for number in range(TRIES):

@@ -1,4 +1,4 @@
-"""A drive between the store and a real one that fails, fills up, hangs or delays on request."""
+"""A proxy for a real drive that fails, fills up, hangs or delays on request."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Literal
@@ -23,14 +23,14 @@ from cluster.register.remote_bodies import ReferenceCheck
 
 Mode = Literal[
     "fine",
-    "faulty",  # knows it: every verb fails, the state says so
-    "gone",  # does not know it yet: every verb fails
-    "full",  # knows it
-    "filling",  # finds out when it writes
-    "hung",  # nothing answers
+    "faulty",  # every operation fails, and the state shows it
+    "gone",  # every operation fails, but the state does not show it yet
+    "full",  # the state shows that the drive is full
+    "filling",  # only a write shows that the drive is full
+    "hung",  # no request is answered
     "broken-reads",
     "hung-reads",
-    "hung-read",  # the next one, then all is fine
+    "hung-read",  # only the next read hangs
     "broken-stages",
     "hung-stages",
     "broken-accepts",
@@ -40,7 +40,7 @@ Mode = Literal[
 
 @attrs.define(eq=False)
 class FaultyDrive:
-    """See Mode. `hold` is set to let go on what hangs."""
+    """A drive with the faults of a Mode. Setting `hold` releases the operations that hang."""
 
     inner: Drive
     mode: Mode = "fine"

@@ -40,7 +40,7 @@ DRIVES = DATA + PARITY
 
 @attrs.define
 class ThreadRuntime:
-    """The real machine, with events in a list."""
+    """A runtime with real threads and clocks, which records its events in a list."""
 
     rng: random.Random = attrs.field(factory=random.SystemRandom)
     events: list[object] = attrs.field(factory=list)
@@ -62,7 +62,7 @@ class ThreadRuntime:
 
 @attrs.frozen
 class LocalStore:
-    """A store and what it stands on."""
+    """An ObjectStore with its underlying components."""
 
     store: ObjectStore
     drives: Sequence[LocalDrive]
@@ -72,7 +72,7 @@ class LocalStore:
     open_another: Callable[[], ObjectStore]  # as another process has it, over the same drives
 
     async def wait_for_commits(self) -> None:
-        """Waits until the indexes show what the drives have decided, such as heal debt."""
+        """Waits until the drives have committed pending changes, such as repair entries."""
         for drive in self.drives:
             await drive._commits.drain()
 
@@ -94,7 +94,10 @@ async def open_store(
     settings: ObjectSettings | None = None,
     wrap: Callable[[int, Drive], Drive] = lambda _, drive: drive,
 ) -> AsyncIterator[LocalStore]:
-    """Six directories below root, formatted where they are new; `wrap` puts something between store and drive."""
+    """Opens a store on six directories below `root`, and formats new ones.
+
+    `wrap` may put a proxy in front of each drive.
+    """
     runtime, writes = ThreadRuntime(), WriteCounts(NodeId(1))
     paths = [root / f"d{index}" for index in range(DRIVES)]
     plan = plan_drives(
@@ -170,7 +173,7 @@ class Bytes:
 def put_request(
     data: bytes, *, expect: tuple[Precondition, ...] = (), step: int = 1 << 18
 ) -> PutRequest:
-    """A PUT of bytes whose validator is their MD5, as S3 does it."""
+    """Returns a PUT request whose ETag is the MD5 of its bytes, as in S3."""
     md5 = hashlib.md5(usedforsecurity=False)
 
     def seal(size: int) -> Seal:

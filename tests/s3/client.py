@@ -71,7 +71,7 @@ class Answer:
 
 @attrs.define
 class Client:
-    """One bucket-and-key world."""
+    """A client that calls S3 operations directly on an object store."""
 
     objects: FakeObjects = attrs.field(factory=FakeObjects)
     region: str = "us-east-1"  # that the operator has named
@@ -141,7 +141,7 @@ class Client:
         return await _read(response)
 
     async def refused(self, *args: str, **kwargs: object) -> S3Error:
-        """The error of a call that must fail."""
+        """Returns the error of a request that must fail."""
         try:
             answer = await self(*args, **kwargs)  # type: ignore[arg-type]
         except S3Error as error:

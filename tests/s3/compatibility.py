@@ -134,7 +134,7 @@ CRC64NVME has the type `FULL_OBJECT`, CRC32 and CRC32C have either type, and the
 
 
 def answer_of(model) -> str:
-    """What a client gets that calls this operation."""
+    """Describes the response that a client gets for this operation."""
     if model.name in ELSEWHERE:
         return f"no: it belongs to {ELSEWHERE[model.name]}"
     uri = re.sub(r"\{Key\+?\}", "key", model.http["requestUri"].replace("{Bucket}", "bucket"))
@@ -160,7 +160,7 @@ def answer_of(model) -> str:
 
 
 def write() -> str:
-    """The whole document."""
+    """Returns the text of the document."""
     service = botocore.session.get_session().get_service_model("s3")
     rows = [
         f"| {name} | {answer_of(service.operation_model(name))} |"

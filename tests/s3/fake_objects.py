@@ -1,4 +1,4 @@
-"""An `Objects` in memory: the register's own rules over a dict, and bodies beside them. No drives, no quorum, no clock."""
+"""An in-memory `Objects` that applies the real register rules, without drives or a clock."""
 
 import hashlib
 import math
@@ -200,7 +200,7 @@ class FakeObjects:
         return changed
 
     def _now(self, bucket: Bucket) -> Bucket:
-        """The bucket in the mode that it has now, which a write follows."""
+        """Returns the bucket with its current versioning mode, which applies to writes."""
         now = self.buckets.get(bucket.name)
         if now is None or now.bucket_id != bucket.bucket_id:
             raise NotFoundError("bucket", bucket.name)

@@ -1,4 +1,4 @@
-"""The clients of `storectl chaos`, at a pace that can last, and with a bounded amount of live data."""
+"""The clients of `storectl chaos`, at a sustainable rate and with a bounded amount of live data."""
 
 import time
 

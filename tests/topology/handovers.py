@@ -243,7 +243,10 @@ class Partition:
 
 
 class History:
-    """Random events on a partition. Most proposals reach few drives, because a chosen value ends all suspense."""
+    """Random events on a partition.
+
+    Most proposals reach few drives, because few conflicts are possible once a value is chosen.
+    """
 
     def __init__(self, seed):
         self.rng = rng = random.Random(seed)

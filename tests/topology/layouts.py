@@ -44,7 +44,7 @@ def make_layout(
 
 
 def with_system_apart(layout: Layout) -> Layout:
-    """The system registers lie on a drive without a position: so any number of positions may rebuild."""
+    """Moves the system set to a drive without a position, so that all positions may rebuild."""
     return replace(layout, system_set=SYSTEM, system=(drive_ref(1, 99),))
 
 

@@ -1,4 +1,4 @@
-"""A client that reaches for a peer port over QUIC with a certificate and a key of its choice."""
+"""A client that connects to a peer port over QUIC with an arbitrary certificate and key."""
 
 import trio
 

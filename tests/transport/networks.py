@@ -55,7 +55,7 @@ class RealRuntime:
 
 
 def issue(authority: Authority, node: NodeId, *, cluster=CLUSTER, now_ms=NOW_MS) -> PeerCredentials:
-    """What a node of the cluster has."""
+    """Returns the credentials of a node of the cluster."""
     key = make_key()
     certificate = issue_certificate(authority, make_request(key), PeerName(cluster, node), now_ms)
     return PeerCredentials(certificate, key, (authority.certificate,))
@@ -71,7 +71,7 @@ class Nodes:
     accepted: dict[NodeId, trio.MemoryReceiveChannel] = attrs.field(factory=dict)
 
     async def serve(self) -> None:
-        """Collect what comes in. The handler keeps its stream open until the test closes it."""
+        """Collects incoming streams, and keeps each open until the test closes it."""
         for node, transport in ((ONE, self.one), (TWO, self.two)):
             send, self.accepted[node] = trio.open_memory_channel(math.inf)
 
@@ -138,7 +138,7 @@ async def open_nodes(cluster=None, **settings):
 
 
 def over_all_transports(test: Callable) -> Callable:
-    """A test of Nodes: over the simulated network in virtual time, and over each real transport on loopback."""
+    """Runs a test over the simulated network, and over each real transport on loopback."""
 
     @pytest.mark.parametrize("kind", ["simulated", "auto", "quic", "tcp"])
     def run(kind):

@@ -1,4 +1,4 @@
-"""Two nodes in virtual time: one that asks, and one with two drives that answers."""
+"""An RPC client and an RPC server with two drives, in virtual time."""
 
 from itertools import count
 from random import Random
@@ -28,7 +28,7 @@ QUERY = Query(row=ROW, epoch=1, bucket_epoch=0)
 
 @attrs.define
 class Pair:
-    """A node that asks, and one with two drives that answers."""
+    """A client node, and a server node with two drives."""
 
     network: SimNetwork
     nursery: trio.Nursery
@@ -44,7 +44,7 @@ class Pair:
     peer: "Peer"
 
     def caller(self, **changes):
-        """A node like ours, but."""
+        """Returns another client with these changes."""
         me = CallerIdentity(cluster=CLUSTER, node=HERE, epoch=lambda: self.epochs[HERE], start=2)
         return RemoteNode(
             self.network.transport(HERE), THERE, me=replace(me, **changes),
@@ -53,7 +53,7 @@ class Pair:
 
 
 def between_two_nodes(*, ahead_ms=0, links=None, settings=None, bounds=None):
-    """A test in virtual time with a Pair whose asking node's wall clock is so far ahead."""
+    """Runs a test with a Pair in virtual time. The client's wall clock is `ahead_ms` ahead."""
 
     def decorate(test):
         def run():
@@ -120,7 +120,7 @@ class Peer:
 
 
 class Answers(list):
-    """Replies as they come."""
+    """Collects replies as they arrive."""
 
     def __init__(self):
         self.more = trio.Event()

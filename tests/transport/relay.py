@@ -1,4 +1,4 @@
-"""What lies between two nodes: a relay for UDP and TCP that loses, repeats, delays, cuts large datagrams out, and falls silent."""
+"""A UDP and TCP relay that can drop, duplicate or delay datagrams, limit their size, or stall."""
 
 import socket
 from collections.abc import AsyncIterator
@@ -13,7 +13,7 @@ from cluster.transport.sockets import open_sockets
 
 @attrs.define(kw_only=True)
 class Relay:
-    """Chances per datagram, of which TCP knows nothing; silence stops both."""
+    """The faults of a relay. Probabilities apply to each datagram, and silence also stops TCP."""
 
     target: tuple[str, int]
     address: str = ""
@@ -22,14 +22,14 @@ class Relay:
     late: float = 0.0  # the chance to be overtaken by others
     largest: int = 65535
     damage: float = 0.0  # the chance that a byte is changed
-    tcp: bool = True  # without it a firewall swallows what is sent over TCP
+    tcp: bool = True  # if False, TCP traffic is dropped, as by a firewall
     is_silent: bool = False
     datagrams: int = 0  # passed on, in both directions
     rng: Random = attrs.field(factory=lambda: Random(1))
     sockets: list = attrs.field(factory=list)
 
     def make_socket(self):
-        """For UDP; closed with the relay."""
+        """Returns a UDP socket that is closed with the relay."""
         self.sockets.append(trio.socket.socket(type=socket.SOCK_DGRAM))
         return self.sockets[-1]
 
@@ -57,7 +57,7 @@ class Relay:
         await _send(target, data, address)
 
     async def serve_udp(self, front, nursery):
-        """A socket to the target for each sender."""
+        """Relays datagrams, with a separate socket to the target for each sender."""
         backs = {}
         while True:
             data, sender = await front.recvfrom(65535)
@@ -77,7 +77,7 @@ class Relay:
                     await _send(back, data, None)
 
     async def serve_tcp(self, stream):
-        """Until either end closes."""
+        """Relays a connection until either end closes it."""
         if not self.tcp:
             await trio.sleep_forever()
         onward = await trio.open_tcp_stream(*self.target)

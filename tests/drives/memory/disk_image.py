@@ -46,7 +46,7 @@ class DiskImage:
         self.unsynced.clear()
 
     def rot(self, rng: Random) -> bool:
-        """Flip one bit in a block of some shard; False: there is no shard."""
+        """Flips one bit in a random shard. Returns False if there is no shard."""
         shards = [shard for shard in self._readable() if shard.blocks[0][0]]
         if not shards:
             return False
@@ -59,7 +59,7 @@ class DiskImage:
         return True
 
     def misdirect(self, rng: Random) -> bool:
-        """Put a block of one shard in another shard's place, as a misdirected write does; False: too few shards."""
+        """Overwrites a block with one of another shard. Returns False if there are too few."""
         shards = self._readable()
         if len(shards) < 2:
             return False
@@ -68,7 +68,7 @@ class DiskImage:
         return True
 
     def corrupt_row(self, rng: Random) -> bool:
-        """Make a row fail its checksum at the next read; False: there is no row."""
+        """Makes a random row fail its checksum. Returns False if there is no row."""
         rows = sorted(self.index.rows)
         if rows:
             self.index.corrupt.add(rng.choice(rows))

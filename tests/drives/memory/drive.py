@@ -220,7 +220,7 @@ class MemoryDrive:
         return waking + seconds * (0.5 + self._runtime.rng.random())
 
     def hits_eio(self) -> bool:
-        """Draw whether this write fails."""
+        """Decides randomly whether this write fails."""
         rate = self.faults.eio_rate
         return rate > 0 and self._runtime.rng.random() < rate
 
@@ -278,7 +278,7 @@ class MemoryDrive:
         self._restart()
 
     def _apply_layout(self) -> None:
-        """Take the place and the vote that a new layout gives the drive."""
+        """Adopts the position and the vote that a new layout gives the drive."""
         voting = self._acceptor.holdings.votes
         self._state, self.reason = state_by_vote(self._state, self.reason, voting=voting)
 
@@ -291,7 +291,7 @@ class MemoryDrive:
 
     @property
     def reference_checks(self) -> ReferenceChecks:
-        """What the drive knows of bodies in other sets than their registers."""
+        """The drive's reference checks."""
         return self._registers.reference_checks
 
     @property
@@ -371,7 +371,7 @@ class MemoryDrive:
             raise DriveError(self.reason)
 
     async def hang_if_out(self) -> None:
-        """Return only where the drive can store a shard."""
+        """Returns only if the drive can store a shard."""
         if self.faults.hung or self._state not in STAGING:
             await _hang()
 

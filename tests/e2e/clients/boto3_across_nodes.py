@@ -27,7 +27,7 @@ def list_keys(node):
 
 
 def create(node, number):
-    """Whether this node's client made the object that only one may make."""
+    """Returns whether this node's client won the race to create the object."""
     try:
         node.put_object(Bucket=BUCKET, Key=f"{prefix}/{number}/raced", Body=b"x", IfNoneMatch="*")
     except botocore.exceptions.ClientError as error:

@@ -1,4 +1,7 @@
-"""A day with boto3: run by tests/e2e/test_clients.py in an environment of its own. ENDPOINT ACCESS SECRET CHECKSUMS SIGNATURE."""
+"""A typical boto3 session, which tests/e2e/test_clients.py runs in a separate environment.
+
+Arguments: ENDPOINT ACCESS SECRET CHECKSUMS SIGNATURE.
+"""
 
 import hashlib
 import io
@@ -239,7 +242,7 @@ def ask(url, method="GET", body=None, **headers):
 
 
 def presigned():
-    plain = boto3.client(  # what nobody configured signs URLs with Version 2
+    plain = boto3.client(  # by default, boto3 signs URLs with Signature Version 2
         "s3", endpoint_url=endpoint, aws_access_key_id=access, aws_secret_access_key=secret, region_name="us-east-1"
     )  # fmt: skip
     assert "AWSAccessKeyId=" in plain.generate_presigned_url("list_buckets")

@@ -34,7 +34,7 @@ def refusal(call, **arguments):
 
 
 def ask(method, path, body=None, **headers):
-    """A request that nobody has signed: status, headers, body."""
+    """Sends an anonymous request, and returns the status, headers and body."""
     sent = {name.replace("_", "-"): value for name, value in headers.items()}
     target = urllib.request.Request(f"{endpoint}{path}", body, sent, method=method)
     try:

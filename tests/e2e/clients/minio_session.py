@@ -1,4 +1,7 @@
-"""A day with minio-py: run by tests/e2e/test_clients.py in an environment of its own. ENDPOINT ACCESS SECRET."""
+"""A typical minio-py session, which tests/e2e/test_clients.py runs in a separate environment.
+
+Arguments: ENDPOINT ACCESS SECRET.
+"""
 
 import io
 import os

@@ -1,4 +1,7 @@
-"""A day with s3fs (fsspec over aiobotocore): run by tests/e2e/test_clients.py in an environment of its own. ENDPOINT ACCESS SECRET."""
+"""A typical s3fs session, which tests/e2e/test_clients.py runs in a separate environment.
+
+s3fs is fsspec over aiobotocore. Arguments: ENDPOINT ACCESS SECRET.
+"""
 
 import os
 import sys
