@@ -1,7 +1,8 @@
-"""Three nodes, an operator who revokes and gives back, and clients who try: what a lookup said is held against what was so.
+"""Checks lookups of an access key in a cluster while an operator disables and enables it.
 
-A change is known to be in effect from its acknowledgement on; one whose outcome is unknown may be, until the next that
-is acknowledged. A lookup may be as much behind as the lease, or where a node may bridge an outage, as that.
+A change is in effect from its acknowledgement. One with an unknown outcome may be in effect until
+the next acknowledged change. A lookup may be stale by the lease, or by the time for which a node
+may bridge an outage.
 """
 
 import contextlib
@@ -37,7 +38,9 @@ class Lookup:
 
 
 def check_lookup(lookup: Lookup, changes: list[Change], behind: float) -> None:
-    """Raises ViolationError where the answer was true at no moment between `behind` before the question and the answer."""
+    """Raises ViolationError unless the result was true in the lookup or `behind` seconds
+    earlier.
+    """
     low, high = lookup.start - behind, lookup.end
     possible, since = {False}, float("-inf")
     seen: set[bool] = set()
@@ -70,7 +73,7 @@ class AccessWorld(ClusterWorld):
         super().__init__(rng, nursery, trace)
 
     def start(self, node):
-        # No answer comes within a tenth of a second over slow links: a round that is over by then changes nothing.
+        # On slow links, a round that is limited to 0.1 seconds could never succeed.
         table = self.settings.table
         table = attrs.evolve(table, round_seconds=max(0.5, table.round_seconds))
         self.settings = attrs.evolve(self.settings, access=self.lease_settings, table=table)
@@ -85,7 +88,7 @@ class AccessWorld(ClusterWorld):
         self.access[node] = core
 
     async def until_dead(self, node, work):
-        """What `work` gives; None: the node died under it."""
+        """Returns the result of `work`, or None if the node crashes meanwhile."""
         process, results = self.processes[node], []
 
         async def run():
@@ -103,7 +106,7 @@ class AccessWorld(ClusterWorld):
         return None if process.died.is_set() or not results else results[0]
 
     async def operate(self, node, key, *, disabled) -> Change:
-        """One change, through that node."""
+        """Disables or enables the key through a node, and records the change."""
         change = Change(disabled, trio.current_time())
         self.changes.append(change)
 
@@ -116,7 +119,7 @@ class AccessWorld(ClusterWorld):
                 return "failed"
             return "ok"
 
-        # Told to the peers or not: acknowledged is what was written, so the clock stops when that returns.
+        # The change counts as acknowledged on return, whether or not the peers were notified.
         change.outcome = await self.until_dead(node, work) or "unknown"
         if change.outcome == "ok":
             change.end = trio.current_time()
@@ -124,7 +127,7 @@ class AccessWorld(ClusterWorld):
         return change
 
     async def look(self, node, key):
-        """Whether the key is let in; None: that cannot be said."""
+        """Returns whether a node accepts the key, or None if it cannot answer."""
         start = trio.current_time()
 
         async def work(access):
@@ -142,7 +145,7 @@ class AccessWorld(ClusterWorld):
         return said == "in"
 
     async def reshape(self):
-        """Where keys are kept moves again and again, while they are asked for and changed."""
+        """Keeps moving the system set, which stores the keys, until cancelled."""
         while True:
             await trio.sleep(self.rng.uniform(0.2, 3))
             process = self.processes[self.rng.choice(NODES)]
@@ -163,7 +166,7 @@ class AccessWorld(ClusterWorld):
         directory = self.access[NODES[0]].directory
 
         async def add_user():
-            with contextlib.suppress(ExistsError):  # a try whose outcome was unknown has made it
+            with contextlib.suppress(ExistsError):  # an attempt with an unknown outcome succeeded
                 await directory.add_user("ann", ["readwrite"])
 
         with trio.fail_after(120):
@@ -177,7 +180,7 @@ class AccessWorld(ClusterWorld):
 
 
 async def revocations(rng, trace, *, mutate=None, turns=6):
-    """One seed: an operator, clients and faults together, then calm; the last word reaches every node."""
+    """Runs an operator and clients under faults, and checks that all nodes see the last change."""
     async with trio.open_nursery() as nursery:
         world = AccessWorld(
             rng, nursery, trace, push=rng.random() < 0.5, outage=rng.choice([0.0, 0.0, 6.0]), mutate=mutate

@@ -282,7 +282,7 @@ async def test_peers_that_do_not_listen_delay_the_removal_of_a_user_once_and_not
 
 
 @over_drives()
-async def test_the_secret_is_stored_sealed(world, make):
+async def test_the_secret_is_stored_encrypted(world, make):
     node = make()
     pair = await with_key(node)
     record, _ = await read_record(node.table, key_name(pair.access_key), AccessKey)
@@ -290,7 +290,7 @@ async def test_the_secret_is_stored_sealed(world, make):
 
 
 @over_drives()
-async def test_a_change_is_told_and_a_peer_that_does_not_listen_delays_it_no_longer_than_the_lease(
+async def test_peers_are_notified_of_a_change_and_a_silent_one_delays_it_by_at_most_the_lease(
     world, make
 ):
     told = []

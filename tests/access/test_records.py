@@ -132,5 +132,5 @@ def test_the_shape_of_key_ids():
         assert not is_key_id(text)
 
 
-def test_a_sealed_secret_does_not_show():
+def test_an_encrypted_secret_does_not_reveal_its_plaintext():
     assert "secret" not in repr(KEY)

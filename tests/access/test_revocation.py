@@ -1,4 +1,4 @@
-"""A revoked key is refused on every node within the lease, with the push or without, under faults; and the checker has teeth."""
+"""Every node refuses a revoked key within the lease, under faults and even without the push."""
 
 from collections import Counter
 
@@ -142,11 +142,11 @@ def test_the_runs_meet_every_answer():
 
 
 @pytest.mark.long
-def test_one_seed_is_one_run():
+def test_the_same_seed_gives_the_same_trace():
     assert simulate(revocations, seed=3).digest == simulate(revocations, seed=3).digest
 
 
-# -- the checker has teeth
+# -- the checker detects violations
 
 
 def never_runs_out(access):

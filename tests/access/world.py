@@ -1,4 +1,4 @@
-"""Nodes of their own over the same drives in virtual time, each with what access keys need."""
+"""Simulates several nodes on the same drives, each with the components for access keys."""
 
 import attrs
 import trio
@@ -19,7 +19,7 @@ MASTER_KEY = b"k" * 32
 
 @attrs.define
 class AccessNode:
-    """One node's side. `reads` counts the quorum reads of its table."""
+    """The access components of one node. `reads` lists the rows of its quorum reads."""
 
     table: Table
     runtime: object
@@ -56,7 +56,7 @@ def open_access(
 
 
 def over_drives(*, settings=None):
-    """A test in virtual time that gets a world of drives and a maker of nodes over them."""
+    """Runs a test in virtual time, with a world of drives and a factory for nodes on them."""
 
     def decorate(test):
         def run():
@@ -84,7 +84,7 @@ def over_drives(*, settings=None):
 
 
 async def refuse_drives(world):
-    """No quorum any more: all drives but one go silent."""
+    """Makes all drives but one hang, so that there is no quorum."""
     for drive in world.drives[1:]:
         drive.faults.hung = True
 

@@ -106,7 +106,7 @@ def test_an_unknown_case_or_commit_is_refused(capsys, arguments, says):
     assert says in capsys.readouterr().err
 
 
-def test_without_room_a_case_says_so_and_leaves_nothing(tmp_path):
+def test_without_free_space_a_case_says_so_and_leaves_nothing(tmp_path):
     bench = Bench(tmp_path, {}, True, 0.1)
     with pytest.raises(NoSpaceError, match="no room"), bench.fresh_node(room=1 << 60):
         pytest.fail("the case ran all the same")
@@ -176,7 +176,7 @@ def test_the_comparison_with_minio_shows_wins_and_losses():
     assert (loss["x"] + loss["width"], 2 * loss["width"]) == (win["x"], win["width"])
 
 
-def test_a_run_that_failed_is_told_and_no_ratio():
+def test_a_failed_run_is_reported_and_gives_no_ratio():
     good = of_pair((1, 1), (1, 1))
     failed = {"middle": Row(row="middle", case="middle", error="EOFError: gone")}
     *_, line, _, told = summary([good, Pair(failed, good.here)], {}, {}).splitlines()
@@ -230,7 +230,7 @@ def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
 
 @pytest.fixture
 def disk_directory():
-    """A directory where the project lies: many systems keep that for temporary files in memory."""
+    """A directory on the project's disk, because many systems keep temporary files in memory."""
     cache = Path(__file__).parents[2] / ".cache"
     cache.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=cache) as directory:

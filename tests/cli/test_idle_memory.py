@@ -20,7 +20,7 @@ def peers():
 
 @pytest.fixture
 async def cache(peers, nursery, monkeypatch):
-    """A list that the process empties. Tests wake up half way between two of its looks."""
+    """A list that the process empties. Tests wake up halfway between two of its polls."""
     # The process of the tests may grow a little for reasons of its own.
     monkeypatch.setattr(idle_memory, "_GROWTH_BYTES", 16 << 20)
     kept = []

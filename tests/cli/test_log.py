@@ -92,7 +92,7 @@ def test_a_trace_stays_part_of_its_event(as_json):
         assert all(line.startswith("    | ") and line.isprintable() for line in others)
 
 
-def test_a_reader_that_stalls_stops_nobody_and_is_told_how_much_it_missed():
+def test_a_stalled_reader_blocks_no_writer_and_learns_how_much_it_missed():
     source, sink = os.pipe()
     log = Log(as_json=True, requests="all", fd=sink)
     event = answered(key="k" * 1000)
@@ -111,7 +111,7 @@ def test_a_reader_that_stalls_stops_nobody_and_is_told_how_much_it_missed():
     assert sum(row["event"] == "request" for row in rows) + lost == 5000
 
 
-def test_a_reader_that_goes_stops_nobody_and_the_next_is_told():
+def test_a_reader_that_disconnects_blocks_no_writer_and_the_next_is_notified():
     source, sink = os.pipe()
     os.close(source)
     writer = NotingWriter(sink)
@@ -155,7 +155,7 @@ def test_a_stop_does_not_wait_for_a_reader_that_stalls():
     os.close(sink)
 
 
-def test_what_nobody_catches_is_an_event_too():
+def test_an_uncaught_exception_is_logged_as_an_event():
     program = """
 import threading
 from cli.serve.log import open_log

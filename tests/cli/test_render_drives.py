@@ -1,4 +1,4 @@
-"""The list of drives fits a terminal of 80 columns, and what a replacement means is told in words."""
+"""The list of drives fits into 80 columns, and the effects of a replacement are explained."""
 
 import pytest
 from msgspec.structs import replace
@@ -51,7 +51,7 @@ def test_a_rebuild_says_how_far_it_is(changes, says, units):
         (-1, 1, "cannot be written until the new drive votes"),
     ],
 )
-def test_what_may_be_lost_meanwhile_is_told(capsys, now, then, says):
+def test_the_fault_tolerance_during_a_replacement_is_shown(capsys, now, then, says):
     plan = ReplacementPlan(
         old=ROW, new=None, directory="/mnt/new", node=5, node_name="storage-5", renews_index=False,
         tolerates_drives=now, tolerates_drives_then=then,
@@ -62,7 +62,7 @@ def test_what_may_be_lost_meanwhile_is_told(capsys, now, then, says):
     assert "/mnt/new of node storage-5" in said
 
 
-def test_what_may_be_lost_while_a_node_is_retired_is_told(capsys):
+def test_the_fault_tolerance_during_a_node_retirement_is_shown(capsys):
     plan = NodeRetirement(
         node=7, name="7", positions=2, is_draining=False, is_empty=False, degraded_sets=[DegradedSet(3, 0, 2)]
     )  # fmt: skip

@@ -14,6 +14,6 @@ from cluster.admin.api.status import FaultTolerance
         (None, -1, "reads have an unknown tolerance; writes fail already"),
     ],
 )  # fmt: skip
-def test_the_zones_that_may_fail_are_told_for_reads_and_writes(reads, writes, says):
+def test_the_tolerated_zone_failures_are_shown_for_reads_and_writes(reads, writes, says):
     counts = FaultTolerance(2, 2, 2, 2, 2, 2, read_zones=reads, write_zones=writes)
     assert describe_zone_tolerance(counts) == says

@@ -1,4 +1,4 @@
-"""What systemd hears of a node that does not become ready."""
+"""Tests the notifications that systemd gets from a node that does not become ready."""
 
 import socket
 

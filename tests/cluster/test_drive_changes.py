@@ -1,4 +1,4 @@
-"""Operators' calls about drives, on a running node: what they do, and what they refuse."""
+"""Tests the effects and the refusals of admin operations on the drives of a running node."""
 
 import contextlib
 import json
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 
 @attrs.define
 class Machine:
-    """A node with directories d1, d2 …, and the calls of its admin socket."""
+    """A node with the directories d1, d2 …, and the operations of its admin socket."""
 
     root: object
     drives: int = 6

@@ -40,7 +40,7 @@ BESIDE, FAR = known(1, 7, "/mnt/d1"), known(3, 0, "/mnt/d9", place=PositionRef(0
 DRIVES = [OTHERS, OLD, BESIDE, FAR]
 
 
-def test_a_path_means_this_node_first_and_the_drive_that_has_a_place():
+def test_a_path_resolves_first_to_this_node_and_to_the_drive_with_a_position():
     assert find_known_drive(DRIVES, "/mnt/d1", ME) is OLD
     assert find_known_drive(DRIVES, "/mnt/d1/", ME) is OLD
     assert find_known_drive(DRIVES, "/mnt/d9", ME) is FAR

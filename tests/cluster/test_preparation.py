@@ -109,7 +109,7 @@ def test_bootstrap_does_not_form_a_store_over_another(machine):
     assert "start without --bootstrap" in machine.refused(bootstrap=1)
 
 
-def test_a_first_start_that_was_cut_off_is_finished_whatever_the_next_is_told(machine):
+def test_an_interrupted_first_start_is_finished_whatever_the_arguments_of_the_next(machine):
     cut = machine.start(bootstrap=1, cut=True)
     assert machine.start(bootstrap=1, cut=True).cluster == cut.cluster
     assert machine.start().cluster == cut.cluster

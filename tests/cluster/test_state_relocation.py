@@ -1,4 +1,4 @@
-"""A state directory moves completely, and at most one of its two places can start a node at any time."""
+"""A state directory moves completely, and at most one of its locations can start a node."""
 
 import os
 import re

@@ -18,7 +18,7 @@ from cluster.base.supervision import (
 @pytest.mark.parametrize(
     "error", [ValueError("x"), MemoryError(), ExceptionGroup("g", [ValueError("x")])]
 )
-async def test_an_error_is_told_as_itself_and_goes_no_further(error):
+async def test_an_error_is_reported_unwrapped_and_does_not_propagate(error):
     events = []
 
     async def work():

@@ -88,7 +88,7 @@ def test_the_adaptive_code_leaves_one_more_shard_than_it_needs(k, m, live):
         assert min(live, k + m) >= durable_shards(adapted, k + m)
 
 
-def test_keys_spread_over_the_sets_of_a_generation():
+def test_keys_spread_over_the_placement_sets():
     counts = [0, 0, 0]
     for n in range(3000):
         counts[home_set(bytes(16), b"%d" % n, (0, 1, 2))] += 1
@@ -181,7 +181,7 @@ def test_no_generated_secret_key_looks_like_an_option():
     assert all(secrets.draw_key_pair(rng).secret_key.isalnum() for _ in range(200))
 
 
-def test_secrets_are_sealed():
+def test_secrets_are_encrypted():
     rng = random.SystemRandom()
     key = rng.randbytes(32)
     pair = secrets.draw_key_pair(rng)

@@ -29,7 +29,7 @@ def test_calls_are_forgotten_after_a_minute():
     assert means == [1, 1, None]
 
 
-def test_the_expected_end_follows_the_pace_of_the_last_minute():
+def test_the_expected_end_follows_the_rate_of_the_last_minute():
     trend = RepairTrend()
     assert trend.update(0, 1000) == RepairProgress(progress=0, seconds_left=None)
     assert trend.update(10, 500) == RepairProgress(progress=0.5, seconds_left=10)

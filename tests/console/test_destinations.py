@@ -241,7 +241,7 @@ def test_a_tier_is_added_used_and_removed(console, page, node):
     assert "SPARE" not in [one.tier for one in send_request(node.state, ListTiers())]
 
 
-def test_a_user_who_may_only_look_is_offered_no_changes(console, node):
+def test_a_read_only_user_is_offered_no_changes(console, node):
     add_tier(node, "SHOWN", node, "shown")
     send_request(node.state, AddTarget("shown", TargetSettings(kind="webhook", url="http://a")))
     looks = ["admin:ListTargets", "admin:ListRemotes", "admin:ListTiers"]

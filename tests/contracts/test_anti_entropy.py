@@ -240,7 +240,7 @@ async def test_install_never_replaces_a_newer_state(bench):
 
 @pytest.mark.parametrize("crash", [False, True])
 async def test_a_state_that_was_read_before_a_purge_does_not_come_back(bench, crash):
-    """The row looks as it did when the pull was issued: absent, then buried and purged, absent again."""
+    """The row is absent at the pull, and absent again after its tombstone has been purged."""
     old, buried = at(bench, 1), at(bench, 2)
     async with bench.open() as drive:
         version = await version_of(drive)
@@ -611,7 +611,7 @@ async def test_a_hint_that_arrives_while_an_older_one_is_dropped_stays(bench):
 
 
 async def test_rows_of_a_deleted_bucket_are_not_missing(bench):
-    """Nobody has them any more, and the room for wanted rows is bounded."""
+    """No drive has them any more, and the list of missing rows is bounded."""
     async with bench.open() as drive:
         await expect(drive, learn(at(bench, 1), DEAD), Done)
         await expect(drive, learn(at(bench, 1)), Done)

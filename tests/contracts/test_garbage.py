@@ -53,7 +53,7 @@ DATA = [b"d" * 5000]
 
 
 def listed(ballot, *parts):
-    """A version whose part list lies beside the record, and that list."""
+    """Returns a version whose part list is stored separately, and that list."""
     body, bodies = make_part_list(parts)
     return replace(version(ballot, body=body), upload_id=UPLOAD), bodies
 
@@ -132,7 +132,8 @@ async def test_of_a_list_whose_parts_move_only_the_copied_ones_are_removed(bench
         shards, (stays, _, copy) = await with_list(bench, drive)
         moved = at(bench, 5)
         made, bodies = listed(at(bench, version_ballot), stays, copy)
-        # Both at once: a row that leaves the cache between them leaves its old list to the walk over all data.
+        # Submit both at once. If the row left the cache between them, only the scan of all data
+        # would find its old list.
         drive.submit(accept(moved, KeyState(versions=(made,)), bodies=bodies), lambda _: None)
         await expect(drive, learn(moved), Done)
         with trio.fail_after(60):
@@ -166,7 +167,7 @@ async def test_an_upload_keeps_its_parts_when_the_state_that_closed_it_was_never
 
 
 async def test_hints_about_a_row_are_deleted_with_the_row(bench):
-    """Of a part when its upload is closed, and of everything in a bucket that is dead."""
+    """This applies to the parts of a closed upload, and to all rows of a deleted bucket."""
     first, second = at(bench, 1), at(bench, 2)
 
     async def is_hinted(drive):
@@ -198,7 +199,7 @@ async def test_hints_about_a_row_are_deleted_with_the_row(bench):
 async def test_part_rows_deleted_with_their_upload_are_neither_missing_nor_undecided(
     bench, monkeypatch
 ):
-    """They were accepted and not learnt; whoever settled them would bring them back, empty."""
+    """They were accepted but not learned, and confirming them would recreate them empty."""
     first, second = at(bench, 1), at(bench, 2)
     async with bench.open() as drive:
         await expect(drive, accept(first, uploading(first, UPLOAD)), Accepted)
@@ -231,7 +232,7 @@ async def test_a_deleted_bucket_takes_the_parts_of_a_long_list_along(bench):
 
 
 async def test_a_deleted_bucket_is_refused_at_every_epoch(bench):
-    """Whoever settles or repairs a row names no epoch of its bucket; once swept, nobody would sweep it again."""
+    """Confirmations and repairs name no bucket epoch, and could recreate rows after the sweep."""
     ballot = at(bench, 1)
     async with bench.open() as drive:
         await expect(drive, Fence(bucket=BUCKET, bucket_epoch=2, dead=True), Done)

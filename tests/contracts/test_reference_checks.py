@@ -74,7 +74,7 @@ async def settle(bench, verdict, again_ms=FAR):
     await until(is_settled)
 
 
-async def test_looks_are_shown_in_order_whether_they_are_due_or_not(bench):
+async def test_checks_are_listed_in_order_whether_they_are_due_or_not(bench):
     ballot = at(bench, 1)
     noted = [check(header(number), ballot) for number in (1, 2, 3)]
     async with bench.open() as drive:
@@ -87,7 +87,7 @@ async def test_looks_are_shown_in_order_whether_they_are_due_or_not(bench):
         assert await expect(drive, request, CheckPage) == CheckPage(noted[2:], None)
 
 
-async def test_a_look_is_durable_and_what_concerns_another_drive_is_passed_over(bench):
+async def test_a_check_is_durable_and_one_for_another_drive_is_ignored(bench):
     mine = check(header(1), at(bench, 1))
     others = [
         check(header(2), at(bench, 1), set_id=1),
@@ -102,7 +102,7 @@ async def test_a_look_is_durable_and_what_concerns_another_drive_is_passed_over(
         assert await own_checks(bench) == [mine]
 
 
-async def test_a_look_is_not_acknowledged_by_a_drive_that_fails(bench):
+async def test_a_check_is_not_acknowledged_by_a_drive_that_fails(bench):
     async with bench.open() as drive:
         bench.fail_commits()
         with pytest.raises(DriveError):
@@ -111,7 +111,7 @@ async def test_a_look_is_not_acknowledged_by_a_drive_that_fails(bench):
             await drive.check_references([check(header(1), at(bench, 1))])
 
 
-async def test_of_two_looks_the_one_that_says_more_stays(bench):
+async def test_the_more_informative_of_two_checks_is_kept(bench):
     less, more = (check(header(1), at(bench, 1), seen=seen) for seen in (False, True))
     async with bench.open() as drive:
         await drive.check_references([more])
@@ -123,7 +123,7 @@ async def test_a_shard_that_is_collected_goes_with_its_check(bench):
     shard = replace(header(1, at(bench, 1)), home=HOME)
     async with bench.open() as drive:
         await stage(drive, shard, SMALL)
-        assert await own_checks(bench) == []  # nobody asks before its age
+        assert await own_checks(bench) == []  # no check is due before the body is old enough
         await drive.check_references([check(shard, at(bench, 2))])
         await settle(bench, BodyVerdict.COLLECT)
 
@@ -134,7 +134,7 @@ async def test_a_shard_that_is_collected_goes_with_its_check(bench):
         await until(is_gone)
 
 
-async def test_a_shard_that_is_kept_is_owed_where_it_is_not(bench):
+async def test_a_missing_shard_of_a_referenced_body_is_queued_for_repair(bench):
     here, lacking = header(1), header(2)
     async with bench.open() as drive:
         await stage(drive, here, SMALL)
@@ -151,7 +151,7 @@ async def test_a_shard_that_is_kept_is_owed_where_it_is_not(bench):
         assert await own_checks(bench) == [again]
 
 
-async def test_a_look_that_must_wait_comes_again(bench):
+async def test_a_postponed_check_becomes_due_again(bench):
     async with bench.open() as drive:
         await drive.check_references([check(header(1), at(bench, 1))])
         await settle(bench, BodyVerdict.LATER, again_ms=60_000)
@@ -243,7 +243,7 @@ def elsewhere(ballot, shard, staged):
     )
 
 
-async def test_a_register_keeps_hints_until_they_are_told(bench):
+async def test_a_register_keeps_hints_until_they_are_delivered(bench):
     first, second = at(bench, 1), at(bench, 2)
     shard = header(1, first)
     async with bench.open() as drive:

@@ -107,7 +107,7 @@ async def test_what_was_not_closed_is_not_there(bench, blocks):
             await drive.read_blocks(other, 0, [10])
 
 
-async def test_a_shard_that_the_drive_never_had_is_no_debt(bench):
+async def test_a_shard_that_the_drive_never_had_is_not_queued_for_repair(bench):
     async with bench.open() as drive:
         with pytest.raises(ShardMissingError):
             await drive.read_blocks(header(), 0, [BLOCK])
@@ -177,7 +177,7 @@ async def test_a_shard_is_written_again_only_when_its_late_stage_was_taken_back(
         assert (await drive.status()).missing_shards == 0
 
 
-async def test_a_damaged_block_is_never_returned_and_becomes_debt(bench):
+async def test_a_damaged_block_is_never_returned_and_is_queued_for_repair(bench):
     shard = header()
     async with bench.open() as drive:
         await stage(drive, shard, LARGE)
@@ -197,7 +197,7 @@ async def has_missing_shards(drive):
     return (await drive.status()).missing_shards == 1
 
 
-async def test_a_lost_shard_is_missing_and_becomes_debt(bench):
+async def test_a_lost_shard_is_missing_and_is_queued_for_repair(bench):
     shard = header()
     async with bench.open() as drive:
         await stage(drive, shard, LARGE)
@@ -206,7 +206,7 @@ async def test_a_lost_shard_is_missing_and_becomes_debt(bench):
             await read(drive, shard, LARGE)
 
 
-async def test_debt_is_durable_and_paid_by_a_new_shard(bench):
+async def test_a_repair_entry_is_durable_and_is_removed_by_a_new_shard(bench):
     shard = header()
     async with bench.open() as drive:
         drive.report_bad_shard(shard, "its content is another's")
@@ -218,7 +218,7 @@ async def test_debt_is_durable_and_paid_by_a_new_shard(bench):
         assert (await drive.status()).missing_shards == 0
 
 
-async def test_a_record_without_a_shard_here_is_debt_and_one_with_is_not(bench):
+async def test_a_record_queues_a_repair_only_if_its_shard_is_missing(bench):
     ballot = at(bench, 1)
     missed, late = header(1, ballot), header(2, ballot)
     async with bench.open() as drive:

@@ -16,7 +16,7 @@ SETTINGS = ADMIN_LISTENER | {"STORECTL_HEALING_SCRUB_DAYS": "0.01"}
 
 
 @pytest.mark.parametrize("shape", [Shape(), Shape("ext4", nodes=3, workers=2)], ids=str)
-def test_disks_come_to_rest_although_they_are_monitored_and_lose_their_cache(tmp_path, shape):
+def test_disks_become_idle_although_they_are_monitored_and_lose_their_cache(tmp_path, shape):
     with running_store(tmp_path, shape, settings=SETTINGS) as store:
         hour = (time.gmtime().tm_hour + 12) % 24
         store.admin(SetScrubWindow(f"{hour}:00-{hour}:30"))

@@ -1,4 +1,4 @@
-"""Debt for a body that no record names alarms nobody: a PUT was given up, and its client has sent it again."""
+"""Missing shards of an unreferenced body, as from an abandoned PUT, cause no alarm."""
 
 import pytest
 import trio
@@ -7,7 +7,7 @@ from tests.contracts.benches import LocalBench, MemoryBench, header
 
 
 @pytest.mark.parametrize("kind", [LocalBench, MemoryBench])
-async def test_the_status_leaves_out_what_nobody_misses(kind, tmp_path):
+async def test_the_status_omits_missing_shards_of_unreferenced_bodies(kind, tmp_path):
     bench = LocalBench(tmp_path) if kind is LocalBench else MemoryBench()
     async with bench.open() as drive:
 

@@ -115,7 +115,7 @@ def test_what_is_disabled_is_refused_within_the_bound_and_let_in_again(node, roo
     assert code(other.list_buckets) == "InvalidAccessKeyId"
 
 
-def test_a_wrong_secret_is_told_from_an_unknown_key_as_aws_does(node, root):
+def test_a_wrong_secret_is_distinguished_from_an_unknown_key_as_on_aws(node, root):
     pair, _ = new_user(node, "eve", "readonly")
     wrong = client(node, pair["access_key"], "not-the-secret")
     assert code(wrong.list_buckets) == "SignatureDoesNotMatch"

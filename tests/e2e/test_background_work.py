@@ -36,7 +36,7 @@ def damage(node, *drives):
 
 
 def check_all(node):
-    """Have all data checked, and wait until each drive has done it. Returns how many flaws were found."""
+    """Scrubs all drives, waits for the end, and returns the number of corruptions found."""
     before = {row["drive"]: row["begun_ms"] for row in ask(node, "scrub", "status")["drives"]}
     ask(node, "scrub", "start")
     deadline = time.monotonic() + 120

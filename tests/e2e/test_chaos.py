@@ -258,7 +258,7 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
         with Load(node) as load:
             time.sleep(1.0)
         load.wait_for_shards()
-        assert node.storectl("heal", "pause").returncode == 0  # the debt is to be seen
+        assert node.storectl("heal", "pause").returncode == 0  # keeps the missing shards visible
         assert node.stop() == 0
         for number in (1, 6):
             for path in sorted((node.drive(number) / "shards").rglob("*.*")):
@@ -310,7 +310,7 @@ def fill_small_drives(node, client, size, count=0):
 
 
 @pytest.mark.mounts
-def test_full_drives_refuse_cleanly_and_deletes_make_room(tmp_path):
+def test_full_drives_refuse_cleanly_and_deletes_free_space(tmp_path):
     node = NodeProcess(tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", settings={})
     with contextlib.ExitStack() as stack:
         for number in range(1, 7):

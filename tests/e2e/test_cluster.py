@@ -30,7 +30,7 @@ def body(size: int) -> bytes:
 
 
 def keep_accounts_and_quotas(cluster, clients):
-    """What one node is told of accounts and quotas, all obey."""
+    """Checks that accounts and quotas that are set on one node apply on all."""
 
     def storectl(*command: str) -> str:
         done = cluster.nodes[0].storectl(*command)
@@ -53,7 +53,7 @@ def keep_accounts_and_quotas(cluster, clients):
     assert ask(clients[2], "PUT", "/small/2", b"x")[0] == 200
     deadline = time.monotonic() + 120
     for client in clients:
-        # A node hears of the writes of others a moment later.
+        # A node learns of the writes of others after a short delay.
         while (answer := ask(client, "PUT", "/small/3", b"x"))[0] == 200:
             assert time.monotonic() < deadline
             assert ask(client, "DELETE", "/small/3")[0] == 204

@@ -39,7 +39,7 @@ def refused(node, *command):
 
 
 def wait_for(what, seconds=120):
-    """Until it is so."""
+    """Polls until `what` returns a true value."""
     deadline = time.monotonic() + seconds
     while not what():
         assert time.monotonic() < deadline

@@ -97,7 +97,7 @@ def drives_taken_out(terminal, count):
 
 
 def check_promise(terminal, load, promised):
-    """Waits for rest, removes as many drives as the status promises, and reads everything."""
+    """Waits until moves end, removes as many drives as the status allows, and reads everything."""
 
     def is_whole():
         status = terminal.status()

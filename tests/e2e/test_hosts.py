@@ -153,7 +153,7 @@ def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, wo
 
 
 @pytest.mark.parametrize("workers", [1, 2])
-def test_systemd_hears_of_the_start_when_the_node_is_ready(tmp_path, workers):
+def test_systemd_is_notified_when_the_node_is_ready(tmp_path, workers):
     name = f"storectl-test-{secrets.token_hex(8)}"
     settings = NO_RESERVE | {"NOTIFY_SOCKET": f"@{name}"}
     with (

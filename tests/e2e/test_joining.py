@@ -98,7 +98,7 @@ def test_an_address_that_others_cannot_use_is_refused(tmp_path, first, token_fil
     assert "Traceback" not in log
 
 
-def test_a_token_that_lets_nobody_in_is_refused(tmp_path, first, token_file):
+def test_an_unusable_token_is_refused(tmp_path, first, token_file):
     node = make_node(
         tmp_path, first.seed, f"--token-file={token_file}", f"--peer-listen=127.0.0.1:{free_port()}"
     )
@@ -174,7 +174,7 @@ def test_members_of_two_versions_say_what_to_do(tmp_path):
         assert "install the same version of storectl on both" in status
 
 
-def test_whoever_was_about_to_join_does_not_become_a_store_of_its_own(tmp_path, first, token_file):
+def test_a_node_that_was_about_to_join_does_not_form_its_own_store(tmp_path, first, token_file):
     peers = f"--peer-listen=127.0.0.1:{free_port()}"
     node = make_node(tmp_path, first.seed, f"--token-file={token_file}", peers)
     node.start(wait=False)

@@ -177,7 +177,7 @@ def test_a_users_key_gets_a_new_secret(node):
     done(node, "key", "rotate", status=exits.USAGE)
 
 
-def test_whoever_gives_the_root_key_pair_is_told_to_change_it_there(tmp_path):
+def test_a_configured_root_key_pair_must_be_changed_where_it_is_configured(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         rotated = node.storectl("key", "rotate", "--root")
         assert "STORECTL_ROOT_SECRET_KEY" in rotated.stderr

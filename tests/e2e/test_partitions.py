@@ -44,7 +44,7 @@ def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path
             lan.set_all(Wire(delay=0.005, loss=0.01))
             load.go_on(40)
             lan.set_all(Wire())
-            lan.set(0, 1, SEVERED)  # node 1 hears nothing of node 0, which hears node 1
+            lan.set(0, 1, SEVERED)  # drops the packets from node 0 to node 1 only
             load.go_on(40)
             lan.set_all(Wire())
             load.go_on(20)

@@ -1,4 +1,4 @@
-"""Without a person or a spare, the store rebuilds what has been away for too long in the free space of the rest."""
+"""Without an operator or a spare, the store rebuilds long-absent drives in its free space."""
 
 import contextlib
 import time

@@ -48,7 +48,7 @@ def fill(cluster: ClusterOfProcesses) -> None:
 
 
 def verify(client: Client) -> None:
-    """Reads all objects. A node that has just started may not hear all its peers yet."""
+    """Reads all objects. A node that has just started may not reach all its peers yet."""
     deadline = time.monotonic() + READY_SECONDS
     with contextlib.closing(client):
         for path, (body, _) in OBJECTS.items():
@@ -291,7 +291,7 @@ def test_a_forced_recovery_takes_back_drives_that_were_all_rolled_back(tmp_path)
             node.start()
             cluster.wait_ready()
             assert put(cluster, 0, f"/data/after-{node.root.name}", b"x") == 200
-        # Each node pings its peer after its start, and so hears of commits that that one's snapshot lacks.
+        # Each node pings its peer after its start, which reveals commits that a snapshot lacks.
         for node in cluster.nodes:
             node.kill()
             lose_directory(node.drive(1))

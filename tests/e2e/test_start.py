@@ -21,7 +21,7 @@ def refused(node: NodeProcess) -> tuple[int, str]:
     return status, node.log.read_text()
 
 
-def test_an_empty_store_takes_little_room(tmp_path):
+def test_an_empty_store_takes_little_space(tmp_path):
     with running_node(tmp_path) as node:
         paths = (path for number in range(1, 7) for path in node.drive(number).rglob("*"))
         assert sum(path.stat().st_blocks * 512 for path in paths) < 100 << 20
@@ -137,7 +137,7 @@ def test_a_long_state_path_and_one_drive_work(tmp_path):
         client.close()
 
 
-def test_no_node_is_told_from_a_broken_command(tmp_path):
+def test_a_missing_node_is_distinguished_from_a_broken_command(tmp_path):
     node = NodeProcess(tmp_path, 6, "", "")
     assert node.storectl("cluster", "status").returncode == exits.UNREACHABLE
 

@@ -41,7 +41,7 @@ async def test_a_pause_counts_on_the_other_node_at_once(world, make):
     async with trio.open_nursery() as nursery:
         one, other = Nodes(make, nursery).controls
         assert other.switch.is_paused  # nothing is known yet
-        with trio.fail_after(8):  # less than a look takes
+        with trio.fail_after(8):  # less than the poll interval
             await other.switch.wait_running()
         await one.change(pause)
         await trio.sleep(0.5)

@@ -72,7 +72,7 @@ async def test_parts_of_an_open_upload_stay_on_a_drive_that_missed_its_opening(a
 
 @contextlib.contextmanager
 def deaf_to_learn(drive):
-    """The drive does not hear what is chosen."""
+    """Makes the drive drop LEARN messages."""
     submit = drive.submit
 
     def listen(request, reply):

@@ -25,7 +25,7 @@ from tests.contracts.benches import accept, live
 from tests.healing.world import world
 
 
-async def test_a_drive_gets_what_it_heard_that_it_missed(autojump_clock):
+async def test_a_drive_fetches_the_rows_that_it_knows_it_has_missed(autojump_clock):
     async with world() as w:
         await w.put(inline=b"old")
         with w.hung(3):
@@ -156,7 +156,7 @@ async def test_hints_of_other_positions_stay(autojump_clock):
         ) == RowPage(named, None)
 
 
-async def test_what_nobody_knows_any_more_is_not_wanted_for_ever(autojump_clock):
+async def test_a_row_that_no_drive_has_does_not_stay_missing_forever(autojump_clock):
     """The list of missing rows is bounded."""
     async with world() as w:
         await w.learn(3, w.clock.tick())
@@ -174,7 +174,7 @@ async def accepted_by(w, *positions, key=b"key"):
 
 
 @pytest.mark.parametrize("positions", [(0, 1, 2), (0, 1), (0,)], ids=str)
-async def test_what_nobody_was_told_of_is_settled_after_a_while(autojump_clock, positions):
+async def test_an_undecided_row_is_settled_after_a_while(autojump_clock, positions):
     """A coordinator that died before LEARN left no hints: the drives that accepted ask whether the state was chosen."""
     async with world() as w:
         await w.put()
@@ -230,7 +230,7 @@ async def test_what_was_settled_meanwhile_is_not_asked_about_for_ever(autojump_c
     async with world() as w:
         slow = w.drives[0]
         await accepted_by(w, 0, 1, 2)
-        slow.faults.commit_seconds = 3.0  # what follows is not durable when the walk comes by
+        slow.faults.commit_seconds = 3.0  # the next write is not durable when the scan reaches it
         await w.put()
         await slow.collect()
         await trio.sleep(2 * UNDECIDED_SECONDS)
@@ -297,7 +297,7 @@ async def test_what_no_hint_tells_of_is_found_by_comparing(autojump_clock):
 OLD = RowKey(b"a")
 
 
-async def test_a_walk_over_a_drive_that_does_not_answer_goes_on_from_there(autojump_clock):
+async def test_a_scan_resumes_where_a_drive_failed_to_answer(autojump_clock):
     async with world() as w:
         await w.put()
         with w.hung(0):

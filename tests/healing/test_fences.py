@@ -1,4 +1,4 @@
-"""A drive that was away when a bucket was deleted hears of it from its peers, and drops the bucket's data."""
+"""A drive that missed a bucket's deletion learns of it from its peers, and drops its data."""
 
 from cluster.healing.gc.fences import copy_fences
 from cluster.register.anti_entropy import Sync

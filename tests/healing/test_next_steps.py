@@ -115,7 +115,7 @@ def test_an_absence_counts_only_while_it_is_unbroken_and_the_others_have_a_quoru
     assert absences.update(layout, {FIRST.drive}, 5000) == {FIRST.drive: 0}
 
 
-def test_a_drive_may_leave_only_if_the_others_have_the_room_and_the_number():
+def test_a_drive_may_leave_only_if_enough_drives_with_enough_space_remain():
     assert find_shortage(inventory(listed(4), used=0.9), [FIRST.drive]) is None
     assert find_shortage(inventory(listed(4), used=0.99), [FIRST.drive]).unit == "bytes"
     assert find_shortage(inventory(listed(3)), [FIRST.drive]).unit == "machines"
@@ -124,7 +124,7 @@ def test_a_drive_may_leave_only_if_the_others_have_the_room_and_the_number():
     )
 
 
-def test_a_wave_fills_a_new_drive_only_as_far_as_it_has_room():
+def test_a_wave_fills_a_new_drive_only_as_far_as_it_has_space():
     layout = growing()
     assert len(next_wave(inventory(layout))) == len(list(list_moving(layout))) == 3
     assert len(next_wave(inventory(layout, new_available=TB // 5))) == 1

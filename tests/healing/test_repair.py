@@ -1,4 +1,4 @@
-"""What a drive owes is computed from the others and written there; what cannot be repaired is named, and tried again."""
+"""Missing shards are rebuilt from the other drives. Failed repairs are reported and retried."""
 
 import contextlib
 from collections.abc import AsyncIterator
@@ -50,7 +50,7 @@ class World:
         await self.repair.repair_all()
 
     async def wait_for_writes(self) -> None:
-        """Waits until no drive is late: it would owe something more, or less, afterwards."""
+        """Waits for late drives, whose writes would otherwise change the repair queues."""
         with trio.fail_after(60):
             while self.local.used or any(drive.unanswered for drive in self.drives):  # noqa: ASYNC110 - nobody tells
                 await trio.sleep(0.005)
@@ -83,7 +83,7 @@ async def world(root: Path) -> AsyncIterator[World]:
         yield World(local, drives, bucket, repair, switch)
 
 
-async def test_sources_are_read_in_the_order_in_which_they_lie(tmp_path, monkeypatch):
+async def test_sources_are_read_in_their_order_on_disk(tmp_path, monkeypatch):
     opened, open_file = [], FileOps.open_direct
 
     def record(self, path):
@@ -204,7 +204,7 @@ async def test_an_empty_part_is_repaired(tmp_path):
         assert w.repair.count.shards == 1
 
 
-async def test_debt_of_deleted_objects_is_dropped(tmp_path):
+async def test_repair_entries_of_deleted_objects_are_dropped(tmp_path):
     async with world(tmp_path) as w:
         w.set("broken-stages", 5)
         await w.local.store.put(w.bucket, b"key", put_request(noise(300_000)))
@@ -257,7 +257,7 @@ async def test_unrepairable_objects_that_were_deleted_do_not_silence_later_alarm
         assert not w.repair.count.lost
 
 
-async def test_a_full_drive_keeps_its_debt(tmp_path):
+async def test_a_full_drive_keeps_its_repair_queue(tmp_path):
     async with world(tmp_path) as w:
         w.set("full", 5)
         await w.local.store.put(w.bucket, b"key", put_request(noise(300_000)))

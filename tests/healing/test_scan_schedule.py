@@ -1,4 +1,4 @@
-"""The walk over rows costs next to nothing until there is a reason to expect work."""
+"""The anti-entropy scan costs almost nothing until there is a reason to expect work."""
 
 import pytest
 import trio
@@ -31,14 +31,14 @@ def test_a_pass_takes_its_period_unless_it_is_very_short_or_very_long(pages, sec
     assert walk(schedule, pages) == pytest.approx(seconds, rel=0.01)
 
 
-def test_after_work_the_walk_hurries_until_a_whole_pass_has_found_none():
+def test_after_work_the_scan_stays_fast_until_a_whole_pass_has_found_none():
     schedule = ScanSchedule(DAY, 60, 0.0, 0.0)
     assert rest(schedule, had_work=True) == 3 * PAGE
     assert [walk(schedule, 10) for _ in range(3)] == [10, 10, 6000]
 
 
 @pytest.mark.parametrize("trouble", ["none", "outage", "drive"])
-async def test_trouble_makes_the_walk_hurry(autojump_clock, trouble):
+async def test_a_fault_speeds_up_the_scan(autojump_clock, trouble):
     async with world(rows=2) as w:
         for number in range(9):
             await w.put(b"%d" % number)
@@ -56,7 +56,7 @@ async def test_trouble_makes_the_walk_hurry(autojump_clock, trouble):
 
 
 @pytest.mark.parametrize(("level", "next_key"), [(FIRST_LEVEL, b"0"), (SECOND_LEVEL, b"2")])
-async def test_the_walk_goes_on_after_a_restart(autojump_clock, level, next_key):
+async def test_the_scan_resumes_after_a_restart(autojump_clock, level, next_key):
     async with world(rows=2) as w:
         await w.adopt(replace(w.layout, epoch=2, feature_level=level))
         with w.hung(3):

@@ -47,7 +47,7 @@ SIZES = st.dictionaries(st.integers(1, 10_000), st.integers(1, 1 << 30), min_siz
 
 
 @given(SIZES, st.integers())
-def test_a_walk_takes_most_of_its_period_and_never_more(sizes, seed):
+def test_a_scrub_takes_most_of_its_period_and_never_more(sizes, seed):
     plan, now, checked = ScrubCheckpoint(), 1, dict.fromkeys(sizes, 0)
     ends = data_id(min(sizes)), data_id(max(sizes))
     for _ in range(3):
@@ -83,7 +83,7 @@ def test_lost_days_are_made_up_for():
     assert scan(plan, sizes, 0, dict.fromkeys(sizes, 0), delays=lambda: next(stops)) < 0.91 * PERIOD
 
 
-def test_a_requested_walk_does_not_wait():
+def test_a_requested_scrub_does_not_wait():
     plan = ScrubCheckpoint(total=1000)
     plan.begin(5, 1, None, random.Random(1))
     plan.total = 1000
@@ -110,7 +110,7 @@ def test_the_plan_is_stored_as_a_whole():
     assert plan.cursor[0] < OVER
 
 
-def test_a_walk_that_a_wrong_clock_has_dated_in_the_future_delays_no_other():
+def test_a_scrub_that_a_wrong_clock_has_dated_in_the_future_delays_no_other():
     plan, now = ScrubCheckpoint(), 100 * DAY
     plan.begin(now + 3650 * DAY, 0, None, random.Random(1))
     plan.finish()

@@ -1,4 +1,4 @@
-"""The scrubber finds every kind of damage by itself, keeps its place over restarts, and obeys operators."""
+"""The scrubber finds every kind of damage, resumes after restarts, and follows its settings."""
 
 import time
 
@@ -42,7 +42,7 @@ def bench(tmp_path):
 
 
 async def scrub(bench, drive):
-    """Ask for a check of everything, as operators do, and wait for its end. Returns how many flaws it found."""
+    """Requests a full scrub, waits for its end, and returns the number of corruptions found."""
     switch, plan = bench.settings.background, drive._scrubber._checkpoint
     switch.apply(BackgroundSettings(scrub_request=switch.scrub_request + 1))
     await until(lambda: plan.request == switch.scrub_request and (status_of(drive).share == 1))
@@ -196,7 +196,7 @@ async def test_a_damaged_body_comes_back_with_the_next_state(bench):
         assert await scrub(bench, drive) == 0
 
 
-async def test_a_shard_that_a_record_names_and_nobody_brought_is_found(bench):
+async def test_a_referenced_shard_that_never_arrived_is_found(bench):
     ballot = at(bench, -2)
     async with bench.open() as drive:
         await expect(
@@ -215,7 +215,7 @@ async def test_a_shard_that_a_record_names_and_nobody_brought_is_found(bench):
         assert await repairs(drive) == [header(1, ballot).data_id]
 
 
-async def test_a_shard_that_may_still_come_is_no_flaw(bench):
+async def test_a_shard_that_may_still_arrive_is_not_reported_as_corruption(bench):
     ballot = at(bench, 0)
     async with bench.open() as drive:
         await expect(drive, accept(ballot, stored(ballot, header(1, ballot))), Accepted)
@@ -247,7 +247,7 @@ async def test_a_restart_goes_on_where_the_check_was(bench):
         await until(lambda: len(opened) >= 4)
     before = len(opened)
     assert before < 12
-    switch = BackgroundSwitch()  # as in a node that has not read the orders yet
+    switch = BackgroundSwitch()  # as in a node that has not read the settings yet
     bench.settings = attrs.evolve(bench.settings, background=switch)
     async with bench.open() as drive:
         await trio.sleep(0.2)
@@ -298,7 +298,7 @@ async def test_without_a_request_the_check_takes_its_time(bench):
 
 
 async def test_a_bad_disk_is_no_reason_to_stop(bench):
-    """What cannot be read is heal debt, as when a client meets it; the drive goes out after some."""
+    """Unreadable shards are queued for repair, and several errors take the drive out of service."""
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
         bench.tools.failing = "read"
@@ -306,7 +306,7 @@ async def test_a_bad_disk_is_no_reason_to_stop(bench):
         assert await repairs(drive) == [header(1).data_id]
 
 
-async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_one(bench):
+async def test_the_scrub_is_throttled_only_while_clients_use_the_drive(bench):
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
         await drive._commits.drain()  # the shard's deferred commit would count as load

@@ -142,7 +142,7 @@ async def test_a_body_stays_when_its_version_moves_while_it_is_searched(
         assert [places_of(w, part) for part in parts] == [ALL] * 2
 
 
-async def test_the_walk_finds_the_body_of_a_deleted_old_version(autojump_clock, monkeypatch):
+async def test_the_scan_finds_the_body_of_a_deleted_old_version(autojump_clock, monkeypatch):
     """As after a crash between the deletion and the removal of its data."""
     async with world() as w:
         made = await put_spilled(w, 4)

@@ -96,7 +96,7 @@ async def test_the_fences_of_many_buckets_share_commits(autojump_clock):
         assert new.watermark.durable - before.durable < 10
 
 
-async def test_it_takes_the_highest_ballot_also_where_nobody_knows_it_chosen(autojump_clock):
+async def test_sync_takes_the_highest_ballot_even_if_it_is_not_known_to_be_chosen(autojump_clock):
     """A state may have been chosen by the lost drive, one other, and a third that is never asked."""
     async with world() as w:
         await w.put()

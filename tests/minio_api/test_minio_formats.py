@@ -163,7 +163,7 @@ def test_the_members_of_a_disabled_group_are_disabled_and_reported():
     assert [one.subject for one in imported.findings] == ["user ann"]
 
 
-def test_whoever_might_gain_permissions_is_left_out_and_reported():
+def test_identities_that_might_gain_permissions_are_left_out_and_reported():
     secret = {"secretKey": "a-long-secret", "status": "on"}
     export = {
         "policies": {

@@ -28,7 +28,7 @@ async def test_who_waits_is_served_in_order(autojump_clock: trio.testing.MockClo
     assert pool.used == 0
 
 
-async def test_a_cancelled_wait_makes_room_for_the_next(
+async def test_a_cancelled_wait_unblocks_the_next(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     pool = BufferPool(100)
@@ -95,7 +95,7 @@ async def test_free_buffers_make_way_for_other_uses_of_the_budget() -> None:
 
 
 async def test_a_buffer_is_not_kept_while_its_bytes_of_the_budget_serve_other_memory() -> None:
-    """So it is for a chunk that is not in the page cache."""
+    """This happens with a chunk that is not in the page cache."""
     pool = BufferPool(400)
     await pool.reserve(400)
     buffer = pool.take_buffer(100)
@@ -121,7 +121,7 @@ async def test_a_buffer_that_a_hung_write_reads_is_not_used_again() -> None:
     assert (await pool.lease(100)).buffer.obj is not first.buffer.obj
 
 
-async def test_who_holds_until_asked_is_asked_when_others_need_room_and_the_oldest_first() -> None:
+async def test_holders_are_asked_to_release_memory_on_demand_and_the_oldest_first() -> None:
     pool = BufferPool(100)
     held = [await pool.lease(40), await pool.lease(40)]
     asked: list[int] = []

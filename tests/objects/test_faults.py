@@ -126,7 +126,7 @@ async def test_three_broken_drives_fail_the_put_and_show_nothing(tmp_path: Path)
 
 
 @pytest.mark.parametrize("mode", ["full", "filling"])
-async def test_full_drives_are_told_from_broken_ones(tmp_path: Path, mode: Mode) -> None:
+async def test_full_drives_are_distinguished_from_broken_ones(tmp_path: Path, mode: Mode) -> None:
     async with open_faulty(tmp_path) as faulty:
         store = faulty.local.store
         await store.put(faulty.bucket, b"old", put_request(b"old"))
@@ -241,7 +241,7 @@ async def test_a_superseded_shard_set_is_not_an_endless_read(tmp_path: Path) -> 
 
 
 async def test_buffers_of_a_body_are_gone_before_the_next_are_waited_for(tmp_path: Path) -> None:
-    """Or readers that wait for their turn would hold, together, far more than the budget."""
+    """Otherwise, waiting readers would together hold far more than the budget."""
     async with open_faulty(tmp_path) as faulty:
         local = faulty.local
         data = noise(12 * MI)
@@ -271,7 +271,7 @@ async def test_a_hedged_read_does_not_wait_for_a_stalled_drive(
             assert (trio.current_time() - began < settings.stall_seconds) == (share > 0)
 
 
-async def test_a_slow_drive_is_left_out_and_owed_its_shard(tmp_path: Path) -> None:
+async def test_a_slow_drive_is_left_out_and_its_shard_is_queued_for_repair(tmp_path: Path) -> None:
     settings = attrs.evolve(QUICK, overflow_seconds=PATIENT.overflow_seconds)  # for healthy drives
     async with open_faulty(tmp_path, settings) as faulty:
         faulty.set("hung-stages", 2)
@@ -299,7 +299,7 @@ async def test_a_bucket_goes_without_two_drives_and_not_without_three(
             with pytest.raises(UnavailableError):
                 await store.delete_bucket(bucket)
         faulty.set(mode, 1, 2)  # these were fenced, those at 0 and 3 were not
-        with contextlib.suppress(NotFoundError):  # whoever looks first finishes a deletion
+        with contextlib.suppress(NotFoundError):  # the first lookup finishes a deletion
             await store.delete_bucket(bucket)
         with pytest.raises(NotFoundError):
             await store.get_bucket("bucket")
@@ -337,7 +337,8 @@ async def test_a_change_of_mode_that_was_not_fenced_is_completed_by_its_repetiti
             with pytest.raises(UnavailableError):
                 await store.set_versioning(old, Versioning.ENABLED)
         assert (await store.get_bucket("bucket")).versioning is Versioning.ENABLED
-        # Not acknowledged: whoever looked before may still write in the old mode.
+        # The change was not acknowledged, so a request with the old record may still use the old
+        # mode.
         assert (await store.put(old, b"key", put_request(b"null"))).version_id is None
         faulty.set("fine")
         await store.set_versioning(old, Versioning.ENABLED)

@@ -50,7 +50,7 @@ async def test_deleted_keys_in_front_cost_no_round_trips(autojump_clock, only_li
         assert max(asked.values()) <= 2
 
 
-async def test_a_listing_after_a_crash_looks_at_its_rows_side_by_side(autojump_clock):
+async def test_a_listing_after_a_crash_checks_its_rows_concurrently(autojump_clock):
     """No drive knows any more that the newest rows were chosen: each takes a quorum read, and a wait before it."""
     async with world() as w:
         names = [b"%03d" % number for number in range(300)]
@@ -77,7 +77,7 @@ async def test_only_the_first_reader_after_a_crash_waits(autojump_clock):
 
 
 async def test_a_drive_that_missed_deletions_brings_nothing_back(autojump_clock):
-    """Its rows look alive and chosen; the others know better, and leave theirs out."""
+    """Its rows appear live and chosen, while the other drives omit their newer tombstones."""
     async with world() as w:
         names = [b"%02d" % number for number in range(40)]
         for key in names:

@@ -54,7 +54,7 @@ async def test_of_32_that_want_the_absent_key_one_gets_it(tmp_path: Path) -> Non
 
 
 async def test_a_bucket_whose_deletion_was_refused_goes_on_for_who_knew_it(tmp_path: Path) -> None:
-    """A refused deletion has fenced the bucket; requests that had looked it up before look again, also with half a body."""
+    """A refused deletion fences the bucket. Running requests look it up again, even mid-body."""
     async with open_store(tmp_path) as local:
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"")
@@ -223,7 +223,7 @@ async def test_an_acknowledged_object_is_never_in_a_deleted_bucket(tmp_path: Pat
 async def test_a_part_that_lands_before_a_fence_is_answered_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The last look at the upload meets the fence of a deletion that was refused: the bucket is there all the same."""
+    """The final check of the upload hits the fence of a refused deletion, and must not fail."""
     async with open_store(tmp_path) as local:
         store, commit = local.store, local.table.commit
         bucket = await store.create_bucket("bucket", "me", b"")
@@ -244,7 +244,7 @@ async def test_a_part_that_lands_before_a_fence_is_answered_for(
 
 
 async def test_a_bucket_whose_deletion_is_refused_again_and_again_is_there(tmp_path: Path) -> None:
-    """Between the second look at the bucket and its use another deletion is refused."""
+    """Another deletion is refused between the second lookup of the bucket and its use."""
     async with open_store(tmp_path) as local:
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"")
@@ -302,7 +302,7 @@ async def test_who_finishes_a_deletion_that_others_have_finished_and_begun_anew_
         assert (await store.get_bucket("bucket")).bucket_id == bucket.bucket_id
 
 
-async def test_who_deletes_a_bucket_is_told_so_though_a_reader_finishes_it(
+async def test_a_bucket_deletion_succeeds_even_if_a_reader_finishes_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with open_store(tmp_path) as local:
@@ -331,7 +331,7 @@ async def test_who_deletes_a_bucket_is_told_so_though_a_reader_finishes_it(
                 await store.delete_bucket(bucket)
 
 
-async def test_one_of_many_that_delete_a_bucket_is_told_that_it_did(tmp_path: Path) -> None:
+async def test_one_of_many_concurrent_deletions_of_a_bucket_succeeds(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         store = local.store
         elsewhere = buckets.Buckets(local.table, local.runtime, store.context.layout)
@@ -355,7 +355,10 @@ async def test_one_of_many_that_delete_a_bucket_is_told_that_it_did(tmp_path: Pa
 async def test_a_deletion_that_a_reader_refuses_was_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A reader finds the bucket full, and another client then empties and deletes it: the first is told that it was full."""
+    """A reader finds the bucket not empty, and another client then empties and deletes it.
+
+    The first deletion must still be reported as refused.
+    """
     async with open_store(tmp_path) as local:
         store, fence_set = local.store, bucket_deletion.fence_set
         elsewhere = buckets.Buckets(local.table, local.runtime, store.context.layout)

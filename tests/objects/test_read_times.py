@@ -1,4 +1,4 @@
-"""What counts as slow and as late, and how often a read may be doubled for it."""
+"""Tests when a drive counts as slow or a read as late, and how often reads may be hedged."""
 
 from cluster.base.ids import DriveId
 from cluster.objects.hedging import KEPT, ReadTimes
@@ -56,7 +56,7 @@ def test_a_short_wait_says_nothing_against_a_drive():
     assert not times.is_slow(FAST, 0.0)
 
 
-def test_nobody_is_slow_before_the_usual_is_known():
+def test_no_drive_is_slow_before_the_usual_latency_is_known():
     times = ReadTimes(0.03, 0.02)
     times.note(SLOW, 9.0, 0.0)
     assert not times.is_slow(SLOW, 0.0)
@@ -79,7 +79,7 @@ def test_the_budget_is_a_share_of_the_reads_and_a_small_burst():
     assert times.hedged - before == 10
 
 
-def test_without_a_share_nothing_is_doubled():
+def test_no_read_is_hedged_if_the_hedge_share_is_zero():
     times = ReadTimes(0.0, 0.02)
     times.note_start()
     assert not times.try_hedge()

@@ -52,7 +52,7 @@ async def test_files_of_this_node_are_read_without_the_drives_threads(tmp_path):
 
 
 @pytest.mark.parametrize("is_cut", [False, True])
-async def test_a_damaged_source_is_left_out_and_becomes_debt(tmp_path, is_cut):
+async def test_a_damaged_source_is_left_out_and_queued_for_repair(tmp_path, is_cut):
     async with open_cached(tmp_path, hedge_share=0.0, stall_seconds=60.0) as cached:
         ref, part, files = await put(cached, MI)
         good = files[1].read_bytes()

@@ -68,7 +68,7 @@ class Memory:
         return (await self.reads.read_shared(RegisterRef(RowKey(b"bucket"), 0))).ballot.hlc
 
 
-async def test_a_key_is_kept_at_once_while_there_is_room_and_then_if_it_is_hot():
+async def test_a_key_is_cached_at_once_while_there_is_space_and_then_only_if_it_is_hot():
     memory = Memory(100_000)
     assert [await memory.read(b"first") for _ in range(3)] == [True, False, False]
     for number in range(20):
@@ -76,7 +76,7 @@ async def test_a_key_is_kept_at_once_while_there_is_room_and_then_if_it_is_hot()
     assert [await memory.read(b"late") for _ in range(5)] == [True, True, True, False, False]
 
 
-async def test_keys_that_are_read_once_take_no_room_of_hot_ones():
+async def test_keys_that_are_read_once_do_not_evict_hot_ones():
     memory = Memory(100_000)
     assert [await memory.read(b"hot") for _ in range(2)] == [True, False]
     for number in range(300):

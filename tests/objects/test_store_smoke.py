@@ -1,4 +1,4 @@
-"""The object store over six directories: every verb once, at the sizes where something changes."""
+"""Runs each operation of the object store on six directories, at the boundary sizes."""
 
 import hashlib
 from collections.abc import Sequence

@@ -176,7 +176,8 @@ async def test_preconditions_look_at_the_current_version(opening: Opening) -> No
         with pytest.raises(PreconditionError):
             await store.delete(bucket, b"key", (ETagIn(etags=(old.etag,)),))
         await store.delete(bucket, b"key")
-        # A marker counts as no object: nothing to delete on that condition, and room for a new one.
+        # A delete marker counts as no object, both for a conditional delete and for a conditional
+        # create.
         assert await store.delete(bucket, b"key", (ETagIn(etags=("x",)),)) is None
         await store.put(bucket, b"key", put_request(b"again", expect=(Absent(),)))
         assert await content(store, bucket, b"key") == b"again"
@@ -295,7 +296,7 @@ async def test_a_listing_goes_on_where_it_was_though_the_version_is_gone(opening
         assert await behind(NULL_VERSION) == []
         await store.delete(bucket, b"key", version_id=NULL_VERSION)
         assert await behind(NULL_VERSION) == [ids[0], ids[2], ids[3]]
-        # A page says by a stamp where it ended, also behind a null version that is another by now.
+        # A page ends at a version ballot, which stays valid after its null version is replaced.
         bucket = await store.set_versioning(bucket, SUSPENDED)
         await store.put(bucket, b"key", put_request(b"null"))
         page = await store.list_versions(
@@ -308,7 +309,7 @@ async def test_a_listing_goes_on_where_it_was_though_the_version_is_gone(opening
 
 
 async def test_an_upload_of_the_old_mode_lands_in_the_new_one(opening: Opening) -> None:
-    """The bucket was looked up before it was changed; its fence sends the write back for another look."""
+    """The bucket was looked up before the change, and its fence forces a new lookup."""
     async with opening() as store:
         old = await store.create_bucket("bucket", "me", b"")
         await store.put(old, b"key", put_request(b"null"))

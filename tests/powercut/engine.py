@@ -1,7 +1,8 @@
-"""Record a workload on a LocalDrive, cut the power everywhere, start the engine on every state, and check what was promised.
+"""Records a workload on a LocalDrive, and checks its recovery from power cuts throughout.
 
-Runs as a process of its own, because the recording VFS must lie below the checksum VFS, which registers itself once:
-`python -m tests.powercut.engine DIRECTORY [MUTANT]`. Exit status 0: every state kept its promises; 1: some did not.
+This runs as a separate process, because the recording VFS must be below the checksum VFS, which
+registers itself only once: `python -m tests.powercut.engine DIRECTORY [MUTANT]`. The exit status is
+0 if every state has all acknowledged writes, and 1 otherwise.
 """
 
 import hashlib
@@ -86,7 +87,7 @@ def header_of(number):
 
 
 async def workload(drive, log, numbers=range(1, 13)):
-    """Registers with inline bodies, small shards and large ones; each acknowledgement is written into the log."""
+    """Writes rows with inline bodies, and small and large shards. Logs each acknowledgement."""
     for number in numbers:
         row = object_row(BUCKET, b"key-%d" % (number % 5))
         ballot = Ballot(1_800_000_000_000 + number * 400, 0, 1)
@@ -148,7 +149,7 @@ async def reconciled(drive):
 
 
 async def verify(root, form, acks):
-    """What a start finds. Raises AssertionError where a promise was broken."""
+    """Opens the drive, and raises AssertionError if anything acknowledged is lost."""
     async with open_local_drive(
         root, form.cluster, form.me, Runtime(Random(2)), settings=SETTINGS
     ) as drive:

@@ -36,7 +36,7 @@ class Io:
 
 @attrs.frozen
 class SyncFault:
-    """Fails the syncs of files whose names end so. `landed`: the share of its writes that reach the disk."""
+    """A failure of the syncs of files with `suffix`. The share `landed` of the writes persists."""
 
     suffix: str
     landed: float = 0.0
@@ -44,7 +44,7 @@ class SyncFault:
 
 
 class Log:
-    """What happened, in order."""
+    """The recorded I/O operations, in order."""
 
     def __init__(self):
         self.entries: list[Io] = []
@@ -66,7 +66,7 @@ class Log:
 
 
 class RecordingFiles(FileOps):
-    """FileOps that writes down what it does."""
+    """FileOps that records its operations in a log."""
 
     def __init__(self, log):
         self.log = log
@@ -97,7 +97,7 @@ class RecordingFiles(FileOps):
             raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def evict(self, path):
-        """Make the real file what the disk holds."""
+        """Replaces the real file with its durable content, as eviction from the page cache does."""
         if any(io.path == str(path) for io in self.log.entries):  # not the log's second name
             self.log.add("sync", str(path))
         history = [io for io in self.log.entries if io.path == str(path)]
@@ -120,7 +120,7 @@ class RecordingFiles(FileOps):
 
 
 class RecordingVFS(apsw.VFS):
-    """Below the checksum VFS: what it records is what would lie on the disk."""
+    """A VFS below the checksum VFS, which records the bytes that would reach the disk."""
 
     def __init__(self, log):
         self.log = log
@@ -157,7 +157,7 @@ class RecordingFile(apsw.VFSFile):
 
 @attrs.define
 class _File:
-    """A file on the way to its state after the cut."""
+    """The durable content and the pending writes of a file, while the log is replayed."""
 
     durable: bytearray = attrs.field(factory=bytearray)
     pending: list = attrs.field(factory=list)
@@ -187,7 +187,7 @@ class _File:
             del self.durable[io.offset :]
             return
         pieces = [(io.offset, io.data)]
-        if rng is not None:  # torn: some sectors of it
+        if rng is not None:  # a torn write stores only some of its sectors
             pieces = [
                 (at, io.data[at - io.offset : at - io.offset + SECTOR])
                 for at in range(io.offset, io.offset + len(io.data), SECTOR)
@@ -200,7 +200,10 @@ class _File:
 
 
 def materialise(base: Path, log: Log, cut: int, into: Path, variant: str, rng: Random):
-    """Build the directory as it may be after a power cut behind entry `cut`; `base` is its state before the log began."""
+    """Builds a possible state of the directory after a power cut that follows `cut` entries.
+
+    `base` is its state before the log began.
+    """
     shutil.copytree(base, into)
     files: dict[str, _File] = {}
 

@@ -1,10 +1,17 @@
-"""Hundreds of short faulty histories a second over the real acceptor and proposer, without Trio.
+"""Runs short random histories with faults on the real acceptor and proposer, without Trio.
 
-One key, n drives, several coordinators with skewed clocks; messages are delayed, lost and duplicated; drives crash and
-forget their promises, lose a row, or are replaced while the old one lives on behind a partition; coordinators pause and
-die at any step; tombstones are purged, orphans collected, missed rows installed; uploads are opened, completed,
-aborted. Every history is checked: linearizable, no operation applied twice, and the data of the final state is still
-held by enough drives. `python -m tests.register.histories SEED COUNT [MUTANT]`.
+A history has one key, n drives, and several coordinators with skewed clocks. Hundreds run in a
+second. They include these events:
+
+- Messages are delayed, lost and duplicated.
+- Drives crash and forget their promises, lose a row, or are replaced, possibly while they keep
+  running behind a network partition.
+- Coordinators pause or crash at any step.
+- Tombstones are purged, orphans collected, and missed rows installed.
+- Uploads are created, completed and aborted.
+
+Each history must be linearizable and apply no operation twice, and enough drives must hold the data
+of its final state. Run it with `python -m tests.register.histories SEED COUNT [MUTANT]`.
 """
 
 import heapq
@@ -32,7 +39,7 @@ KINDS = {"put": 30, "delete": 15, "create": 8, "replace": 10, "get": 32, "upload
 
 @attrs.define(eq=False)
 class Node:
-    """A coordinator: its clock, and the layout that it goes by."""
+    """A coordinator, with its clock and the epoch of its layout."""
 
     clock: HybridClock
     epoch: int = 1
@@ -40,7 +47,7 @@ class Node:
 
 @attrs.frozen(eq=False)
 class Layout:
-    """Which drive is where, and who votes."""
+    """The drives of one epoch by position, and which of them vote."""
 
     epoch: int
     drives: tuple
@@ -49,7 +56,7 @@ class Layout:
 
 
 class History:
-    """One seed."""
+    """A discrete-event simulation of one seed."""
 
     def __init__(self, seed, mutant=None):
         assert mutant is None or mutant in MUTANTS, mutant
@@ -85,7 +92,8 @@ class History:
         rng, wanted = self.rng, MUTANTS.get(self.mutant, ())
         themes = {t for t in ("purge", "pull", "orphans", "uploads", "list") if rng.random() < 0.4}
         themes |= set(wanted)
-        # A drive that is gone and a row that is lost elsewhere may be more than the code and the quorum allow.
+        # Losing both a drive and a row of another could exceed what the code and the quorums
+        # tolerate.
         loss = rng.choice(["replace", "replace", "corrupt", "", ""])
         for one in ("replace", "corrupt"):
             if one in wanted:
@@ -148,7 +156,7 @@ class History:
         if len(up) > len(drives) - max(1, len(drives) - self.k):
             drive = self.rng.choice(up)
             drive.up = False
-            # In a hot history a drive is back while proposals that it promised for are still on their way.
+            # In a hot history, a drive restarts while proposals with its promise are in flight.
             pause = self.rng.randint(1, 15) if self.hot else self.rng.randint(10, 3000)
             self.at(pause, self.boot, drive)
 
@@ -157,7 +165,7 @@ class History:
             drive.boot()
 
     def replace(self):
-        """A drive is given up: it is gone, or it only seemed so and lives on with some nodes and drives that hear late."""
+        """Replaces a drive, which is dead or keeps running with others that learn of it late."""
         rng, before = self.rng, self.layout
         place = rng.randrange(len(before.drives))
         old = before.drives[place]
@@ -165,7 +173,7 @@ class History:
         self.everybody.append(new)
         hears = {}
         if "ghost" in self.themes and rng.random() < 0.3:
-            hears = {old: rng.randint(1, 3000)}  # within reach, and only slow to hear of it
+            hears = {old: rng.randint(1, 3000)}  # reachable, but slow to adopt the layout
         elif "ghost" in self.themes:
             others = [d for d in before.drives if d is not old]
             far = set(rng.sample(others, before.electorate.read.needed - 1))
@@ -185,7 +193,7 @@ class History:
             self.at(50, lambda: care.run(care.rebuild(new, layout.epoch)))
 
     def change_layout(self, drive, place, *, votes, hears=None):
-        """A drive at a place, with a vote or without; everybody hears of it sooner or later."""
+        """Puts a drive at a position in a new layout, which all others adopt after some delay."""
         now, rng = self.layout, self.rng
         drives = (*now.drives[:place], drive, *now.drives[place + 1 :])
         voters = now.voters | 1 << place if votes else now.voters & ~(1 << place)
@@ -207,12 +215,12 @@ class History:
         one.control.epoch = epoch = max(one.control.epoch, epoch)
         layout, before = self.layouts[epoch], self.layouts.get(epoch - 1)
         votes = bool(layout.voters >> one.position & 1)
-        # One that has lost its place is asked by the drive that takes it, and by nobody else.
+        # A drive that has lost its position answers only to let its successor copy from it.
         is_source = not votes and before is not None and one in before.drives
         one.vote(votes if one in layout.drives else is_source)
 
     def heal(self, drive):
-        """Shards that it refers to and does not hold are made from others."""
+        """Rebuilds the shards that a drive lacks, if k other drives have theirs."""
         for row in drive.rows:
             for data_id in (
                 record_data(drive.register(row).state) - drive.shards - drive.gone_shards
@@ -221,7 +229,7 @@ class History:
                 if sum(data_id in other.shards for other in others) >= self.k:
                     drive.shards.add(data_id)
 
-    # -- clients and the cluster's own work
+    # -- clients and background work
 
     def client(self, kind, *, immortal=False):
         rng = self.rng
@@ -249,13 +257,13 @@ class History:
         client.run(script)
 
     def care(self, what, *, of_drive=True):
-        """One of Care's scripts, for a drive that is up."""
+        """Starts the script `what` of Care, by default for a random drive that is up."""
         care = Care(self, self.rng.choice(self.nodes))
         if not of_drive:
             care.run(getattr(care, what)())
             return
         up = [d for d in self.layout.drives if d.up]
-        if what == "purge":  # only where it can lead to something
+        if what == "purge":  # only a chosen tombstone can be purged
             up = [d for d in up if d.register(ROW).chosen and d.register(ROW).state.is_tombstone]
         if up:
             care.run(getattr(care, what)(self.rng.choice(up)))
@@ -332,7 +340,7 @@ class History:
 
 
 def run(seeds, mutant=None):
-    """(number of histories, first violating seed and what was violated) — stops at the first violation."""
+    """Runs seeds until one fails. Returns their number, and (seed, violations) or None."""
     for count, seed in enumerate(seeds, 1):
         violations = History(seed, mutant).run()
         if violations:

@@ -21,17 +21,18 @@ from cluster.register.remote_bodies import BodyVerdict, decide_body, first_check
 from tests.register.history_clients import ROW, Client
 from tests.register.history_drive import Pull, Rows
 
-# Without the ceilings of Qw drives; these have adopted the epoch, too, so that the activation rule hides behind them.
+# These mutants do not wait for the ceilings of Qw drives. Those drives would also have adopted the
+# epoch, which would mask a missing activation rule.
 _QR_IS_ENOUGH = {"sync-from-one-too-few", "sync-without-ceilings", "activate-before-adoption"}
 
 
 class Care(Client):
-    """Scripts of the cluster's own."""
+    """The scripts of background work."""
 
     # -- catching up
 
     def catch_up(self, drive):
-        """INSTALL of what another drive knows to be chosen; the pull may take its time."""
+        """Installs the chosen rows of another drive, possibly long after reading them."""
         layout = self.h.layouts[self.node.epoch]
         version = yield from self._version(drive)
         source = self.h.rng.choice([d for d in layout.drives if d is not drive] or [drive])
@@ -49,7 +50,7 @@ class Care(Client):
         return wants.version if isinstance(wants, MissingRows) else None
 
     def repair(self):
-        """An identity write: above all that a corrupt row can have held."""
+        """Rewrites the state unchanged, at a ballot above any that a corrupt row can have held."""
         yield from self.commit(ROW, None, rewrite=True, tries=4)
 
     # -- tombstones
@@ -120,10 +121,10 @@ class Care(Client):
             limits=self.h.limits,
         )  # fmt: skip
 
-    # -- a drive takes another's place
+    # -- drive replacement
 
     def rebuild(self, new, since):
-        """SYNC from a read quorum of others that serve the epoch, then the activation rule, then a vote."""
+        """Copies rows from enough drives, waits for the activation rule, and lets `new` vote."""
         h = self.h
         before, place = h.layouts[since - 1], new.position
         taken = set()
@@ -151,7 +152,7 @@ class Care(Client):
             return False
         for row, held in found.rows.items():
             if not isinstance(held, Register):
-                return False  # not absent: it has to be repaired first
+                return False  # a corrupt row is not absent, and must be repaired first
             if h.mutant == "sync-what-is-chosen" and not held.chosen:
                 continue
             if not new.up:
@@ -163,7 +164,7 @@ class Care(Client):
         return True
 
     def _has_enough(self, before, taken):
-        """Rows of Qr others; ceilings of Qw drives that voted before, or of all that are not gone."""
+        """Returns whether the sources are a read quorum, and either Qw drives or all survivors."""
         if len(taken) < before.electorate.read.needed - (self.h.mutant == "sync-from-one-too-few"):
             return False
         if self.h.mutant in _QR_IS_ENOUGH:

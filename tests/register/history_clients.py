@@ -1,4 +1,4 @@
-"""Clients of a history: scripts that wait for answers, over the real proposer. One may die, or pause, at any step."""
+"""The clients of a history, which drive the real proposer and may pause or crash at any step."""
 
 from functools import partial
 
@@ -47,7 +47,7 @@ _ROUND_MS = 300
 
 
 class Client:
-    """Runs one script. `op` is what the checker sees of it; None for the cluster's own work."""
+    """A runner of one script. `op` is its entry in the history, or None for background work."""
 
     def __init__(self, history, node, op=None, dies=None):
         self.h, self.node, self.op, self.dies = history, node, op, dies
@@ -86,10 +86,10 @@ class Client:
     def sleep(self, ms):
         return lambda resume: self.h.at(ms, resume)
 
-    # -- asking
+    # -- requests
 
     def ask(self, drives, message, is_enough, timeout=_ROUND_MS):
-        """Wait for answers by drive; those that have come when it is enough, or too late."""
+        """Sends a message, and resumes with the replies by position at `is_enough` or a timeout."""
 
         def wait(resume):
             replies = {}
@@ -112,7 +112,7 @@ class Client:
         return replies.get(0)
 
     def read(self, row, *, is_list=False):
-        """The register, known to be chosen; None: there was no quorum for long."""
+        """Returns the chosen state of a register, or None if it cannot be read or confirmed."""
         began = self.h.now
         while self.h.now < began + 5000:
             layout = self.h.layouts[self.node.epoch]
@@ -203,14 +203,14 @@ class Client:
         broadcast(proposer.begin(ballot, layout.epoch, layout.electorate).message)
 
     def _holds(self, layout):
-        """Whether enough of the drives that hold our shards still have their places."""
+        """Returns whether enough of the drives with our staged shards are still in the layout."""
         kept = all(
             sum(drive in layout.drives for drive in drives) >= self.h.needed_shards
             for drives in self.staged.values()
         )
         return kept or self.h.mutant == "propose-unstaged"
 
-    # -- what clients do
+    # -- client operations
 
     def get(self, *, is_list=False):
         found = yield from self.read(ROW, is_list=is_list)
@@ -245,7 +245,7 @@ class Client:
         )  # fmt: skip
 
     def stage(self):
-        """A body on enough drives; None: on too few."""
+        """Stages a body and returns its part, or None if too few drives have stored it."""
         data_id = new_data_id(self.clock.tick().hlc, 1, self.h.rng)
         layout = self.h.layouts[self.node.epoch]
         rng, needed = self.h.rng, self.h.needed_shards
@@ -266,7 +266,7 @@ class Client:
         )  # fmt: skip
 
     def upload(self):
-        """A multipart upload: its completion is what the checker sees as a put."""
+        """Runs a multipart upload, whose completion the checker treats as a put."""
         rng = self.h.rng
         upload = UploadId(rng.randbytes(16))
         opening = Upload(upload, BALLOT_ZERO, b"", 0)
@@ -284,7 +284,7 @@ class Client:
                 return "failed"
             if not isinstance((yield from self._put(row, part)), Committed):
                 return "failed"
-        self.staged.clear()  # they are named by a chosen record: nobody counts them again
+        self.staged.clear()  # a chosen record refers to these shards, so they are not recounted
         yield self.sleep(rng.choice([0, 30, 600, 6000]))
         if rng.random() < 0.2:
             yield from self.commit(

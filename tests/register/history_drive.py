@@ -1,4 +1,4 @@
-"""A drive of a history: the real acceptor over rows and shards in dictionaries, every change durable at once."""
+"""The drive of a history, which runs the real acceptor in memory and makes each change durable."""
 
 from bisect import bisect_left
 
@@ -40,14 +40,14 @@ from tests.register.mutants import Weakened
 
 @attrs.frozen
 class Stage:
-    """A shard is written, and durable when it is answered."""
+    """A request to store a shard, which is durable when it is answered."""
 
     data_id: bytes
 
 
 @attrs.frozen
 class Pull:
-    """SYNC of all rows; or, of a healthy drive, whatever it holds."""
+    """A request for all rows of a drive, for a rebuild or for catching up."""
 
     epoch: int
 
@@ -68,7 +68,7 @@ class Drive:
         self.position, self.limits, self.mutant = position, limits, mutant
         self.control = Control(epoch=epoch)
         self.rows: dict[RowKey, Register | object] = {}
-        self.changes: dict[RowKey, int] = {}  # of rows, counted; purges too
+        self.changes: dict[RowKey, int] = {}  # the number of changes of each row, including purges
         self.shards, self.gone_shards = set(), set()
         self.seen = set()  # data in states that were known chosen here
         self.voting, self.up, self.lost = True, True, False
@@ -91,7 +91,7 @@ class Drive:
         return self.rows.get(row, BOTTOM)
 
     def register(self, row):
-        """What it holds, for whoever looks from outside."""
+        """Returns the register of a row for inspection, with BOTTOM for a corrupt one."""
         held = self.held(row)
         return held if isinstance(held, Register) else BOTTOM
 
@@ -100,7 +100,7 @@ class Drive:
         self.changes[row] = self.changes.get(row, 0) + 1
 
     def corrupt(self, row):
-        """Found when it is read again after a restart: what the process remembered of it is gone, too."""
+        """Corrupts a row, and restarts the drive so that its volatile state is lost too."""
         if row in self.rows:
             if self.up:
                 self.boot()
@@ -211,7 +211,7 @@ class Drive:
         self.shards -= data
 
     def collect(self, row):
-        """What a chosen state makes superfluous, without any grace."""
+        """Deletes the shards that a chosen state has superseded, without a grace period."""
         held = self.rows[row]
         if is_part(row):
             return  # kept until the upload is closed
@@ -226,6 +226,6 @@ class Drive:
 
 
 def _flags(held, mutant):
-    # A witness is live or not known chosen; the mutant takes the drive's word that nothing live is there.
+    # A witness is a row that is live or not known to be chosen. The mutant counts only live rows.
     is_chosen = held.chosen or mutant == "witness-must-be-live"
     return (CHOSEN if is_chosen else 0) | (LIVE if held.state.live is not None else 0)

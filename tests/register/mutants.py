@@ -5,7 +5,7 @@ from cluster.layout.quorum import Electorate, Group, all_vote
 from cluster.register.acceptor import Acceptor
 from cluster.register.proposer import Proposer
 
-# What a history must have in it for the mutant to matter. Every other one is drawn by the seed.
+# The themes that a history needs to expose each mutant. The seed chooses the others.
 MUTANTS = {
     "no-confirm": (),
     "no-ring": (),
@@ -38,7 +38,7 @@ MUTANTS = {
 
 
 def electorate_of(n, voters, mutant):
-    """Who counts when these drives vote."""
+    """Returns the quorums for this bitmap of voters."""
     whole = all_vote(n)
     accept, read = whole.accept[0].needed, whole.read.needed
     if mutant == "small-quorum" and n > 2:
@@ -47,7 +47,7 @@ def electorate_of(n, voters, mutant):
 
 
 class Ringless(Proposer):
-    """No memory of applied operations."""
+    """A proposer without the op ring, which may apply an operation twice."""
 
     def _extend_ring(self, old, new):
         return ()
@@ -57,7 +57,7 @@ class Ringless(Proposer):
 
 
 class Hasty(Proposer):
-    """A definite refusal although an earlier attempt may still surface."""
+    """A proposer that reports a refusal although an earlier attempt may still take effect."""
 
     def _decide(self):
         sent, self.first_accept = self.first_accept, None
@@ -68,7 +68,7 @@ class Hasty(Proposer):
 
 
 class Forgetful(Proposer):
-    """The precondition is judged although the operation may have been applied, and forgotten."""
+    """A proposer that checks a precondition although its operation may have left the op ring."""
 
     def _may_have_left_ring(self, state):
         return not self.operation.expect and super()._may_have_left_ring(state)

@@ -147,7 +147,7 @@ def test_preconditions(condition, base, reason):
     assert (refusal.reason if refusal else None) == reason
 
 
-def test_put_replaces_and_stamps_and_clamps_the_time():
+def test_put_replaces_the_version_sets_its_ballot_and_clamps_the_time():
     new = apply_mutation(
         PutVersion(version=version("n", mtime_ms=1, parts=(part(data_id(1)),))), LIVE, B2
     )
@@ -272,7 +272,7 @@ def test_the_age_rule():
     assert isinstance(a.accept(accept(B3, stale_data), BOTTOM, ()), Expired)
 
 
-def test_missing_bodies_are_asked_for_and_missing_shards_are_debt():
+def test_missing_bodies_are_requested_and_missing_shards_are_queued_for_repair():
     a = acceptor()
     body = BodyRef(id=BodyId(b"i" * 16), size=1, digest=b"")
     state = KeyState(versions=(version(version_ballot=B2, op_hlc=2000, body=body),))

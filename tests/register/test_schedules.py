@@ -51,7 +51,7 @@ class Set:
         return {position: self.drives[position].answer(message) for position in asked}
 
     def attempt(self, proposer, ballot, prepare=None, accept=None):
-        """One ballot of an operation, of which these positions hear; the step that ends it."""
+        """Runs one ballot of an operation on these positions, and returns its last step."""
         sent, reach = proposer.begin(ballot, self.epoch, all_vote(self.n)), prepare
         while isinstance(sent, Send):
             replies = self.ask_all(sent.message, reach).items()
@@ -124,14 +124,15 @@ def test_a_repeated_attempt_that_finds_itself_applied_reports_what_it_replaced()
 
 
 def slow_writer_after_a_purge(mutant, *, first, buried, again):
-    """A PUT takes effect, and its writer hears nothing; the object is read, deleted, purged; the writer tries again.
+    """Retries a PUT whose reply was lost, after its object has been read, deleted and purged.
 
-    The tombstone's ring knew the operation. Without it the writer would put the object back, whose data is gone.
+    The tombstone's op ring recorded the operation. Without it, the retry would restore an object
+    whose data is gone.
     """
     w = Set(mutant)
     put = writer(w, first.hlc)
     done = w.attempt(put, first)
-    assert isinstance(done, Committed)  # which the writer does not hear
+    assert isinstance(done, Committed)  # the writer does not receive this reply
     putting = Op("put", b"key", 1, start=w.step)
     w.ops.append(putting)
     assert w.shards(w.read()) == [N]
@@ -149,7 +150,7 @@ def slow_writer_after_a_purge(mutant, *, first, buried, again):
 
 
 SLOW = {
-    # The writer's clock is behind; that of whoever purges is ahead by more than OP_TTL.
+    # The writer's clock is behind, and that of the purging node is ahead by more than OP_TTL.
     "purge-floor-is-tombstone": {
         "first": Ballot(T, 0, 1),
         "buried": Ballot(T + 10, 0, 2),
@@ -244,7 +245,7 @@ def test_without_a_ceiling_over_accepts_a_corrupt_row_takes_less_than_it_held():
 
 
 def test_an_operation_as_old_as_its_first_ballot_may_have_been_forgotten():
-    """Promises that were asked for before the operation was known are of an older ballot: by that its place in the ring is judged."""
+    """Early promises have a ballot older than the operation, which dates its op ring entry."""
     w = Set()
     now = T + 10 * TTL
     put = writer(w, now)
@@ -252,6 +253,6 @@ def test_an_operation_as_old_as_its_first_ballot_may_have_been_forgotten():
     assert isinstance(w.attempt(put, Ballot(T, 0, 1), accept=[0]), Retry)
     other = proposer(OpenUpload(upload=UPLOAD), b"o", now)
     assert isinstance(w.attempt(other, Ballot(now, 0, 2)), Committed)
-    # It took effect, and its place in the ring was too old to be kept.
+    # It took effect, and its entry in the op ring was too old to be kept.
     assert w.read().live is not None
     assert w.attempt(put, Ballot(now + 1, 0, 1)) == Unknown()

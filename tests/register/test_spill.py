@@ -151,7 +151,7 @@ def test_moving_versions_are_one_list_and_their_data_stays(steps, sizes):
 
 
 def run(steps):
-    registers, model = Registers(), []  # newest first: (stamp, is it named, its tag)
+    registers, model = Registers(), []  # newest first: (version ballot, whether it has an id, tag)
     for number, (kind, pick) in enumerate(steps):
         match kind:
             case "put" | "null":

@@ -1,4 +1,4 @@
-"""Versions of a key: the mutations against a slow model, the order by stamps, and at most once."""
+"""Tests version mutations against a model, their order by ballot, and at-most-once semantics."""
 
 import attrs
 import pytest
@@ -179,7 +179,7 @@ def operation(mutation):
     return Operation(row=ROW, bucket_epoch=1, op_id=OpId(b"o" * 16), op_hlc=1000, mutation=mutation)
 
 
-def test_a_version_that_is_proposed_again_is_there_once_with_its_first_stamp():
+def test_a_version_that_is_proposed_again_exists_once_with_its_first_ballot():
     proposer = Proposer(operation(PutVersion(version=template("v"), named=True)))
     sent = promised(proposer, 1, Register()).message
     assert [v.version_id for v in sent.state.versions] == [ballot(1).pack()]
@@ -202,7 +202,7 @@ def test_a_deletion_by_id_that_is_proposed_again_does_not_touch_what_came_later(
     assert step.state.live.etag == "new"
 
 
-def test_a_confirmation_changes_no_stamp():
+def test_a_confirmation_changes_no_version_ballot():
     state = EMPTY
     for number in range(3):
         state = apply_mutation(

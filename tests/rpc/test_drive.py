@@ -1,4 +1,4 @@
-"""Calls between nodes are refused before they act, served once, sent in batches, bounded, and end with the peer."""
+"""RPCs are refused before they act, served once, batched and bounded, and end with the peer."""
 
 from contextlib import suppress
 from types import SimpleNamespace
@@ -179,7 +179,7 @@ async def test_a_call_that_arrives_twice_is_carried_out_once(pair):
 
 
 @between_two_nodes(bounds=ServingSettings(max_calls=3))
-async def test_a_node_takes_a_bounded_number_of_calls(pair):
+async def test_a_node_takes_a_bounded_number_of_rpcs(pair):
     pair.bare[0].faults.hung = True
     for _ in range(3):
         pair.nursery.start_soon(give_up_after, 5, pair.drives[0].read_blocks, header(), 0, [10])
@@ -188,7 +188,7 @@ async def test_a_node_takes_a_bounded_number_of_calls(pair):
         await pair.node.ask(rpc.AskStatus(pair.bare[1].drive_id))
     assert caught.value.kind is Refusal.OVERLOADED
     await trio.sleep(6)
-    # Who gave up has made room: the server heard of it.
+    # The server was notified of the cancellation, and has capacity again.
     assert (await pair.drives[1].status()).state is DriveState.ACTIVE
 
 
@@ -258,7 +258,7 @@ async def test_a_long_page_uses_the_connection_for_shards_and_a_short_one_does_n
 
 
 @between_two_nodes()
-async def test_the_call_for_register_operations_ends_when_nobody_needs_it(pair):
+async def test_the_rpc_for_register_operations_ends_when_it_is_idle(pair):
     for _ in range(2):
         assert isinstance(await ask(pair.drives[0]), Value)
         await trio.sleep(3.5)  # between two pings

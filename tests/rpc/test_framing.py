@@ -43,7 +43,7 @@ def test_a_frame_that_is_not_allowed_is_refused_by_its_header(header):
         reader.take_message()
 
 
-def test_a_window_of_numbers_tells_calls_that_came_before():
+def test_a_window_of_sequence_numbers_detects_duplicate_rpcs():
     guard = ReplayGuard()
     assert [guard.is_new(1, n) for n in (0, 2, 1, 2, 0, 3)] == [
         True,

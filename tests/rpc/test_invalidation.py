@@ -40,7 +40,7 @@ async def note(told, names):
 
 
 @between_two_nodes()
-async def test_a_peer_that_is_told_forgets(pair):
+async def test_a_notified_peer_invalidates_its_cache(pair):
     told = []
     pair.server.invalidate = partial(note, told)
     await notify_peers(lambda: [pair.node])([b"access/user/ann"])

@@ -20,7 +20,7 @@ def test_after_a_failure_nothing_is_left_to_be_sent():
     assert not operations.take()
 
 
-def test_what_nobody_waits_for_goes_with_the_next_question():
+def test_a_message_that_needs_no_reply_is_sent_with_the_next_request():
     operations, answers = OpenOperations(lambda *_: None), []
     operations.tell(DRIVE, QUERY)
     assert operations.has_unsent

@@ -124,7 +124,7 @@ async def fuzz(bench, seed):
                     await trio.sleep(0.01)
         await until(lambda: server._active_calls == 0)
         assert (await drive.status()).missing_shards >= 0
-        # Some calls were sound enough to reach the drive.
+        # Some RPCs were valid enough to reach the drive.
         assert heard >= {rpc.Answers, rpc.Size, rpc.Status, rpc.Stored, rpc.DriveFailure}
         nursery.cancel_scope.cancel()
 

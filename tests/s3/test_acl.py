@@ -28,7 +28,7 @@ async def client() -> Client:
 
 
 async def status(client, method, target, kind="none", *, statements=(), body=b"", more=()):
-    """The answer to somebody without policies: nobody has signed, or a user has."""
+    """Returns the status for an anonymous or signed request, by default without policies."""
     documents = (json.dumps({"Version": "2012-10-17", "Statement": statements}),)
     grants = grants_of(documents if statements else ())
     head = request(method, target, kind, more=[(b"content-length", b"%d" % len(body)), *more])

@@ -356,7 +356,7 @@ def test_principals(principal, who):
 
 
 def facts(access_key="AK", user="ann", **headers):
-    """Of a request like those of test_gateway."""
+    """Returns the facts of a request like those of test_gateway."""
     head = request(
         "GET", "/bkt", more=[(k.replace("_", "-").encode(), v.encode()) for k, v in headers.items()]
     )

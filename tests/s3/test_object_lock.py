@@ -1,4 +1,4 @@
-"""Object lock: no way leads around it, whoever asks and however."""
+"""No user and no operation can circumvent object lock."""
 
 import attrs
 import pytest

@@ -207,7 +207,7 @@ async def test_a_route_asks_for_its_actions_and_nothing_else(route, needs):
 
 
 @pytest.mark.parametrize("route", [*ROUTES, ("GET", "/")], ids=str)
-async def test_without_policies_nothing_is_told_or_changed(route):
+async def test_without_policies_nothing_is_disclosed_or_changed(route):
     method, target, *more = route
     objects = FakeObjects()
     await objects.create_bucket("bucket", "root", b"")
@@ -259,7 +259,7 @@ async def test_each_key_of_a_delete_asks_for_itself():
 
 
 @pytest.mark.parametrize("more", [(), SOURCE])
-async def test_that_a_key_does_not_exist_is_told_to_those_who_may_list(more):
+async def test_the_absence_of_a_key_is_disclosed_to_users_who_may_list(more):
     objects = FakeObjects()
     for name in ("bucket", "source"):
         await objects.create_bucket(name, "root", b"")

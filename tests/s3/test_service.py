@@ -403,7 +403,7 @@ async def test_errors_name_what_they_are_about(error, facts):
 
 
 @pytest.mark.parametrize(("times", "status"), [(0, 200), (2, 200), (3, 503)])
-async def test_an_object_that_is_replaced_between_look_and_read_is_looked_up_again(times, status):
+async def test_an_object_that_is_replaced_between_lookup_and_read_is_looked_up_again(times, status):
     class Changing(FakeObjects):
         left = times
 

@@ -213,7 +213,7 @@ async def test_buckets_behave_as_in_s3(row: Row) -> None:
     assert await answered(row, whole=False) == (row.answer, row.more)
 
 
-async def test_the_storage_class_of_an_upload_is_told() -> None:
+async def test_the_storage_class_of_an_upload_is_reported() -> None:
     client = await world()
     assert (await client("HEAD", "/bkt/gaps")).headers["x-amz-storage-class"] == "STANDARD_IA"
     upload = await begin(client, "open", x_amz_storage_class="STANDARD_IA")

@@ -1,7 +1,8 @@
-"""One register on a set whose members change, with clients of any epoch and drives that adopt layouts at any time.
+"""Models one register during membership changes, with clients and drives at arbitrary epochs.
 
-Smaller than the protocol, and just as exacting where epochs are concerned: accepts arrive one by one, a read asks a
-quorum of drives that are all at its epoch, and must not miss a value that was chosen before it began.
+The model is simpler than the protocol, but has the same rules for epochs. Accepts arrive one by
+one. A read asks a quorum of drives at its epoch, and must not miss a value that was chosen before
+it began.
 """
 
 import random
@@ -45,7 +46,7 @@ class StaleReadError(AssertionError):
 
 
 class History:
-    """A function of its seed."""
+    """A random sequence of events, which its seed determines."""
 
     def __init__(self, seed):
         self.rng = random.Random(seed)
@@ -150,9 +151,7 @@ class History:
 
         def replace():
             changed = begin_replacement(layout, place, new, accept_data_loss=True)
-            if (
-                self.rng.random() < 0.5
-            ):  # it really is dead; else it only seemed so, and lives on far away
+            if self.rng.random() < 0.5:  # otherwise it was only unreachable, and keeps running
                 self.drives[present.drive].dead = True
             return changed
 

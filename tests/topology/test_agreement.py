@@ -83,7 +83,7 @@ async def test_a_change_is_chosen_then_durable_then_in_force(autojump_clock):
         assert await three.adopt(one.encoded)
         assert await three.propose(third_table, lambda layout: add_node(layout, FIFTH))
         assert three.current.epoch == 3
-        # Whoever is asked tells the same.
+        # Every node reports the same history.
         told = [(change.epoch, change.text) for change in three.current.history]
         assert told == [(2, "node 4 joined"), (3, "node 5 joined")]
 
@@ -201,7 +201,7 @@ async def test_a_layout_that_peers_tell_of_while_the_register_is_read_is_no_conf
         assert (await two.refresh(Slow())).epoch == 2
 
 
-async def test_a_layout_that_was_chosen_and_told_nobody_is_found(autojump_clock):
+async def test_a_layout_that_was_chosen_but_never_announced_is_found(autojump_clock):
     async with world() as w:
         _, table = w.nodes[0]
         orphan = add_node(LAYOUT, FOURTH)  # its proposer died before it told anyone
@@ -234,7 +234,7 @@ async def test_lower_epochs_are_left_alone_and_two_of_one_are_refused(autojump_c
         assert agreement.current.epoch == 2
 
 
-async def test_a_start_takes_the_newest_copy_of_the_drives_and_mends_the_others(autojump_clock):
+async def test_a_start_takes_the_newest_copy_of_the_drives_and_repairs_the_others(autojump_clock):
     async with world() as w:
         newer = encode_layout(add_node(LAYOUT, FOURTH))
         await w.drives[1].layout.keep(2, newer)
@@ -251,7 +251,7 @@ async def test_a_start_takes_the_newest_copy_of_the_drives_and_mends_the_others(
         assert not await agreement.adopt(encode_layout(LAYOUT))
 
 
-async def test_whoever_waits_is_told_when_it_is_durable(autojump_clock):
+async def test_waiters_are_notified_when_the_layout_is_durable(autojump_clock):
     async with world() as w:
         seen = []
         agreement, _ = w.nodes[0]
@@ -268,7 +268,7 @@ async def test_whoever_waits_is_told_when_it_is_durable(autojump_clock):
         assert seen == [(2, data)]
 
 
-async def test_a_hung_drive_holds_nobody_up_and_is_told_when_it_comes_back(autojump_clock):
+async def test_a_hung_drive_blocks_nothing_and_gets_the_layout_when_it_returns(autojump_clock):
     async with world() as w:
         agreement, _ = w.nodes[0]
         w.drives[0].faults.commit_seconds = 60
@@ -295,7 +295,7 @@ async def test_a_newer_layout_on_its_way_to_a_drive_is_not_overtaken(autojump_cl
         assert (w.drives[0].layout.epoch, w.drives[0].layout.data) == (4, b"4")
 
 
-async def test_whoever_is_cancelled_leaves_no_drive_ahead_of_its_node(autojump_clock):
+async def test_a_cancellation_leaves_no_drive_ahead_of_its_node(autojump_clock):
     """Otherwise the drives would refuse the node's requests, and the node would not fetch the newer layout."""
     async with world() as w:
         one, _ = w.nodes[0]

@@ -157,7 +157,7 @@ def test_replacing_stops_where_fewer_than_a_read_quorum_would_vote():
         begin_replacement(three, PositionRef(0, 3), drive_ref(4, 7), accept_data_loss=True)
 
 
-def test_drives_with_a_place_unknown_nodes_and_crowds_are_refused():
+def test_drives_in_use_unknown_nodes_and_too_many_drives_per_node_are_refused():
     with pytest.raises(DriveInUseError):
         begin_replacement(LAYOUT, FIRST, drive_ref(2, 0))
     with pytest.raises(NotInLayoutError):
@@ -214,7 +214,7 @@ def test_a_voluntary_change_waits_for_the_set_to_be_whole():
     assert at(begin_replacement(moving, FIRST, NEW), FIRST).ref == NEW  # the learner may replace
 
 
-def test_moves_of_one_set_may_be_planned_together_and_take_turns():
+def test_moves_of_one_set_may_be_planned_together_and_run_sequentially():
     moving = begin_move(begin_move(LAYOUT, FIRST, NEW), SECOND, OTHER)
     first = switch_move(moving, FIRST)
     with pytest.raises(ChangeInFlightError):
@@ -247,7 +247,7 @@ def test_nodes_join_without_data_and_leave_when_nothing_is_theirs():
 # -- the system set
 
 
-def test_the_system_set_lies_on_as_many_nodes_as_possible_and_keeps_whom_it_can():
+def test_the_system_set_spans_as_many_nodes_as_possible_and_keeps_the_drives_it_can():
     layout = make_layout(3, 3, 2, 1, sets=3, system=1)
     assert {s.node for s in choose_system_drives(layout, 3)} == {1, 2, 3}
     assert layout.system[0] in choose_system_drives(layout, 3)
@@ -324,7 +324,7 @@ def test_a_set_that_is_the_system_set_can_hand_it_over():
     assert finish_system_change(leading, Evidence(gone=olds[:4], **left)).system == leading.system
 
 
-def test_a_drive_that_died_in_its_new_office_is_waited_for_by_nobody():
+def test_a_drive_that_died_in_its_new_role_is_not_awaited():
     learning = begin_system_change(LAYOUT, 3)
     olds = [p.drive for p in LAYOUT.partitions[0].positions]
     taken = {ref.drive: olds for ref in learning.system_next}
@@ -359,7 +359,7 @@ def test_from_level_2_the_layout_passes_on_the_promises_so_that_no_new_drive_is_
     assert finish(rest[:3], gone=set(olds) - set(rest[:3])).floor_ms == 1002
 
 
-def test_a_drive_with_system_registers_keeps_its_place():
+def test_a_drive_with_system_registers_keeps_its_position():
     layout = make_layout(6, 1, 4, 2, system=3)
     fourth, last = PositionRef(0, 3), PositionRef(0, 5)
     assert at(begin_replacement(layout, fourth, drive_ref(4, 7)), fourth).ref == drive_ref(4, 7)

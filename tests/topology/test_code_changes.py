@@ -172,7 +172,7 @@ def test_the_plan_of_a_narrower_code_shows_the_space_on_the_way():
     assert [one.tolerates_drives for one in outlooks] == [2, 1, 1]
 
 
-def test_a_full_drive_must_get_room_first_but_going_back_is_never_refused_for_space():
+def test_a_full_drive_must_get_space_first_but_going_back_is_never_refused_for_space():
     def with_full_drives(layout):
         found = inventory(layout, used=0.97)
         for ref in layout.holders:

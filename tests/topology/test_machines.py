@@ -24,7 +24,7 @@ def test_the_loss_of_a_machine_is_the_loss_of_its_nodes():
     assert tolerates(on_machines(layout, "a", "a", "a", "b", "b", "b")).write_nodes == 0
 
 
-def test_a_drive_of_a_crowded_machine_is_refused_whatever_its_node():
+def test_a_drive_of_a_machine_with_too_many_positions_is_refused_whatever_its_node():
     layout = on_machines(make_layout(6, 1, 4, 2), "a", "a", "b", "b", "c", "c")
     assert begin_replacement(layout, PositionRef(0, 0), drive_ref(2, 7))
     with pytest.raises(TooManyPositionsError, match="3 drives on the machine of node 3"):

@@ -33,7 +33,7 @@ def test_a_dead_drive_is_replaced_at_once_unless_it_holds_system_registers():
 
 
 @pytest.mark.parametrize("dead", [True, False])
-def test_a_drive_passes_its_system_registers_on_before_its_place(dead):
+def test_a_drive_hands_over_its_system_registers_before_its_position(dead):
     layout = make_layout(6, 1, 4, 2, system=3)
     old = layout.system[0]
     down = {old.drive} if dead else set()

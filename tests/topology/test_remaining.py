@@ -36,9 +36,9 @@ def drives(**others):
         ({f"d{n}": status(n, MISSING) for n in (1, 2, 4)}, -1, -1),
         ({"d1": status(1, repair=7)}, 1, 2),  # of any object, one shard may be missing
         ({"d1": status(1, MISSING), "d2": status(2, repair=1)}, 0, 1),
-        # Three shards are missing: nobody knows whether of one object.
+        # Three shards are missing, and they may all belong to one object.
         ({f"d{n}": status(n, repair=1) for n in (1, 2, 4)}, None, 2),
-        ({"d0": status(0, hints=True)}, None, 2),  # somebody has yet to learn what it owes
+        ({"d0": status(0, hints=True)}, None, 2),  # some drive has yet to learn what it lacks
         ({"d0": status(0, hints=True), "d1": status(1, MISSING)}, 1, 1),
         ({"d1": status(1, FULL)}, 2, 1),
     ],

@@ -120,7 +120,7 @@ async def test_what_was_sent_before_a_close_arrives(nodes):
 
 
 @over_all_transports
-async def test_more_calls_at_once_than_a_connection_takes_streams(nodes):
+async def test_more_concurrent_rpcs_than_a_connection_has_streams(nodes):
     async def call(number):
         stream = await nodes.one.open_stream(TWO, list(Traffic)[number % 2])
         await stream.send_all(b"%d" % number)

@@ -167,7 +167,7 @@ async def test_a_peer_that_falls_silent_is_dead_within_two_seconds_and_found_aga
 @in_time
 @in_three_tries
 async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_silent(prefer):
-    """Its machine says that nobody listens there."""
+    """Its machine reports that the port is closed."""
     cluster = Cluster()
     async with cluster.open(ONE, prefer=prefer) as one, cluster.open(TWO, prefer=prefer) as two:
         async with serving(two):
@@ -184,7 +184,7 @@ async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_si
 
 @in_time
 async def test_a_node_answers_from_the_address_that_it_was_asked_at():
-    """Of several that its machine has."""
+    """Its machine has several addresses."""
     cluster = Cluster()
     async with cluster.open(ONE, prefer="quic") as one:
         async with cluster.open(TWO, listen="0.0.0.0:0") as two, serving(two):

@@ -62,7 +62,7 @@ def test_frames_in_any_order_are_taken_or_refused(frames):
     assert mux._ours + mux._theirs == len(mux._flows)
 
 
-def test_nobody_sends_more_than_was_granted():
+def test_a_peer_cannot_send_more_than_was_granted():
     mux, peer = Mux(dialled=False), Mux(dialled=True)
     stream = peer.open()
     peer._flows[stream].credit = peer._link.credit = 2 * LINK_WINDOW
@@ -72,7 +72,7 @@ def test_nobody_sends_more_than_was_granted():
         list(mux.receive(peer.take()))
 
 
-def test_nobody_opens_more_streams_than_allowed():
+def test_a_peer_cannot_open_more_streams_than_allowed():
     mux, peer = Mux(dialled=False), Mux(dialled=True)
     for _ in range(MAX_STREAMS):
         peer.open()

@@ -66,7 +66,7 @@ async def test_nothing_is_said_to_a_seed_of_another_cluster():
 
 
 @in_time
-async def test_whoever_joins_is_bounded_in_number_and_size():
+async def test_join_requests_are_bounded_in_number_and_size():
     cluster, waiting = Cluster(), []
     pin = fingerprint(cluster.authority.certificate)
 

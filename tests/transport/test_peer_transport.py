@@ -254,7 +254,7 @@ async def test_a_peer_whose_name_leads_elsewhere_later_is_found_again(prefer):
             async with cluster.open(TWO, prefer=prefer, listen=f"{address}:0") as two, serving(two):
                 cluster.addresses[TWO] = two.address.replace(address, "two")
                 with pytest.raises(PeerDownError):
-                    await ask(one, TWO)  # the name still leads to where nobody is
+                    await ask(one, TWO)  # the name still resolves to the old address
                 hosts.names["two"] = [address]
                 assert await ask(one, TWO) == b"hello"
             await wait_until(lambda: not one.statuses())
@@ -308,7 +308,7 @@ async def test_a_transport_that_has_ended_has_no_way_to_any_peer():
 
 
 @in_time
-async def test_a_port_that_is_taken_is_told():
+async def test_a_port_that_is_in_use_is_reported():
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -319,7 +319,7 @@ async def test_a_port_that_is_taken_is_told():
 
 
 @in_time
-async def test_a_node_that_is_cut_off_hears_nobody_until_that_ends():
+async def test_a_node_receives_nothing_while_it_is_cut_off():
     async with open_nodes() as nodes, serving(nodes.one), serving(nodes.two):
         ways = (nodes.one, TWO), (nodes.two, ONE)
 

@@ -69,6 +69,6 @@ async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefe
             assert trio.current_time() - began < 7.5  # 6 seconds, and what a busy machine adds
             await wait_until(
                 lambda: not transport.statuses()
-            )  # the link for calls may end a second later
+            )  # the link for RPCs may end a second later
             os.kill(process.pid, signal.SIGCONT)
             assert await call(transport) == CALL

@@ -108,7 +108,7 @@ async def test_a_short_partition_is_a_delay_and_a_long_one_breaks_the_streams(ne
 
 
 @in_network(LinkSettings(reset=1.0))
-async def test_a_reset_is_heard_on_both_ends(network, nursery):
+async def test_a_reset_reaches_both_ends(network, nursery):
     ours, theirs = await connect(network, nursery)
     with pytest.raises(trio.BrokenResourceError):
         await ours.send_all(b"x")

@@ -206,7 +206,7 @@ async def flood(stream):
         await stream.send_all(bytes(1 << 20))
 
 
-async def test_empty_datagrams_count_towards_the_reads_of_one_turn():
+async def test_empty_datagrams_count_towards_the_reads_of_one_batch():
     with (
         closing(UdpSocket(socket.AF_INET, bind=("127.0.0.1", 0))) as udp,
         closing(UdpSocket(socket.AF_INET, peer=udp.address)) as stranger,

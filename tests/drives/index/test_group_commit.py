@@ -1,4 +1,4 @@
-"""Group commit: a tick makes one batch, acknowledgements follow the commit, and all waiters hear of a failure."""
+"""Each tick makes one batch, acknowledgements follow its commit, and failures reach all waiters."""
 
 import contextlib
 import threading
@@ -114,7 +114,7 @@ async def test_a_tick_with_many_writers_is_committed_in_parts(commits, disk):
 
 
 def write_in_one_tick(commits, disk, told):
-    """So many operations that a second commit begins before the tick is over. Returns the first batch."""
+    """Writes enough for a second commit to begin within the tick. Returns the first batch."""
     for number in range(80):
         write(commits, f"{number}", told)
         commits.launch_early()
@@ -133,7 +133,7 @@ async def test_in_a_long_tick_one_commit_follows_the_other(commits, disk):
     first = write_in_one_tick(commits, disk, told)
     assert (len(first.ctl), len(commits.in_flight.ctl)) == (16 + 1, 65 + 1)
     assert commits.durable == 1
-    assert told == []  # the writers hear of it when the tick is over
+    assert told == []  # the writers are notified when the tick is over
     disk.gate.release()
     await until(lambda: len(told) == 81)
     assert told == [*((f"{number}", True) for number in range(80)), ("last", True)]
@@ -330,7 +330,7 @@ async def test_a_broken_index_is_reported_and_a_busy_one_is_not(error, is_broken
 
 
 async def test_waiting_for_an_empty_batch_ends_though_nothing_is_put_into_it(disk, failures):
-    """A fence that stands already is asked for while a commit is in flight, and nobody writes any more."""
+    """An existing fence is requested during a commit, and no further write follows."""
     async with committing(disk, failures.append) as commits:
         commits.schedule()
         await trio.sleep(0.05)

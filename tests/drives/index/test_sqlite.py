@@ -338,7 +338,7 @@ def test_missing_shards_is_added_only_where_the_shard_is_missing(index):
     shard = ShardRow(data_id=DATA, position=1, owner=OWNER, payload_bytes=5)
     index.apply(Batch(shards=[shard], repair={(DATA, 1): OWNER, (OTHER, 1): OWNER}))
     assert heal_rows(index) == [(OTHER, 1, OWNER, "not staged at commit")]
-    # A shard whose content is bad is debt although it is here, until it is replaced.
+    # A corrupt shard stays in the repair queue until it is replaced.
     index.apply(Batch(heal={(DATA, 1): (OWNER, "bad")}))
     assert index.count("heal") == 2
     index.apply(Batch(heal={(DATA, 1): None, (OTHER, 1): None}))
@@ -420,7 +420,7 @@ def test_packed_bodies_unpack():
 
 
 def test_a_checkpoint_restarts_the_log_though_a_reader_held_it_up_at_first(index, tmp_path):
-    """A reader holds back what came after it, as a writer that never rests adds to what is to be moved."""
+    """A reader blocks the checkpoint of later frames, much as a busy writer keeps adding frames."""
     reader, checkpointer = Index(tmp_path), Index(tmp_path)
     index.apply(Batch(bodies={1: bytes(100_000)}))
     reader._db.execute("BEGIN")

@@ -54,7 +54,7 @@ def test_behind_a_call_that_hangs_no_others_pile_up(tmp_path, impatient):
     assert call_for_directories(work, [hangs, works]) == {hangs: True, works: True}
 
 
-def test_callers_of_one_directory_take_turns(tmp_path):
+def test_callers_of_one_directory_are_serialized(tmp_path):
     count = 0
 
     def work(_):

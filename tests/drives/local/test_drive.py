@@ -222,7 +222,7 @@ async def test_a_directory_is_not_opened_again_while_an_old_commit_may_land(benc
         assert drive.state is DriveState.ACTIVE
 
 
-async def test_a_read_of_a_shard_that_is_being_collected_leaves_no_debt(bench):
+async def test_a_read_of_a_shard_that_is_being_collected_queues_no_repair(bench):
     """The file is removed before the row."""
     first, second = at(bench, 1), at(bench, 2)
     shard = header(1, first)
@@ -252,7 +252,7 @@ async def test_a_read_of_a_shard_that_is_being_collected_leaves_no_debt(bench):
         assert (await drive.status()).missing_shards == 0
 
 
-async def test_files_that_hang_take_the_drive_out_and_hold_nobody(bench):
+async def test_hanging_files_take_the_drive_out_of_service_and_block_nothing_else(bench):
     """More calls hang than the drive has threads. Another drive goes on, and the stop does not wait."""
     hung, other, gate = bench.fresh(), bench.fresh(), threading.Event()
     hung.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=0.1)
@@ -322,7 +322,7 @@ async def test_an_admitted_shard_may_use_half_of_the_reserve(bench):
         begun.abort()
 
 
-async def test_a_drive_that_small_objects_have_filled_has_room_again_when_they_are_deleted(bench):
+async def test_a_drive_filled_with_small_objects_has_free_space_after_their_deletion(bench):
     """The file system shows no free space, because the index file never shrinks."""
     gib, reserve = 1 << 30, 256 * 1024
     bench.settings = attrs.evolve(bench.settings, min_free_bytes=reserve, min_free_ratio=0.0)
@@ -346,7 +346,7 @@ async def test_a_drive_that_small_objects_have_filled_has_room_again_when_they_a
             drive.open_stage(header(2), BLOCK)
 
 
-async def test_an_index_without_room_uses_the_ballast(bench):
+async def test_an_index_that_is_out_of_space_uses_the_ballast(bench):
     bench.settings = attrs.evolve(bench.settings, ballast_bytes=1 << 20)
     ballot = at(bench, 1)
     async with bench.open() as drive:
@@ -559,7 +559,7 @@ async def test_garbage_goes_at_once_where_the_drive_would_soon_be_full(bench):
     )
     bench.tools.free_bytes = lambda _: (100 * gib, 3 * gib)
     async with bench.open() as drive:
-        await discard(drive, 200)  # a piece at each look would take 20 seconds
+        await discard(drive, 200)  # one piece at each poll would take 20 seconds
         with trio.fail_after(60):
             while await drive._rows.read(lambda index: index.count("shard")):  # noqa: ASYNC110 - rows tell nobody
                 await trio.sleep(0.02)
@@ -624,7 +624,7 @@ async def test_a_drive_that_stops_keeps_its_chosen_flags(bench):
         assert await are_chosen(drive, rows) == [True, True]
 
 
-async def test_a_drive_without_work_rests_until_the_next_commit(bench):
+async def test_a_drive_without_work_sleeps_until_the_next_commit(bench):
     looks = []
     bench.settings = attrs.evolve(bench.settings, free_seconds=0.01, guard_seconds=3600)
     bench.tools.free_bytes = lambda _: looks.append(1) or (1 << 40, 1 << 40)

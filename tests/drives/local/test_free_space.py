@@ -15,7 +15,7 @@ def room(free, *, spare=0, total=100 * GIB, min_free_bytes=2 * GIB):
     return made
 
 
-def test_a_shard_that_the_drive_owes_may_take_more_of_the_reserve_than_records_do():
+def test_a_repaired_shard_may_take_more_of_the_reserve_than_records_do():
     assert not room(2 * GIB).reserve(1)
     out_of_space = room(GIB - 1)
     assert out_of_space.decide_state(ACTIVE) is OUT_OF_SPACE
@@ -23,7 +23,7 @@ def test_a_shard_that_the_drive_owes_may_take_more_of_the_reserve_than_records_d
     assert out_of_space.reserve(GIB // 2 - 1, for_repair=True)
 
 
-def test_owed_shards_leave_room_for_their_commits():
+def test_repaired_shards_leave_space_for_their_commits():
     space = room(GIB // 2 + (1 << 20))
     assert sum(space.reserve(1000, for_repair=True) for _ in range(1000)) == 16
 
@@ -68,7 +68,7 @@ def test_a_small_file_system_has_a_small_reserve():
     assert room(103 << 20, total=1 << 30).decide_state(ACTIVE) is ACTIVE
 
 
-def test_what_is_free_in_the_index_is_room_for_rows_and_for_nothing_else():
+def test_free_space_in_the_index_counts_only_for_rows():
     made = room(2 * GIB - 1, spare=GIB)
     assert made.decide_state(OUT_OF_SPACE) is READONLY
     made = room(2 * GIB - 1, spare=2 * GIB)

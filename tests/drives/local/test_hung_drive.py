@@ -112,7 +112,7 @@ async def test_a_read_of_the_index_that_hangs_takes_the_drive_out_and_lets_every
                 await drive._rows.count_missing_shards(())
 
 
-async def test_a_directory_whose_look_hangs_is_noticed_though_the_guard_hangs(bench, gate):
+async def test_a_directory_whose_poll_hangs_is_noticed_though_the_guard_hangs(bench, gate):
     bench.settings = attrs.evolve(bench.settings, **QUICK)
     with trio.fail_after(60):
         async with bench.open() as drive:

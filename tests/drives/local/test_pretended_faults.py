@@ -43,7 +43,7 @@ async def test_a_slow_drive_takes_longer(bench):
         assert trio.current_time() - begun >= 0.2
 
 
-async def test_a_full_drive_refuses_data_and_has_room_again(bench):
+async def test_a_full_drive_refuses_data_until_it_has_free_space_again(bench):
     async with bench.open() as drive:
         drive._space._min_free_bytes = 1 << 20
         drive.pretend(InjectedDiskFault.FULL)

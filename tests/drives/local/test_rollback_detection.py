@@ -71,7 +71,7 @@ async def test_a_drive_that_has_lost_commits_is_out(tmp_path):
         assert "were lost" in drive.reason
         assert await ask(drive, query()) == Failed(drive.reason)
         reason = drive.reason
-    async with bench.open() as drive:  # whoever has witnessed it may be gone
+    async with bench.open() as drive:  # the witness may be gone
         assert (drive.state, drive.reason) == (DriveState.FAULTY, reason)
 
 
@@ -127,7 +127,7 @@ async def test_a_peer_remembers_what_every_drive_has_committed(pair):
 
 
 @between_two_nodes()
-async def test_a_drive_that_has_forgotten_is_told_so_in_every_life(pair):
+async def test_a_rollback_is_detected_after_every_restart(pair):
     early = copy.deepcopy(pair.bare[0].disk.index)
     for number in range(1, 4):
         assert isinstance(await call(pair.drives[0], put(number)), Accepted)

@@ -114,7 +114,7 @@ async def test_a_drive_that_was_away_at_the_start_comes_in_at_another_place(mach
         await until(slots, "active", "active", "active")
 
 
-async def test_a_drive_without_room_for_its_index_comes_back_when_there_is_some(
+async def test_a_drive_without_space_for_its_index_returns_when_space_is_freed(
     machine, monkeypatch
 ):
     """All drives of a set fill up together: if full drives were FAULTY, the data would be lost."""

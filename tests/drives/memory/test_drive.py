@@ -40,7 +40,7 @@ async def read_each(drive, shard, blocks):
     return good
 
 
-async def test_what_is_pending_at_a_crash_is_lost_and_nobody_is_answered():
+async def test_pending_writes_are_lost_in_a_crash_and_get_no_reply():
     bench = MemoryBench()
     async with bench.open() as drive:
         answers = Answers()
@@ -51,7 +51,7 @@ async def test_what_is_pending_at_a_crash_is_lost_and_nobody_is_answered():
         assert await ask(drive, query()) == Value(BOTTOM)
 
 
-async def test_a_batch_that_nobody_was_told_of_is_wholly_lost_or_wholly_there(autojump_clock):
+async def test_an_unacknowledged_batch_survives_completely_or_not_at_all(autojump_clock):
     rows = [object_row(BUCKET, b"%d" % number) for number in range(3)]
     seen = set()
     for seed in range(20):
@@ -188,7 +188,7 @@ def test_a_run_is_a_function_of_its_seed():
 
 
 @pytest.mark.parametrize("moment", [0.5, 1.5])
-def test_a_shard_that_is_taken_back_is_never_called_present_and_is_owed(moment):
+def test_a_withdrawn_shard_is_never_reported_present_and_is_queued_for_repair(moment):
     """The close is cancelled while the row commits: the file is removed after the row, even if the power fails."""
 
     async def main(rng, trace):
@@ -210,7 +210,7 @@ def test_a_shard_that_is_taken_back_is_never_called_present_and_is_owed(moment):
         simulate(main, seed=seed)
 
 
-async def test_what_a_shard_owed_is_owed_again_when_it_is_taken_back(autojump_clock):
+async def test_a_repair_entry_is_restored_when_its_new_shard_is_withdrawn(autojump_clock):
     bench = MemoryBench()
     async with bench.open() as drive:
         shard = header()

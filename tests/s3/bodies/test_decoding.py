@@ -76,7 +76,7 @@ async def test_the_published_chunked_upload_is_accepted(piece):
 
 
 class Impatient(Raw):
-    """Whoever reads from it is cancelled in every second wait, before anything has come."""
+    """A body whose reader is cancelled in every second wait, before any data arrives."""
 
     def __init__(self, data, piece):
         super().__init__(data, piece)

@@ -1,4 +1,4 @@
-"""Encrypted objects look like others to clients, and like noise to whoever has the drives."""
+"""Encryption is transparent to clients, and leaves no plaintext on the drives."""
 
 import tracemalloc
 
@@ -157,7 +157,7 @@ async def test_copies_follow_their_own_bucket(client):
     assert stored(client) == BIG
 
 
-async def test_an_object_is_encrypted_where_it_lies_by_a_copy_onto_itself(client):
+async def test_an_object_is_encrypted_in_place_by_a_copy_onto_itself(client):
     await client("PUT", "/bkt/k", body=BIG)
     onto = {"x-amz-copy-source": "bkt/k"}
     assert (await client.refused("PUT", "/bkt/k", headers=onto)).code == "InvalidRequest"
@@ -228,7 +228,7 @@ def test_reading_a_large_object_begins_without_listing_its_segments():
     assert (span, next(segments).number) == (range(stored_size(20 << 30)), 0)
 
 
-def test_a_key_is_wrapped_and_fits_only_its_data_key():
+def test_a_wrapped_key_opens_only_with_its_key_encryption_key():
     wrapped = wrap(KEY, b"k" * 32, bytes(12))
     assert unwrap(KEY, wrapped) == b"k" * 32
     with pytest.raises(DamagedError):

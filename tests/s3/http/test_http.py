@@ -594,8 +594,8 @@ async def test_a_new_connection_takes_the_place_of_the_one_that_was_idle_longest
         await ask(kept[0], b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
 
 
-async def test_a_new_client_does_not_wait_one_turn_of_all_tasks_for_each_that_came_before():
-    """On a busy node such a turn takes milliseconds: a thousand idle newcomers kept a health check out for seconds."""
+async def test_a_new_client_does_not_wait_one_event_loop_tick_for_each_earlier_one():
+    """A busy tick takes milliseconds, so 1,000 idle clients delayed a health check for seconds."""
     handler = Echo()
     server = HttpServer(handler, emit=handler.events.append)
     listeners = await open_listeners("127.0.0.1", 0)
@@ -622,7 +622,7 @@ async def test_a_new_client_does_not_wait_one_turn_of_all_tasks_for_each_that_ca
 
 
 async def test_a_burst_of_connections_does_not_exceed_the_limit():
-    """Each newcomer needs a place of its own, although a replaced connection takes a moment to end."""
+    """Each new connection needs its own slot, although a replaced one takes a moment to end."""
     handler, counts = Echo(), ConnectionCounts()
     settings = ServerSettings(max_connections=4)
     server = HttpServer(handler, settings, emit=handler.events.append, counts=counts)

@@ -202,7 +202,7 @@ async def test_keys_are_opaque(client: Client) -> None:
     assert (await client.refused("PUT", "/bkt/" + "k" * 1025)).code == "KeyTooLongError"
 
 
-async def test_a_checksum_is_told_when_asked_for(client: Client) -> None:
+async def test_a_checksum_is_returned_on_request(client: Client) -> None:
     body = b"hello world"
     put = await client("PUT", "/bkt/k", body=body, headers={"x-amz-checksum-crc32": crc32(body)})
     assert put.headers["x-amz-checksum-crc32"] == crc32(body)

@@ -74,7 +74,7 @@ async def test_a_session(tmp_path: Path) -> None:
 async def test_a_key_takes_only_so_many_open_uploads(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They lie in its record, which every write of the key carries."""
+    """They are stored in its record, which every write of the key carries."""
     monkeypatch.setattr(mutations, "MAX_UPLOADS", 2)
     async with open_store(tmp_path) as local:
         client = Client(local.store)

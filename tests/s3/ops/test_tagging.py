@@ -119,7 +119,7 @@ async def test_tags_that_are_refused_change_nothing(client: Client, body: bytes,
     assert len(await tags_of(client)) == 2
 
 
-async def test_whoever_may_not_read_tags_cannot_copy_them(client: Client) -> None:
+async def test_a_user_who_may_not_read_tags_cannot_copy_them(client: Client) -> None:
     await client("PUT", "/bkt/k", body=b"x", headers=BOTH)
     actions = ["s3:GetObject", "s3:PutObject", "s3:PutObjectTagging"]
     statement = {"Effect": "Allow", "Resource": "*", "Action": actions}

@@ -91,7 +91,7 @@ def changed(**fields):
         (changed().replace('"Effect"', '"Effect": "Deny", "Effect"'), "twice"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_kept_to_is_refused_with_its_place(text, why):
+def test_an_unenforceable_policy_is_refused_with_the_location_of_the_error(text, why):
     with pytest.raises(PolicyError, match=why):
         parse_policy(text)
     assert grants_of((changed(), text)) == DENIED

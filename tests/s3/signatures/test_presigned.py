@@ -1,4 +1,4 @@
-"""What a URL says of its request: the SDK for JavaScript and botocore put headers there, and whoever follows it sends none."""
+"""Tests presigned URLs, into which the JavaScript SDK and botocore move request headers."""
 
 import pytest
 
