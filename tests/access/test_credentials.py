@@ -1,4 +1,4 @@
-"""The cache of access keys over real registers, in virtual time: what it costs, what it says, and when it gives up."""
+"""Tests the cost, the results and the expiry of the access key cache, in virtual time."""
 
 import itertools
 
@@ -56,7 +56,7 @@ async def test_within_the_lease_nothing_is_read_and_then_one_round(world, make):
 
 
 @over_drives()
-async def test_concurrent_lookups_share_one_read_and_strangers_are_remembered(world, make):
+async def test_concurrent_lookups_share_one_read_and_unknown_keys_are_cached(world, make):
     node = make()
 
     async def look():
@@ -75,7 +75,7 @@ async def test_concurrent_lookups_share_one_read_and_strangers_are_remembered(wo
 
 
 @over_drives(settings=LeaseSettings(max_absent=50))
-async def test_a_flood_of_strangers_is_bounded_and_does_not_keep_holders_out(world, make):
+async def test_a_flood_of_unknown_keys_is_bounded_and_does_not_block_valid_ones(world, make):
     node = make()
     pair = await with_key(node)
     await node.credentials.find(pair.access_key)

@@ -1,4 +1,4 @@
-"""The cluster's data keys: all nodes find them, and only who has the master key."""
+"""Every node that has the master key can read the cluster's key-encryption keys."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""When what was read may still be used: by a table, and as a rule."""
+"""Tests when a cached record may still be used."""
 
 import pytest
 from hypothesis import given, strategies as st
@@ -39,7 +39,7 @@ def test_what_is_absent_is_never_used_without_a_quorum():
     assert not leases.is_usable(leases.find(b"n"), now=13.0, since=13.0)
 
 
-def test_strangers_displace_strangers_only_and_the_tables_are_bounded():
+def test_unknown_keys_evict_only_unknown_keys_and_the_tables_are_bounded():
     leases = Leases(SETTINGS)
     leases.keep(b"known", POLICY, None, 1.0)
     for number in range(100):
@@ -52,7 +52,7 @@ def test_strangers_displace_strangers_only_and_the_tables_are_bounded():
     assert len(leases) == 5
 
 
-def test_of_a_full_table_what_was_read_longest_ago_goes():
+def test_a_full_table_evicts_the_entry_that_was_read_longest_ago():
     leases = Leases(SETTINGS)
     for name in (b"a", b"b", b"c", b"a", b"d"):
         leases.keep(name, POLICY, None, 1.0)

@@ -42,7 +42,7 @@ def test_a_good_key_is_its_user_with_the_documents_of_all_policies():
         (KEY, replace(ANN, user_id=b"2")),  # another user of that name, later
     ],
 )
-def test_a_key_that_is_not_to_be_used_is_nobodys(key, user):
+def test_an_unusable_key_resolves_to_no_user(key, user):
     assert resolve(key, user, MINE) == Resolved(None, 0.0)
 
 

@@ -14,7 +14,7 @@ from tests.sim.seeds import find_violation
 from tests.sim.shapes import Shape
 
 pytestmark = pytest.mark.sim
-WATCHED = 32  # the first seeds are looked at until they have met everything
+WATCHED = 32  # the number of seeds within which every outcome must occur
 
 
 class ThreeNodes(AccessWorld):
@@ -67,7 +67,7 @@ async def test_a_disabled_key_is_refused_everywhere_after_the_lease_where_the_pu
     began = trio.current_time()
     await world.operate(1, key, disabled=True)
     acknowledged = trio.current_time()
-    assert await world.look(2, key)  # its lease has not run out: that it is not told is true
+    assert await world.look(2, key)  # the node was not notified, and its lease has not expired
     assert acknowledged - began < 1
     await trio.sleep(acknowledged + 2.0 - trio.current_time() + 1e-6)
     for node in NODES:
@@ -221,7 +221,7 @@ async def slow_answer(world, key):
 
 
 @in_world(push=False)
-async def test_an_answer_counts_from_when_it_was_asked_for(world, key):
+async def test_a_lease_starts_when_its_read_began(world, key):
     await slow_answer(world, key)
 
 

@@ -214,7 +214,7 @@ async def test_what_cannot_be_replaced_is_refused_with_advice(machine):
             assert (status, reason in why) == (400, True), why
 
 
-async def test_data_that_would_be_lost_needs_a_word_of_consent(machine):
+async def test_a_replacement_that_would_lose_data_needs_consent(machine):
     machine.drives = 4  # 2+2: three are needed to change anything
     async with machine.running():
         rows = await machine.ask("/drives")

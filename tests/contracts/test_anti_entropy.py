@@ -127,7 +127,7 @@ async def bury(drive, ballot, row=ROW):
     await expect(drive, learn(ballot, row), Done)
 
 
-# -- have
+# -- ballots
 
 
 async def test_get_ballots_shows_the_accepted_ballot_of_each_row(bench):
@@ -422,7 +422,8 @@ async def test_the_fence_of_a_deleted_bucket_is_dropped_when_earlier_eras_are_re
                 await bench.drive.collect()
                 await trio.sleep(0.01)
         await expect(drive, unfence, Done)
-        assert (await fences(drive))[bucket].dead  # who knew it would get through
+        # a request with the old bucket record would succeed
+        assert (await fences(drive))[bucket].dead
         await expect(drive, Fence(bucket=EVERY_BUCKET, bucket_epoch=pack_bucket_epoch(1, 0)), Done)
         await expect(drive, unfence, Done)
         assert (await fences(drive)).keys() == {EVERY_BUCKET, BUCKET}
@@ -477,7 +478,7 @@ async def test_a_rebuilding_drive_accepts_states_and_gives_no_votes(bench):
         assert (await expect(drive, query(), Value)).register.ballot == ballot
 
 
-# -- wants
+# -- missing rows
 
 
 async def test_a_row_is_missing_from_its_learn_until_it_is_installed(bench):

@@ -262,7 +262,7 @@ async def test_a_part_list_is_deleted_with_its_state(crashes):
 
 
 async def test_parts_are_kept_while_their_list_cannot_be_read():
-    """What the object consists of is not known: nothing of the upload goes on this drive's word."""
+    """The drive cannot tell which parts the object uses, so it must keep all of them."""
     bench = MemoryBench()
     first, second = at(bench, 1), at(bench, 2)
     async with bench.open() as drive:

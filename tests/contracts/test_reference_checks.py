@@ -224,7 +224,7 @@ async def test_a_body_of_another_set_keeps_the_check_that_knows_its_home(bench):
         assert sorted(found.home for found in await own_checks(bench)) == [0, HOME]
 
 
-async def test_unreferenced_bodies_of_a_deleted_bucket_go_without_a_question(bench):
+async def test_unreferenced_bodies_of_a_deleted_bucket_are_collected_without_a_check(bench):
     shard = header(1)
     async with bench.open() as drive:
         await stage(drive, shard, SMALL)

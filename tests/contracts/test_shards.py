@@ -230,8 +230,8 @@ async def test_a_record_queues_a_repair_only_if_its_shard_is_missing(bench):
         assert (await drive.status()).missing_shards == 1
 
 
-async def test_what_a_record_says_of_the_drive_before_is_not_taken_for_true(bench):
-    """A state that few had accepted is proposed again when another drive has the place: its bits are those of the old one."""
+async def test_a_new_drive_does_not_trust_the_staged_bits_of_its_predecessor(bench):
+    """A state that a minority accepted is proposed again after the drive has been replaced."""
     ballot, later = at(bench, 1), at(bench, 2)
     gone, here = header(1, ballot), header(2, ballot)
     other_row = RowKey(ROW + b"other")

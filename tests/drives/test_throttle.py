@@ -58,7 +58,7 @@ def test_an_idle_drive_works_all_the_time():
     assert drive.run(10, IDLE) == pytest.approx(PIECE / 0.02, rel=0.01)
 
 
-def test_what_clients_feel_slows_the_work_down_until_they_are_gone():
+def test_client_latency_throttles_the_work_until_the_clients_are_gone():
     drive = Drive(left=1e9)
     drive.run(10, IDLE)
     drive.run(5, BUSY)
@@ -68,7 +68,7 @@ def test_what_clients_feel_slows_the_work_down_until_they_are_gone():
 
 
 @pytest.mark.parametrize("made", [10, 100, 1000, 3000])
-def test_garbage_is_removed_as_fast_as_clients_make_it_though_they_feel_that(made):
+def test_garbage_collection_keeps_up_with_clients_even_if_it_slows_them(made):
     drive = Drive(made=made)
     drive.run(1, IDLE)
     drive.run(300, BUSY)

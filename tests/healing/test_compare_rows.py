@@ -40,7 +40,7 @@ async def test_a_drive_fetches_the_rows_that_it_knows_it_has_missed(autojump_clo
         assert await fill_missing_rows(w.copier, w.drives[3]) == FilledRows()
 
 
-async def test_have_makes_a_drive_want_what_it_lacks(autojump_clock):
+async def test_a_request_for_ballots_makes_a_drive_record_its_missing_rows(autojump_clock):
     async with world() as w:
         with w.hung(0):
             done = await w.put()
@@ -87,7 +87,7 @@ async def test_a_drive_that_does_not_answer_is_left_alone(autojump_clock, kind):
         assert await fill_missing_rows(w.copier, w.drives[3]) == FilledRows()
 
 
-async def test_peers_tell_what_was_missed_until_the_drive_has_it(autojump_clock):
+async def test_peers_resend_hints_until_the_drive_has_the_rows(autojump_clock):
     async with world(rows=2) as w:
         with w.hung(3):
             for number in range(5):
@@ -189,7 +189,8 @@ async def test_an_undecided_row_is_settled_after_a_while(autojump_clock, positio
         assert held[0].chosen
         if (
             len(positions) == 3
-        ):  # chosen already: who else holds it asks for itself, who missed it compares
+            # already chosen, so other holders settle it themselves, and anti-entropy covers the others
+        ):
             assert held[0].ballot == ballot
         else:
             assert held[0].ballot > ballot
@@ -197,7 +198,7 @@ async def test_an_undecided_row_is_settled_after_a_while(autojump_clock, positio
         assert await fill_missing_rows(w.copier, drive) == FilledRows()
 
 
-async def test_a_drive_that_was_opened_again_finds_what_it_was_not_told_of(autojump_clock):
+async def test_a_reopened_drive_finds_its_undecided_rows(autojump_clock):
     async with world() as w:
         ballot = await accepted_by(w, 0, 1, 2)
         w.drives[0].crash()
@@ -272,7 +273,7 @@ async def test_rows_of_another_set_are_not_asked_for_in_this_one(autojump_clock)
         ]
 
 
-async def test_what_no_hint_tells_of_is_found_by_comparing(autojump_clock):
+async def test_a_missed_row_without_a_hint_is_found_by_comparison(autojump_clock):
     """The coordinator died after LEARN, before the hints."""
     async with world(rows=2) as w:
         ballots = []

@@ -40,7 +40,7 @@ async def healing_world():
         nursery.cancel_scope.cancel()
 
 
-async def test_a_layout_that_its_coordinator_took_along_when_it_died_comes_into_force(
+async def test_a_layout_takes_effect_although_its_coordinator_has_died(
     autojump_clock,
 ):
     async with healing_world() as (w, events):

@@ -9,7 +9,7 @@ from hypothesis import given, strategies as st
 from cluster.objects.buffers import BufferPool, ClientWindow
 
 
-async def test_who_waits_is_served_in_order(autojump_clock: trio.testing.MockClock) -> None:
+async def test_waiters_are_served_in_order(autojump_clock: trio.testing.MockClock) -> None:
     pool = BufferPool(100)
     order: list[int] = []
 
@@ -23,7 +23,7 @@ async def test_who_waits_is_served_in_order(autojump_clock: trio.testing.MockClo
     async with trio.open_nursery() as nursery:
         for number, size in enumerate([60, 60, 10, 40]):
             nursery.start_soon(take, number, size)
-    # The small ones do not overtake the large one; who is served at the same moment runs in any order.
+    # Small requests do not overtake the large one. Those granted together run in any order.
     assert (order[0], sorted(order[1:3]), order[3]) == (0, [1, 2], 3)
     assert pool.used == 0
 
@@ -144,7 +144,7 @@ async def test_holders_are_asked_to_release_memory_on_demand_and_the_oldest_firs
     assert pool.used == 0
 
 
-async def test_who_begins_to_hold_while_others_wait_is_asked_at_once() -> None:
+async def test_a_new_holder_is_asked_to_release_at_once_if_others_wait() -> None:
     pool = BufferPool(100)
     first = await pool.lease(100)
     async with trio.open_nursery() as nursery:
@@ -154,7 +154,7 @@ async def test_who_begins_to_hold_while_others_wait_is_asked_at_once() -> None:
     assert pool.used == 60
 
 
-async def test_who_was_forgotten_is_not_asked() -> None:
+async def test_an_unregistered_holder_is_not_asked_to_release() -> None:
     pool = BufferPool(100)
     first = await pool.lease(60)
     pool.offer("first", first.release)

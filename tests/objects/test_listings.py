@@ -1,4 +1,4 @@
-"""Merged scans over four drives: what was deleted costs little, and no drive's word about the dead is taken against another's."""
+"""Merged scans skip deleted keys cheaply, and are correct when drives disagree about deletions."""
 
 from collections import Counter
 

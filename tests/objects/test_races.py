@@ -1,4 +1,4 @@
-"""Who wins where several want the same, and that exactly one does."""
+"""Exactly one of several conflicting requests succeeds."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,7 +23,7 @@ from cluster.register.records import Part, Upload
 from tests.objects.local_store import noise, open_store, put_request, read_all
 
 
-async def test_of_32_that_want_the_absent_key_one_gets_it(tmp_path: Path) -> None:
+async def test_at_most_one_of_32_conditional_creates_succeeds(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"")
@@ -44,7 +44,7 @@ async def test_of_32_that_want_the_absent_key_one_gets_it(tmp_path: Path) -> Non
             async with trio.open_nursery() as nursery:
                 for number in range(32):
                     nursery.start_soon(write, number)
-            # A duel of 32 may leave some of them, even the one that won, without an answer on a busy machine.
+            # On a busy machine, some of the 32 may get no definite result, including the winner.
             assert len(winners) <= 1
             assert set(others) <= {PreconditionError, OutcomeUnknownError}
             assert len(winners) + len(others) == 32
@@ -53,7 +53,9 @@ async def test_of_32_that_want_the_absent_key_one_gets_it(tmp_path: Path) -> Non
             assert data in [noise(size, number) for number in possible]
 
 
-async def test_a_bucket_whose_deletion_was_refused_goes_on_for_who_knew_it(tmp_path: Path) -> None:
+async def test_requests_with_an_old_bucket_record_survive_a_refused_deletion(
+    tmp_path: Path,
+) -> None:
     """A refused deletion fences the bucket. Running requests look it up again, even mid-body."""
     async with open_store(tmp_path) as local:
         store = local.store

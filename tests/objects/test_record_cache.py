@@ -134,7 +134,7 @@ async def test_no_caller_misses_a_write_from_before_its_call(autojump_clock):
     assert not register.reads._shared
 
 
-async def test_who_waited_for_a_read_that_was_given_up_or_failed_reads_again(autojump_clock):
+async def test_waiters_of_a_cancelled_or_failed_read_read_again(autojump_clock):
     register = Memory(0, version_ballot=None, seconds=1)
 
     async def give_up():

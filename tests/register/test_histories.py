@@ -6,7 +6,8 @@ from tests.register.histories import History, run
 from tests.register.mutants import MUTANTS
 from tests.register.test_schedules import SCHEDULED
 
-# Histories within which each safeguard's absence is found; the seeds are fixed, so these are facts and not chances.
+# The number of histories within which each mutant is caught. The seeds are fixed, so this is
+# deterministic.
 CAUGHT_WITHIN = 2000
 # It takes more to find these: 1,300 to 14,300 histories, at some 600 a second.
 RARE_WITHIN = 20_000
@@ -49,7 +50,7 @@ def test_the_histories_have_the_faults_that_matter():
         assert sum(history.counts[what] for history in histories) > at_least
 
 
-def test_one_seed_is_one_history():
+def test_the_same_seed_gives_the_same_history():
     first, again = History(11), History(11)
     first.run()
     again.run()

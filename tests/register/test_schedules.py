@@ -38,7 +38,7 @@ SCHEDULED = {
 
 
 class Set:
-    """A few drives, everything delivered at once to whom it is meant for, what clients saw noted in order."""
+    """A few drives with immediate message delivery, and the history that their clients saw."""
 
     def __init__(self, mutant=None, n=N):
         self.limits = Limits(op_ttl_ms=TTL, max_put_ms=TTL, ceiling_lease_ms=0)
@@ -62,7 +62,7 @@ class Set:
         return sent if sent is not None else proposer.on_timeout()
 
     def read(self, positions=None, again=None):
-        """What a reader of these sees; what is not known to be chosen is written back at the ballot `again`."""
+        """Reads from these positions. A state not known to be chosen is confirmed at `again`."""
         values = self.ask_all(Query(row=ROW, epoch=self.epoch, bucket_epoch=0), positions)
         best, known = newest_register({i: v.register for i, v in values.items()}, all_vote(self.n))
         state = best.state
@@ -174,10 +174,11 @@ def test_without_the_whole_floor_a_slow_writer_brings_back_what_was_purged(mutan
 
 
 def delete_after_a_replacement(mutant):
-    """2+2. A far reader writes the old state back at a high ballot, which one drive accepts, with a promise of drive 3.
+    """Deletes a key in a 2+2 set, after a drive that has given a promise is replaced.
 
-    That one is given up. The new one takes its rows from two drives that know nothing of it, and votes; a delete is
-    chosen with its help, at a lower ballot. A later reader meets what was written back.
+    A reader writes the old state back at a high ballot, which drive 3 has promised and one drive
+    accepts. The successor of drive 3 copies from two drives that never saw that ballot, and helps
+    to choose a delete at a lower one. A later reader then finds the state that was written back.
     """
     w, far = Set(mutant, n=4), Ballot(T + 5000, 0, 3)
     put = writer(w, T)
@@ -192,7 +193,7 @@ def delete_after_a_replacement(mutant):
     w.drives[3] = new
     for drive in w.drives[:3]:
         drive.control.epoch = 2
-    # Rows of Qr = 2; what was promised, of Qw = 3.
+    # Rows are needed from Qr = 2 drives, and ceilings from Qw = 3.
     for position in (1, 2) if mutant else (1, 2, 0):
         found = w.drives[position].answer(Pull(2))
         held = found.rows[ROW]
@@ -217,9 +218,11 @@ def test_without_the_ceilings_of_others_a_new_drive_helps_to_choose_what_is_outr
 
 
 def late_accept_at_a_corrupt_row(mutant):
-    """2+1. Drive 2 accepts what it never promised, and loses the row: what it held is known from its ceiling alone.
+    """Delivers a late ACCEPT to a corrupt row in a 2+1 set.
 
-    A reader's write-back of the older state, prepared before, reaches it then. Taken, it hides what was acknowledged.
+    Drive 2 accepts a ballot that it never promised, and loses the row, so that only its ceiling
+    bounds what it held. A reader's earlier write-back of the older state then arrives. Accepting it
+    would hide an acknowledged write.
     """
     w = Set(mutant)
     old, late, new = Ballot(T, 0, 1), Ballot(T + 1000, 0, 2), Ballot(T + 2000, 0, 1)

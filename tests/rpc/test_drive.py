@@ -58,7 +58,7 @@ from tests.transport.pair import (
     ],
     ids=lambda value: getattr(value, "value", ""),
 )
-def test_a_call_with_a_wrong_header_is_refused_and_told_why(changes, kind):
+def test_an_rpc_with_a_wrong_header_is_refused_with_the_reason(changes, kind):
     @between_two_nodes()
     async def test(pair):
         drive = pair.bare[0]
@@ -158,7 +158,7 @@ async def test_an_impossible_time_is_refused_and_not_followed(pair):
 
 
 @between_two_nodes(links=LinkSettings(duplicate=1.0))
-async def test_a_call_that_arrives_twice_is_carried_out_once(pair):
+async def test_a_duplicate_rpc_is_executed_once(pair):
     stages = []
     drive = pair.bare[0]
     open_stage = drive.open_stage
@@ -198,7 +198,7 @@ async def give_up_after(seconds, call, *args):
 
 
 @between_two_nodes()
-async def test_nonsense_ends_its_call_and_nothing_else(pair):
+async def test_a_malformed_message_ends_only_its_own_rpc(pair):
     for nonsense in (b"GET / HTTP/1.1\r\n\r\n", bytes(100), b"\x01\0\0\0\x01\xff"):
         stream = await pair.network.transport(HERE).open_stream(THERE)
         await stream.send_all(nonsense)
@@ -209,7 +209,7 @@ async def test_nonsense_ends_its_call_and_nothing_else(pair):
 
 
 @between_two_nodes(bounds=ServingSettings(first_message_seconds=5))
-async def test_a_caller_that_says_nothing_is_let_go(pair):
+async def test_a_silent_caller_is_dropped(pair):
     stream = await pair.network.transport(HERE).open_stream(THERE)
     begun = trio.current_time()
     with pytest.raises(StreamBrokenError):
@@ -221,7 +221,7 @@ async def test_a_caller_that_says_nothing_is_let_go(pair):
 
 
 @between_two_nodes()
-async def test_what_is_submitted_in_one_tick_is_one_call(pair):
+async def test_operations_of_one_tick_share_one_rpc(pair):
     opened, sent = [], pair.network.link(HERE, THERE)
     open_stream = pair.network.open_stream
 

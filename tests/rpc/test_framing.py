@@ -1,4 +1,4 @@
-"""Frames: whatever one side says arrives as it was said, in any pieces; whatever else arrives is one named error."""
+"""Valid frames survive any fragmentation, and invalid ones raise a single kind of error."""
 
 import random
 
@@ -60,7 +60,7 @@ def test_a_window_of_sequence_numbers_detects_duplicate_rpcs():
 
 
 @given(st.lists(st.integers(0, 3 * WINDOW), max_size=200))
-def test_no_call_is_new_twice(numbers):
+def test_no_rpc_is_accepted_twice(numbers):
     guard, seen = ReplayGuard(), set()
     for number in numbers:
         new = guard.is_new(7, number)

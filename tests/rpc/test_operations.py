@@ -1,4 +1,4 @@
-"""What a node remembers of the operations that it has asked others for."""
+"""Tests how a node tracks its outstanding operations on peers."""
 
 from cluster.base.ids import DriveId
 from cluster.register.messages import Failed

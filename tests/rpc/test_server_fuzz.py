@@ -1,4 +1,4 @@
-"""For any well-formed call of a peer, the node replies or ends the call, and goes on."""
+"""A node answers or ends any well-formed RPC, and keeps running."""
 
 import string
 from random import Random
@@ -129,12 +129,12 @@ async def fuzz(bench, seed):
         nursery.cancel_scope.cancel()
 
 
-async def test_no_call_brings_a_node_with_a_memory_drive_down():
+async def test_no_rpc_crashes_a_node_with_a_memory_drive():
     for seed in range(3):
         await fuzz(MemoryBench(), seed)
 
 
-async def test_no_call_brings_a_node_with_a_real_drive_down(tmp_path):
+async def test_no_rpc_crashes_a_node_with_a_real_drive(tmp_path):
     for seed in range(3):
         directory = tmp_path / str(seed)
         directory.mkdir()

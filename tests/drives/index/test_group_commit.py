@@ -19,7 +19,7 @@ from tests.waiting import until
 
 
 class Disk:
-    """Takes batches, one at a time, when it is let."""
+    """A disk that commits one batch at a time, when the test allows it."""
 
     def __init__(self):
         self.gate = threading.Semaphore(0)
@@ -75,7 +75,7 @@ async def commits(disk, failures):
 
 
 def write(group, name, told):
-    """One operation that wants to know."""
+    """Submits one operation that waits for its commit."""
     group.batch.ctl[name] = b""
     group.schedule()
     group.when_durable(group.seq, lambda durable: told.append((name, durable)))
@@ -237,7 +237,7 @@ async def test_the_queue_is_bounded(commits):
 
 
 class Rows:
-    """An index that counts its questions."""
+    """An index that counts its queries."""
 
     losses, run = NO_LOSSES, SqlIndex.run
 

@@ -116,7 +116,7 @@ async def test_a_failed_sync_takes_the_drive_out_and_tells(bench):
 
 
 @pytest.mark.parametrize("number", [errno.EMFILE, errno.ENFILE, errno.ENOMEM])
-async def test_what_the_process_lacks_is_not_the_drives_end(bench, number):
+async def test_a_resource_shortage_of_the_process_does_not_fail_the_drive(bench, number):
     async with bench.open() as drive:
         await stage(drive, header(2), LARGE)
         bench.tools.error = OSError(number, "lacking")
@@ -134,7 +134,7 @@ async def test_what_the_process_lacks_is_not_the_drives_end(bench, number):
         assert (await drive.status()).missing_shards == 0
 
 
-def test_errors_that_are_not_known_to_be_harmless_are_the_end():
+def test_errors_that_are_not_known_to_be_harmless_fail_the_drive():
     assert classify_error(OSError(errno.EIO, "")) is ErrorClass.BROKEN
     assert classify_error(OSError(errno.EROFS, "")) is ErrorClass.BROKEN
     assert classify_error(OSError(12345, "")) is ErrorClass.BROKEN
@@ -175,7 +175,7 @@ async def test_a_directory_that_is_not_the_one_that_was_opened_is_missing(bench,
         assert not isinstance(await ask(drive, query()), Value)
 
 
-async def test_a_commit_that_hangs_takes_the_drive_out_and_lets_everybody_go(bench):
+async def test_a_hung_commit_fails_the_drive_and_releases_all_waiters(bench):
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=0.05)
     ballot, gate = at(bench, 1), threading.Event()
     async with bench.open() as drive:

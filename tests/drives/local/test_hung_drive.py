@@ -51,9 +51,7 @@ def hang(tools, verb, gate):
 
 
 @pytest.mark.parametrize("verb", ["append", "sync_file", "sync_directory"])
-async def test_a_write_or_sync_that_hangs_takes_the_drive_out_and_lets_everybody_go(
-    bench, gate, verb
-):
+async def test_a_hung_write_or_sync_fails_the_drive_and_releases_all_waiters(bench, gate, verb):
     bench.settings = attrs.evolve(bench.settings, **QUICK)
     told = []
     with trio.fail_after(60):  # the stop included: the gate is closed all the time
@@ -85,9 +83,7 @@ async def test_a_read_that_hangs_takes_the_drive_out(bench, gate):
             assert drive.state is DriveState.HUNG
 
 
-async def test_a_read_of_the_index_that_hangs_takes_the_drive_out_and_lets_everybody_go(
-    bench, gate
-):
+async def test_a_hung_index_read_fails_the_drive_and_releases_all_waiters(bench, gate):
     bench.settings = attrs.evolve(bench.settings, **QUICK)
     told = []
     with trio.fail_after(60):

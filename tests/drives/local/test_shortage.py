@@ -119,7 +119,7 @@ async def test_a_commit_that_fails_without_the_drives_fault_costs_it_a_new_start
         assert len(bugs) == isinstance(error, KeyError)
 
 
-async def test_a_bug_in_a_callback_costs_the_drive_a_new_start_and_not_the_node_its_life(tmp_path):
+async def test_a_bug_in_a_callback_restarts_the_drive_and_not_the_node(tmp_path):
     bench = LocalBench(tmp_path)
     bench.runtime = Survivor()
     async with bench.open() as drive:

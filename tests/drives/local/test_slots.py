@@ -79,7 +79,7 @@ async def until(slots: DriveSlots, *states: str) -> None:
             await trio.sleep(0.01)
 
 
-async def test_a_drive_that_is_away_comes_back_with_its_seat(machine):
+async def test_an_absent_drive_returns_to_its_slot(machine):
     async with machine.open() as slots:
         first = slots.drives
         await until(slots, "active", "active", "active")
@@ -174,7 +174,7 @@ async def test_a_drive_of_another_process_is_an_error_of_the_start_only(machine)
         await until(slots, "active", "active", "active")
 
 
-async def test_an_index_that_cannot_be_opened_is_the_end_of_the_drive(machine):
+async def test_an_index_that_cannot_be_opened_fails_the_drive(machine):
     async with machine.open():
         pass
     for log in machine.directory(1).glob("meta.db-*"):
