@@ -48,6 +48,7 @@ def test_a_session_begins_with_a_password_and_ends_when_its_user_is_disabled(con
     console.open(node, "/settings")
     console.submit_password("ann", "wrong")
     expect(page.get_by_role("alert")).to_contain_text("The name or the secret is wrong")
+    expect(page.get_by_role("alert")).to_contain_text("choose “Access key”")
     console.check("sign-in")
     console.submit_password("ann", PASSWORD)
     expect(page.get_by_role("heading", name="Settings")).to_be_visible()

@@ -15,6 +15,7 @@ const METHODS = {
   password: { label: "Password", inputs: { user: "User", password: "Password" } },
   key: { label: "Access key", inputs: { access_key: "Access key", secret_key: "Secret key" } },
 };
+const KEY_HINT = "For the root user, or a user from MinIO, choose “Access key”.";
 const MOSAIC_TILES = 96;
 const LDAP_QUESTION_MS = 3000;
 
@@ -48,7 +49,8 @@ function signInForm(methods, notice, onSignedIn) {
   const [inputs, problem] = [h("div.stack", inputsOf(method)), h("div", { role: "alert" })];
   const submit = button("Sign in", { type: "submit", kind: "primary" });
   const showError = (error) => {
-    fill(problem, errorBanner(error));
+    const mayBeKey = method === "password" && error.status === 401;
+    fill(problem, errorBanner(error), mayBeKey && h("p.hint", KEY_HINT));
     inputs.querySelector("[type=password]").select();
   };
   function onsubmit(event) {
