@@ -20,3 +20,8 @@ class MinioUserNames(dict[str, str]):
     def __missing__(self, name: str) -> str:
         """Returns our name."""
         return name
+
+
+def migrated_policy_name(built_in: str) -> str:
+    """Returns the name that a migration gives to a policy of MinIO that differs from our built-in one."""
+    return f"minio-{built_in}"

@@ -1,7 +1,7 @@
 """Handles `mc admin policy`."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any
 
@@ -9,7 +9,7 @@ from cluster.admin.api import groups, iam
 from cluster.admin.api.base import AdminError, Name
 from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
 from ext.minio.conditions import with_minio_operators
-from ext.minio.names import user_name_for
+from ext.minio.names import migrated_policy_name, user_name_for
 from ext.minio.translation import is_shared_policy, translate_policy
 from ext.minio.users import find_group, find_user, minio_user_names
 from s3.policies.conditions import PolicyError
@@ -104,7 +104,8 @@ async def _list_policies(call: MinioCall) -> object:
 
 async def _associate(call: MinioCall, *, attaches: bool) -> object:
     change = call.decode(_Association)
-    held, named = await _held_policies(call, change), set(change.policies)
+    held = await _held_policies(call, change)
+    named = _resolve_names(change.policies, held)
     changed = sorted(named - held if attaches else named & held)
     if not changed:
         raise MinioError(
@@ -121,7 +122,20 @@ async def _replace_policies(call: MinioCall) -> None:
     is_group = call.parameter("isGroup").lower() == "true"
     holder = _Association([], group=name) if is_group else _Association([], user=name)
     held = await _held_policies(call, holder)
+    named = _resolve_names(named, held)
     await _change_policies(call, holder, sorted(named - held), sorted(held - named))
+
+
+def _resolve_names(names: Iterable[str], held: set[str]) -> set[str]:
+    """Lets the name of a built-in policy stand for its migrated form, if that is held.
+
+    Otherwise a script that was written for MinIO would fail to revoke it, and mc would report success.
+    """
+    resolved: set[str] = set()
+    for name in names:
+        forms = {name, migrated_policy_name(name)} if name in BUILT_IN else {name}
+        resolved |= (forms & held) or {name}
+    return resolved
 
 
 async def _held_policies(call: MinioCall, holder: _Association) -> set[str]:

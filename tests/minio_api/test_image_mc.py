@@ -180,3 +180,20 @@ def test_a_mode_leaves_other_statements_alone_and_can_be_taken_back(mode, prefix
     opened = with_anonymous_mode(policy, "b", prefix, "public")
     assert with_anonymous_mode(opened, "b", prefix, mode) == changed
     assert with_anonymous_mode(changed, "b", prefix, "none") == policy
+
+
+def test_a_policy_that_a_migration_has_renamed_answers_to_its_old_name():
+    def held_after(line):
+        mc(f"admin policy {line}")
+        return json.loads(mc("admin user info --json local moved")).get("policyName", "")
+
+    narrow = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::one/*"}
+    mc("admin policy create local minio-readonly -", json.dumps({"Statement": [narrow]}))
+    mc("admin user add local moved moved-secret")
+    mc("admin policy attach local minio-readonly --user moved")
+    assert held_after("attach local readonly --user moved") == "minio-readonly"
+    assert held_after("set local readonly user=moved") == "minio-readonly"
+    assert not held_after("detach local readonly --user moved")
+    assert held_after("attach local readonly --user moved") == "readonly"
+    mc("admin policy attach local minio-readonly --user moved")
+    assert not held_after("detach local readonly --user moved")

@@ -37,7 +37,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from ext.minio.access_keys import ROOT_USER_POLICY
 from ext.minio.calls import minio_expiry_ms
-from ext.minio.names import user_name_for
+from ext.minio.names import migrated_policy_name, user_name_for
 from ext.minio.translation import DENY_EVERYTHING, inherits_policy, translate_policy
 from s3.policies.conditions import PolicyError
 from s3.policies.language import ARN, BUILT_IN
@@ -140,7 +140,7 @@ class _Conversion:
                     translate(for_ldap=True)
                 reads_versions = name == "readonly" and name in held  # unlike ours of that name
                 if reads_versions or (name in BUILT_IN and not _is_built_in(name, document)):
-                    ours = f"minio-{name}"
+                    ours = migrated_policy_name(name)
                     if ours in self._export.policies:
                         raise ConfigError(f"the names {name} and {ours} are both taken")  # noqa: TRY301
                     self._report(
