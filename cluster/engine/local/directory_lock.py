@@ -36,6 +36,14 @@ class DriveLock:
             self._fd = -1
 
 
+def check_file_system(locked: Path) -> None:
+    """Raises OSError if the file system of a locked directory has shut down, as when its disk is unplugged.
+
+    ext4 still answers stat then. No disk is read, because the lock file is already open.
+    """
+    os.close(os.open(locked / LOCK_FILE, os.O_RDONLY | os.O_CLOEXEC))
+
+
 class DirectoryGuard:
     """Detects that a drive's directory has been unmounted, swapped or emptied since it was opened."""
 
@@ -48,6 +56,7 @@ class DirectoryGuard:
     def is_unchanged(self) -> bool:
         """Returns whether the directory itself is as at the last check. Its inode is in use, so no disk is read."""
         try:
+            check_file_system(self._root)
             stat = self._root.stat()
         except OSError:
             return False

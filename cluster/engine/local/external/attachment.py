@@ -6,7 +6,7 @@ from pathlib import Path
 from cluster.base.ids import DriveId
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.block_devices import name_device
-from cluster.engine.local.directory_lock import DriveLock
+from cluster.engine.local.directory_lock import DriveLock, check_file_system
 from cluster.engine.local.external.location import IndexUnavailableError, attach_index, check_owner
 from cluster.engine.local.external.notes import COMMIT_NOTE, LAYOUT_NOTE, read_note, write_note
 from cluster.engine.local.file_ops import FileOps, make_private
@@ -49,6 +49,7 @@ class ExternalIndex:
     def check(self) -> str:
         """Says why the index is no longer the one that was opened, or returns "". Raises OSError in a shortage."""
         try:
+            check_file_system(self._place)
             if self._identify() == self._identity:
                 return ""
         except OSError as error:
