@@ -106,6 +106,7 @@ class RemoteS3:
         now: Returns the time in seconds since 1970.
         region: The region to sign for. It is corrected when the server names another one.
         tls: Verifies the server's certificate.
+        user_agent: With the default, storectl answers as AWS does, even if it has a dialect.
     """
 
     url: str
@@ -114,6 +115,7 @@ class RemoteS3:
     now: Callable[[], float]
     region: str = "us-east-1"
     tls: ssl.SSLContext = attrs.field(factory=ssl.create_default_context)
+    user_agent: bytes = OWN_USER_AGENT
     _idle: list[_Connection] = attrs.field(init=False, factory=list)
 
     async def aclose(self) -> None:
@@ -198,7 +200,7 @@ class RemoteS3:
         url, items, payload = urlsplit(self.url), request.encode_headers(), UNSIGNED_PAYLOAD
         if isinstance(request.body, bytes):
             payload = hashlib.sha256(request.body).hexdigest()
-        items += (b"host", url.netloc.encode()), (b"user-agent", OWN_USER_AGENT)
+        items += (b"host", url.netloc.encode()), (b"user-agent", self.user_agent)
         path = self._path(request)
         query = "&".join(f"{name}={quote(text, safe='')}" for name, text in request.query.items())
         head = RequestHead(

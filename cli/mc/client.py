@@ -37,7 +37,12 @@ class McClient:
             raise McError(f"the alias of {alias.url} has no keys: give them to `mc alias set`")
         self._token = {"x-amz-security-token": alias.session_token} if alias.session_token else {}
         self._remote = RemoteS3(
-            alias.url, alias.access_key, alias.secret_key, time.time, tls=_make_tls(alias.url)
+            alias.url,
+            alias.access_key,
+            alias.secret_key,
+            time.time,
+            tls=_make_tls(alias.url),
+            user_agent=b"storectl-mc",
         )
 
     def send(

@@ -28,7 +28,7 @@ _UNLIKE_MINIO = {
         "ignored only while a bucket keeps the setting IgnorePublicAcls."
     ),
     "policy": (
-        "A bucket policy that is set after the migration is not translated, and has the meaning that it has in AWS: "
+        "A bucket policy that is set after the migration may have the meaning that it has in AWS: "
         "it also decides signed requests, and a Deny of s3:GetObject or s3:DeleteObject does not cover versions. "
         "Check the jobs that set one."
     ),

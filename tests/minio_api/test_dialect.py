@@ -154,3 +154,13 @@ async def test_a_public_link_cannot_turn_an_object_into_a_page(kind, status):
     await send(store, "PUT", body=for_everybody(rule("Allow", "GetObject")), policy="")
     answer = await send(store, "GET", "a", is_signed=False, **{"response-content-type": kind})
     assert answer.status == status
+
+
+async def test_a_deny_that_binds_signed_requests_still_does_after_the_bucket_is_opened():
+    store = await new_store("a")
+    await send(store, "PUT", body=for_everybody(rule("Deny", "DeleteObject")), policy="")
+    kept = rule("Deny", "", Action=["s3:DeleteObject"])  # as mc writes it back
+    for _ in range(2):
+        text = for_everybody(rule("Allow", "GetObject"), kept)
+        assert (await send(store, "PUT", body=text, policy="")).status == 204
+        assert (await send(store, "DELETE", "a")).status == 403

@@ -197,3 +197,15 @@ def test_a_policy_that_a_migration_has_renamed_answers_to_its_old_name():
     assert held_after("attach local readonly --user moved") == "readonly"
     mc("admin policy attach local minio-readonly --user moved")
     assert not held_after("detach local readonly --user moved")
+
+
+def test_a_policy_has_the_meaning_that_it_has_with_the_real_client(node):
+    everybody = {"Principal": "*", "Resource": "arn:aws:s3:::denied/*"}
+    rules = {"Effect": "Allow", "Action": "s3:*"}, {"Effect": "Deny", "Action": "s3:GetObject"}
+    Path("policy.json").write_text(json.dumps({"Statement": [one | everybody for one in rules]}))
+    mc(f"alias set own {node.endpoint} {shlex.join(KEYS)}")
+    mc("mb own/denied")
+    mc("pipe own/denied/a", "secret")
+    mc("anonymous set-json policy.json own/denied")
+    assert httpx2.get(f"{node.endpoint}/denied/a?versionId=null").status_code == 403
+    assert mc("cat own/denied/a") == "secret"

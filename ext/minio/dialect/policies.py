@@ -50,7 +50,12 @@ async def _put_policy(context: Context, request: S3Request) -> Response:
     if not document["Statement"]:
         await request.access.require([Need("s3:DeleteBucketPolicy", request.bucket)])
         return await delete_bucket_policy(context, request)
-    stored = _for_unsigned(document, request.bucket)
+    # Tools read a policy, add to it, and write it back. That must not lift a Deny from signed requests.
+    former = settings_of(await find_bucket(request)).policy
+    kept = _denials_of_signed(former, request.bucket) & _denials_of_signed(
+        _encode(document), request.bucket
+    )
+    stored = document if kept else _for_unsigned(document, request.bucket)
     return await write_bucket_policy(
         context, request, text if stored == json.loads(text) else _encode(stored)
     )
@@ -101,6 +106,26 @@ def _within_bucket(statement: _Json, bucket: str) -> _Json:
     return statement | {"Resource": [*others, own, f"{own}/*"]}
 
 
+def _denials_of_signed(text: str, bucket: str) -> set[frozenset[str]]:
+    """Returns the actions and resources of each Deny that applies to everybody, whether or not they sign."""
+    try:
+        statements = parse_policy(text, of_bucket=bucket) if text else ()
+    except PolicyError:
+        return set()
+    return {
+        frozenset(pattern.text for pattern in (*one.actions, *one.resources))
+        for one in statements
+        if not (one.allow or _tests_caller(one))
+    }
+
+
+def _tests_caller(statement: Statement) -> bool:
+    principals = statement.principals
+    if not (principals and principals.everybody) or principals.excluded:
+        return True
+    return any(condition.key.startswith(_KEYS_OF_SIGNERS) for condition in statement.conditions)
+
+
 def _for_unsigned(document: _Json, bucket: str) -> _Json:
     """Limits a policy that was written for MinIO to unsigned requests. Returns any other policy unchanged.
 
@@ -127,11 +152,8 @@ def _is_for_minio(statements: Sequence[Statement]) -> bool:
 
     Other policies that only deny, such as one that demands HTTPS, have no effect on MinIO, and are meant as in AWS.
     """
-    for one in statements:
-        if not (one.principals and one.principals.everybody) or one.principals.excluded:
-            return False
-        if any(condition.key.startswith(_KEYS_OF_SIGNERS) for condition in one.conditions):
-            return False
+    if any(map(_tests_caller, statements)):
+        return False
     denials = [one for one in statements if not one.allow]
     return 0 < len(denials) < len(statements) or any(
         not one.conditions and (one.names("s3:GetObject") or one.names("s3:ListBucket"))
