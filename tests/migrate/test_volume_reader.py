@@ -4,6 +4,7 @@ import hashlib
 import itertools
 import json
 import os
+import re
 import shutil
 
 import pytest
@@ -244,4 +245,29 @@ def test_an_unknown_format_is_refused_with_the_way_out(drive):
     path = drive / ".minio.sys/format.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | {"version": "2"}))
     with pytest.raises(ConfigError, match="start MinIO on the volume"):
+        open_volume([drive])
+
+
+def test_a_deleted_version_that_awaits_replication_stays_deleted(drive):
+    path = drive / "plain/SHA1/xl.meta"
+    stored = path.read_bytes()
+    [checksum] = re.findall(rb"\xb4x-minio-internal-crc\xc4\x15.{21}", stored, re.DOTALL)
+    forge(drive, "SHA1", checksum, b"\xbcx-minio-internal-purgestatus\xc4\x0darn:a=FAILED;")
+    found = open_volume([drive]).find("plain", "SHA1")
+    assert (found.versions, found.findings) == ([], [])
+
+
+def test_the_files_of_the_longest_key_are_no_gaps(drive):
+    key = "/".join(["a" * 204] * 5)
+    shutil.copytree(drive / "plain/described", drive / "plain" / key)
+    assert findings([drive]) == {}
+    assert data_of(newest([drive], key))
+
+
+def test_a_format_cannot_claim_millions_of_sets(drive):
+    path = drive / ".minio.sys/format.json"
+    stored = json.loads(path.read_text())
+    stored["xl"]["sets"] *= 20_000
+    path.write_text(json.dumps(stored))
+    with pytest.raises(ConfigError, match="damaged"):
         open_volume([drive])

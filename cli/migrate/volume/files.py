@@ -3,6 +3,7 @@
 import enum
 import heapq
 import os
+import re
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -14,6 +15,7 @@ from cli.migrate.volume.gaps import GAP_METADATA, GAP_NAME, GAP_SPECIAL, GapErro
 SLASH_SUFFIX = "__XLDIR__"  # stands for the slash at the end of a key
 MAX_METADATA_FILE_BYTES = 64 << 20
 _MAX_KEY_BYTES = 1024
+_BELOW_KEY = re.compile(r"(/[0-9a-f-]{36})?(/xl\.meta[^/]*|/part\.[^/]+)?\Z")
 _NAMES_AT_ONCE = 200_000
 
 
@@ -80,7 +82,7 @@ def walk_drives(drives: Sequence[Path], top: str, prefix: str = "") -> Iterator[
             below, holders = heapq.heappop(waiting)
             yield from walk_drives(holders, top, below)
         printable = os.fsencode(path).decode(errors="backslashreplace")
-        if printable != path or len(key_of_path(path).encode()) > _MAX_KEY_BYTES:
+        if printable != path or _is_too_long(path):
             yield TreeEntry(printable, FileKind.UNREADABLE, entry.drives, GAP_NAME)
             continue
         yield entry._replace(path=path)
@@ -119,6 +121,14 @@ def scan_drives(
             _, kind, text = name
             yield TreeEntry(text, kind, found[name], GAP_SPECIAL if kind is kind.UNREADABLE else "")
         after = last
+
+
+def _is_too_long(path: str) -> bool:
+    """The names of an object's own files are not part of its key."""
+    return (
+        len(path.encode()) > _MAX_KEY_BYTES
+        and len(key_of_path(_BELOW_KEY.sub("", path)).encode()) > _MAX_KEY_BYTES
+    )
 
 
 def _names(drive: Path, path: str) -> Iterator[tuple[str, FileKind, str]]:

@@ -22,7 +22,8 @@ _NAME_ALL = "Name the drives of all its servers, or run `storectl migrate` with 
 class _Placement(msgspec.Struct, frozen=True):
     version: str = ""
     this: str = ""
-    sets: tuple[tuple[str, ...], ...] = ()  # the ids of the drives of this drive's pool
+    # The ids of the drives of this drive's pool.
+    sets: Annotated[tuple[tuple[str, ...], ...], msgspec.Meta(max_length=10_000)] = ()
 
 
 class _Format(msgspec.Struct, frozen=True):

@@ -1,6 +1,7 @@
 """Parses the file xl.meta, in which one drive records all versions of one key."""
 
 import io
+import re
 import uuid
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,6 +16,7 @@ from cli.migrate.volume.gaps import GAP_FORMAT, GapError, as_gap
 
 _MAGIC, _VERSION = b"XL2 ", b"\1\0\3\0"
 _NEWEST_ENCODING = 3
+_PURGE_STATUS = re.compile(b"PENDING|FAILED|COMPLETE")
 _MAX_NAME_BYTES = 36  # of inline data, which is named by its version id
 # How many bytes of a number or of a length follow these type bytes of MessagePack.
 _WIDTHS = {
@@ -105,8 +107,13 @@ def parse_xl_meta(file: BinaryIO) -> list[XlVersion]:
         for _ in range(_number(entries)):
             _string(entries)  # a summary of the entry
             versions.append(_version_of(_ENTRY.decode(_string(entries)), inline))
-    # A free version is no version, but a reminder to delete data from a tier.
-    return [one for one in versions[::-1] if "x-minio-internal-free-version" not in one.metadata]
+    return [one for one in versions[::-1] if not _is_deleted(one.metadata)]
+
+
+def _is_deleted(metadata: Mapping[str, bytes]) -> bool:
+    """Returns whether an entry is only a reminder to delete a version from a tier or from a replica."""
+    purge = _PURGE_STATUS.search(metadata.get("x-minio-internal-purgestatus", b""))
+    return purge is not None or "x-minio-internal-free-version" in metadata
 
 
 def _version_of(entry: _Entry, inline: Mapping[bytes, int]) -> XlVersion:
