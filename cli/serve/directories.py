@@ -19,6 +19,7 @@ import msgspec
 
 from cli.serve.launch import ADMIN_PORT, Launch, free_address
 from cluster.base.errors import ConfigError
+from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.format import COPIES
 from cluster.state.config import Config, expand_range
@@ -118,13 +119,19 @@ def check_directories(directories: Sequence[Path], state: Path) -> None:
 
 def _find_homes(directories: Sequence[Path], *, imports: bool) -> list[Path]:
     """Returns the directories that hold the node's own files. It waits for slow disks while all others are empty."""
-    names = DEFAULT_DRIVE, f"{HIDDEN_HOME}/{DEFAULT_DRIVE}", MINIO_DIRECTORY
+    hidden_drive = f"{HIDDEN_HOME}/{DEFAULT_DRIVE}"
+    names = DEFAULT_DRIVE, hidden_drive, MINIO_DIRECTORY
     found: dict[Path, set[str]] = {}
     while not any(found.values()) and found.keys() != set(directories):
         found = call_for_directories(
             lambda one: {name for name in names if os.access(one / name, os.F_OK)}, directories
         )
     present = set[str]().union(*found.values())
+    if present >= {DEFAULT_DRIVE, hidden_drive}:
+        raise ConfigError(
+            f"these directories hold two stores: one from MinIO in {HIDDEN_HOME}, and one in {DEFAULT_DRIVE} and "
+            f"{DEFAULT_STATE}. Nothing was changed. Check that all volumes are mounted, or move one store away"
+        )
     for volume in (one for one in found if MINIO_DIRECTORY in found[one]):
         if DEFAULT_DRIVE in present:
             raise ConfigError(
@@ -138,7 +145,9 @@ def _find_homes(directories: Sequence[Path], *, imports: bool) -> list[Path]:
                 "MinIO in place. A cluster is not imported in place: start storectl on new volumes, and copy the data "
                 'with `storectl migrate`, from the running MinIO or from all its drives. See "Migrating from MinIO"'
             )
-    is_hidden = present and DEFAULT_DRIVE not in present
+    # If no volume is mounted, only the spare record shows that the store was imported.
+    spare = SpareRecord.locate([directories[0] / hidden_drive], os.environ).path / NODE_FILE
+    is_hidden = DEFAULT_DRIVE not in present if present else os.access(spare, os.F_OK)
     return [one / HIDDEN_HOME if is_hidden else one for one in directories]
 
 

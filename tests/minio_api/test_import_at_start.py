@@ -13,8 +13,17 @@ import httpx2
 import pytest
 
 from cli.s3_client import S3Refusal, send_s3
+from cli.serve.directories import launch_in
+from cluster.base.errors import ConfigError
+from tests.e2e.moves import mounted
 from tests.migrate.stores import connect
-from tests.migrate.volumes import contents, expected_contents, unpack_sample
+from tests.migrate.volumes import (
+    contents,
+    expected_contents,
+    flip_byte,
+    unpack_sample,
+    write_file_mode,
+)
 from tests.minio_api.importing import ImportingServer
 from tests.waiting import block_until
 
@@ -200,3 +209,95 @@ def test_space_is_checked_before_anything_is_copied(tmp_path):
         server.remove_minio("--yes").check_returncode()
         assert server.minio_files() == {}
         assert server.ask("GET", "/bucket/sparse") == (200, bytes(3))
+
+
+def server_on_plain_files(directory):
+    write_file_mode(directory / "data")
+    os.utime(directory / "data/.minio.sys", (0, 0))
+    return ImportingServer([directory / "data"])
+
+
+@pytest.mark.long
+def test_an_original_that_has_decayed_is_not_blamed_on_its_copy(tmp_path):
+    server = server_on("single", tmp_path)
+    with server.serving():
+        flip_byte(next(tmp_path.glob("data/plain/described/*/part.1")), 1000)
+        done = server.remove_minio("--dry-run")
+        assert (done.returncode, "its original cannot" in done.stdout) == (0, True)
+
+
+@pytest.mark.long
+def test_data_that_has_lost_its_metadata_is_not_removed(tmp_path):
+    server = server_on("single", tmp_path)
+    (tmp_path / "data/plain/described/xl.meta").unlink()
+    with server.serving():
+        server.remove_minio("--yes").check_returncode()
+    assert [one.name for one in server.minio_files() if one.is_file()] == ["part.1"]
+
+
+@pytest.mark.long
+def test_nothing_is_removed_from_a_volume_that_was_not_imported(tmp_path):
+    server, other = server_on_plain_files(tmp_path), server_on_plain_files(tmp_path / "other")
+    (other.drives[0] / ".minio.sys/format.json").write_text("of an unknown release")
+    before = other.minio_files()
+    with server.serving():
+        assert "has no record" in server.remove_minio(str(other.drives[0]), "--yes").stderr
+    assert other.minio_files() == before
+
+
+@pytest.mark.long
+def test_a_plain_file_that_came_after_the_verification_is_not_removed(tmp_path):
+    server = server_on_plain_files(tmp_path)
+    (obstacle := tmp_path / "data/.minio.sys.removed").touch()
+    with server.serving():
+        assert server.remove_minio("--yes").returncode == 1
+        obstacle.unlink()
+        (tmp_path / "data/files").mkdir()
+        (late := tmp_path / "data/files/late").write_text("the only copy")
+        assert "--accept-loss" in server.remove_minio("--yes").stderr
+    assert late.exists()
+
+
+@pytest.mark.long
+def test_a_link_in_the_place_of_the_report_is_not_followed(tmp_path):
+    server = server_on_plain_files(tmp_path)
+    (outside := tmp_path / "outside").write_text("kept")
+    (tmp_path / "data/.storectl").mkdir()
+    (tmp_path / "data/.storectl/import-report.jsonl").symlink_to(outside)
+    with server.serving():
+        assert outside.read_text() == "kept"
+
+
+@pytest.mark.long
+def test_restrictions_in_the_stored_configuration_are_gaps(tmp_path):
+    server = server_on_plain_files(tmp_path)
+    stored = {
+        "api": {"_": [{"key": "root_access", "value": "off"}]},
+        "policy_plugin": {"_": [{"key": "url", "value": "http://opa"}]},
+    }
+    (tmp_path / "data/.minio.sys/config").mkdir()
+    (tmp_path / "data/.minio.sys/config/config.json").write_text(json.dumps(stored))
+    os.utime(tmp_path / "data/.minio.sys", (0, 0))
+    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="2"):
+        assert "gaps=2" in server.log.read_text()
+
+
+@pytest.mark.long
+@pytest.mark.mounts
+def test_no_empty_store_replaces_imported_volumes_that_are_not_mounted(tmp_path):
+    home = {"XDG_STATE_HOME": str(tmp_path / "home")}
+    with mounted(tmp_path / "data", 128), mounted(tmp_path / "second", 128):
+        server = server_on_plain_files(tmp_path)
+        server.drives.append(tmp_path / "second")
+        with server.serving(**home):
+            block_until(lambda: any(tmp_path.glob("home/storectl/*/node.json")))
+    with server.started(**home) as process:
+        block_until(lambda: process.poll() or " listening " in server.log.read_text())
+    assert "Mount the disks" in server.log.read_text()
+
+
+def test_a_store_that_an_older_version_has_formed_does_not_hide_the_imported_one(tmp_path):
+    for home in tmp_path, tmp_path / ".storectl":
+        (home / "storectl-drive").mkdir(parents=True)
+    with pytest.raises(ConfigError, match="two stores"):
+        launch_in([str(tmp_path)], imports=True)

@@ -1,7 +1,8 @@
 """Removes MinIO's files after a verification. Everything here blocks.
 
 A plan in the first volume records that the verification has passed, because it cannot be repeated on a part of the
-files. MinIO's own directory goes last, so that until then a start of MinIO is noticed, and voids the plan.
+files. MinIO's own directory goes last, so that until then a start of MinIO is noticed, and voids the plan. Plain files can be
+added without MinIO, so they are verified each time.
 """
 
 import os
@@ -36,7 +37,7 @@ from s3.remote import RemoteError
 
 _PLAN_FILE = f"{HIDDEN_HOME}/removal.json"
 _DISCARDED = f"{MINIO_DIRECTORY}.removed"
-_OBJECT_FILE = re.compile(r"/(xl\.meta(\.bkp)?|[0-9a-f-]{36}/part\.[0-9]+(\.meta)?)\Z")
+_PART_FILE = re.compile(r"/[0-9a-f-]{36}/part\.[0-9]+(\.meta)?\Z")
 
 
 class _RemovalPlan(msgspec.Struct, frozen=True):
@@ -52,7 +53,7 @@ def remove_minio_files(
     record = _find_record(volumes, state)
     activity, remaining = read_activity(volumes), list(filter(has_minio_files, volumes))
     plan = _read_plan(volumes[0])
-    if remaining and (plan is None or not activity <= plan.activity):
+    if remaining and (plan is None or plan.has_plain_files or not activity <= plan.activity):
         volume = open_volume(volumes)
         plan = _RemovalPlan(activity, list(volume.bucket_names()), isinstance(volume, FileVolume))
         left_out = MigrationReport()
@@ -65,6 +66,8 @@ def remove_minio_files(
             paragraph("MinIO's files will be removed, and with them the way back to MinIO.")
             confirm(yes=yes)
             require_stopped(volumes, activity)
+            if plan.has_plain_files:
+                _require_unchanged(volume, fingerprint)
             write_private(volumes[0] / _PLAN_FILE, msgspec.json.encode(plan))
     if is_dry_run:
         paragraph("Nothing was removed.")
@@ -83,6 +86,9 @@ def _find_record(volumes: Sequence[Path], state: Path) -> ImportRecord:
             f"the node at {state} has not finished an import of {volumes[0]}: name the directories of its "
             "`storectl server`, and wait until it is ready"
         )
+    for volume in filter(has_minio_files, volumes):
+        if read_import_record([volume], clusters) is None:
+            raise ConfigError(f"{volume} has no record of this import: leave it out")
     return record
 
 
@@ -105,6 +111,13 @@ def _require_all_imported(fingerprint: str, record: ImportRecord, report: Path) 
         )
 
 
+def _require_unchanged(volume: Volume, fingerprint: str) -> None:
+    if survey_volume(volume, MigrationReport()).fingerprint != fingerprint:
+        raise ConfigError(
+            "files have changed since the verification began, so nothing was removed. Stop whatever writes them"
+        )
+
+
 def _verify(volume: Volume, state: Path) -> None:
     try:
         report = trio.run(verify_import, volume, state)
@@ -117,15 +130,15 @@ def _verify(volume: Volume, state: Path) -> None:
     print_findings(report)
     if not report.is_complete:
         raise ConfigError(
-            "some copies are damaged, so nothing was removed. Delete those versions from the store, and copy them "
-            "again with `storectl migrate`"
+            "some copies are damaged or differ, so nothing was removed. Download those that can be read, since the "
+            "original may be the damaged one. Then delete them from the store, and run `storectl migrate`"
         )
 
 
 def _carry_out(plan: _RemovalPlan, volumes: Sequence[Path], remaining: Sequence[Path]) -> None:
     for volume in remaining:
         for bucket in volume.iterdir():
-            if bucket.name in plan.buckets:
+            if bucket.name in plan.buckets and bucket.is_dir():
                 _remove_bucket(bucket, has_plain_files=plan.has_plain_files)
         sync_directory(volume)
         (volume / MINIO_DIRECTORY).rename(volume / _DISCARDED)
@@ -140,7 +153,11 @@ def _remove_bucket(bucket: Path, *, has_plain_files: bool) -> None:
     """Removes the objects and the empty directories. It follows no links, and leaves all that MinIO did not serve."""
     for path, directories, files, parent in os.fwalk(bucket, topdown=False):
         for name in files:
-            if has_plain_files or _OBJECT_FILE.search(f"{path}/{name}"):
+            # A part without metadata was not imported. The walk reaches xl.meta after the parts.
+            is_part = _PART_FILE.search(f"{path}/{name}") and os.access(
+                "../xl.meta", os.F_OK, dir_fd=parent
+            )
+            if has_plain_files or is_part or name in {"xl.meta", "xl.meta.bkp"}:
                 os.unlink(name, dir_fd=parent)
         for name in directories:
             with suppress(OSError):

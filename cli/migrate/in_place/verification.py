@@ -81,10 +81,12 @@ class _BucketComparison:
             is_gone = error.status in {404, 412}
             report(_GONE if is_gone else f"The copy cannot be read. {error}", is_loss=not is_gone)
             return
+        stored = run.source.original(self._name, key, original)
         try:
-            wanted = await digest_of(
-                run.source.original(self._name, key, original).open(), "sha256"
-            )
+            wanted = await digest_of(stored.open(), "sha256")
+            if wanted != found:  # the original may have decayed since the import
+                await stored.verify()
+                wanted = await digest_of(stored.open(), "sha256")
         except RemoteError as error:
             report(f"The copy can be read, but its original cannot. {error}")
             return

@@ -8,7 +8,8 @@ import os
 import shlex
 import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import attrs
@@ -23,6 +24,7 @@ from cli.migrate.output import describe_subject
 from cli.migrate.report import MigrationReport
 from cli.migrate.run import MinioImport, migrate_store
 from cli.migrate.volume.base import Volume
+from cli.migrate.volume.configuration import report_stored_restrictions
 from cli.migrate.volume.identities import read_identities
 from cli.migrate.volume.opening import open_volume
 from cli.migrate.volume.source import VolumeSource
@@ -82,8 +84,7 @@ class _Worker:
     def import_all(self) -> None:
         """Begins or resumes the import, and records its end."""
         volume, path = open_volume(self._volumes), self._volumes[0] / REPORT_FILE
-        with path.open("w", encoding="utf-8") as file:
-            report = MigrationReport(file)
+        with _begin_report(path, volume) as report:
             survey = survey_volume(volume, report)
         require_unused(self._volumes, self._activity)
         self._require_accepted(report)
@@ -93,8 +94,7 @@ class _Worker:
                 "MinIO has changed its data since the import began. No client has been served yet, so nothing is "
                 f"lost if you remove {self._own_files}, and start again"
             )
-        with path.open("w", encoding="utf-8") as file:
-            report = MigrationReport(file)
+        with _begin_report(path, volume) as report:
             progress = self._copy(volume, survey, report)
         _send(replace(progress, step="checking that it has stopped"))
         require_stopped(self._volumes, self._activity)
@@ -189,6 +189,15 @@ class _Worker:
     def _own_files(self) -> str:
         homes = shlex.join(str(volume / HIDDEN_HOME) for volume in self._volumes)
         return f"{homes} (and the state directory, if you have put it elsewhere)"
+
+
+@contextmanager
+def _begin_report(path: Path, volume: Volume) -> Iterator[MigrationReport]:
+    path.unlink(missing_ok=True)  # the volume may have come with a link of this name
+    with path.open("x", encoding="utf-8") as file:
+        report = MigrationReport(file)
+        report_stored_restrictions(volume, report)
+        yield report
 
 
 def _send_findings(report: MigrationReport) -> None:

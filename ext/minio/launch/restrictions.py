@@ -34,8 +34,8 @@ _ROOT_ADVICE = (
 )
 
 
-def refuse_restrictions(environment: Mapping[str, str]) -> None:
-    """Raises ConfigError with the name of each restriction that would not be in force, and what to do instead."""
+def find_restrictions(environment: Mapping[str, str]) -> dict[str, str]:
+    """Returns what to do instead of each variable whose restriction would not be in force."""
     found = {
         name: advice
         for name, value in environment.items()
@@ -46,7 +46,12 @@ def refuse_restrictions(environment: Mapping[str, str]) -> None:
     }
     if (environment.get(_ROOT_ACCESS) or "on").lower() not in ON_VALUES:
         found[_ROOT_ACCESS] = _ROOT_ADVICE
-    if found:
+    return found
+
+
+def refuse_restrictions(environment: Mapping[str, str]) -> None:
+    """Raises ConfigError with the name of each restriction that would not be in force, and what to do instead."""
+    if found := find_restrictions(environment):
         each = "".join(f". {name}: {advice}" for name, advice in sorted(found.items()))
         raise ConfigError(
             f"storectl does not enforce these restrictions, and starts only if you unset them{each}"

@@ -1,0 +1,44 @@
+"""Finds the restrictions of access that `mc admin config set` has stored on a volume. None of them is imported."""
+
+import msgspec
+
+from cli.migrate.report import Finding, MigrationReport
+from cli.migrate.volume.base import Volume
+from cli.migrate.volume.gaps import GapError, as_gap
+from ext.minio.launch.restrictions import find_restrictions
+
+_OF_ACCESS = ("api", "root_access"), ("policy_plugin", "url"), ("policy_opa", "url")
+_UNREADABLE = "MinIO's configuration cannot be read. Whatever `mc admin config set` has restricted is allowed here."
+_ORIGINS = (
+    "This stored setting is not imported. Make sure that MINIO_API_CORS_ALLOW_ORIGIN has its value."
+)
+
+
+class _Setting(msgspec.Struct, frozen=True):
+    key: str
+    value: str
+
+
+_CONFIGURATION = msgspec.json.Decoder(dict[str, dict[str, list[_Setting] | None] | None])
+
+
+def report_stored_restrictions(volume: Volume, report: MigrationReport) -> None:
+    """Reports a loss for each setting without which a key could do more than on MinIO. It blocks."""
+    try:
+        with as_gap():
+            stored = _CONFIGURATION.decode(volume.read_own("config/config.json") or b"{}")
+    except GapError:
+        report.add(Finding(is_loss=False, reason=_UNREADABLE, subject="configuration"))
+        return
+
+    def value_of(section: str, key: str) -> str:
+        settings = (stored.get(section) or {}).get("_") or ()
+        return next((one.value for one in settings if one.key == key), "")
+
+    for section, key in _OF_ACCESS:
+        as_variable = {f"MINIO_{section}_{key}".upper(): value_of(section, key)}
+        for advice in find_restrictions(as_variable).values():
+            reason = f"This restriction in MinIO's configuration is not enforced: {advice}."
+            report.add(Finding(is_loss=True, reason=reason, subject=f"{section} {key}"))
+    if value_of("api", "cors_allow_origin") not in {"", "*"}:
+        report.add(Finding(is_loss=False, reason=_ORIGINS, subject="api cors_allow_origin"))
