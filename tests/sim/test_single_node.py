@@ -5,6 +5,7 @@ import pytest
 from tests.sim.checkers import ViolationError
 from tests.sim.mutants import MUTANTS, Forgetful
 from tests.sim.run import simulate
+from tests.sim.seeds import find_violation
 from tests.sim.single_node import scenario
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -18,12 +19,7 @@ def test_acknowledging_before_the_commit_is_caught():
     async def mutant(rng, trace):
         await scenario(rng, trace, mutate=Forgetful)
 
-    for seed in range(150):
-        try:
-            simulate(mutant, seed=seed)
-        except BaseException:
-            return
-    raise AssertionError("the checkers did not notice")
+    find_violation(mutant, range(150), "")
 
 
 @pytest.mark.parametrize("name", MUTANTS)
