@@ -3,6 +3,7 @@
 `make docs` puts the same figures into docs/reference/hardware.md. They were measured on models of hard disks.
 """
 
+import math
 from collections.abc import Iterator, Sequence
 
 import attrs
@@ -42,6 +43,8 @@ class DriveHardware:
 def estimate_rebuild(size_bytes: float, objects: str) -> str:
     """Returns how long the rebuild of a hard disk takes, for a key of REBUILD_MB_PER_SECOND."""
     hours = size_bytes / (REBUILD_MB_PER_SECOND[objects] * 1e6) / 3600
+    if hours < 1:
+        return f"{math.ceil(hours * 60)} min"
     return f"{hours:.1f} hours" if hours < 48 else f"{hours / 24:.1f} days"
 
 
