@@ -25,7 +25,7 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import THREADS, FileThreads
 
 _MAX_FILES = 32  # in one group; this bounds its duration and its threads
-_MANY_SHARDS = THREADS + 1  # so many writers would queue for the threads of the drive
+_MANY_SHARDS = 2 * THREADS + 1  # fewer are faster in two turns of the threads (measured)
 # A slow sync adds one to a drive's score, and a fast one subtracts three. The drive therefore counts as slow if more
 # than three quarters of its syncs are, which a busy CPU alone rarely causes.
 _FAST_PENALTY, _SLOW_SCORE, _MAX_SCORE = 3, 6, 24
