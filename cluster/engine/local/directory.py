@@ -3,7 +3,6 @@
 Everything in this module blocks and must run in a thread.
 """
 
-import math
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -82,7 +81,7 @@ class DriveDirectory:
         self.root, self._vfs, self._files = root, vfs, files
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
         self.may_retry = False  # the last batch failed for a reason outside the drive
-        self._log_checked_at = -math.inf
+        self._log_checked_at = time.monotonic()  # noqa: TID251 - threads have no Trio clock
         self._lock = DriveLock(root)
         with ExitStack() as on_error, ExitStack() as verifying:
             on_error.callback(self._lock.release)
