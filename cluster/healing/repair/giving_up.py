@@ -34,6 +34,7 @@ from cluster.register.mutations import AttributesAre, DeleteVersion, find_versio
 from cluster.register.records import EMPTY, Part, Version, encode_state
 
 _DELETION = Cause("delete")  # subscribers see an ordinary deletion of the version
+_MAX_CHECKS = 3  # an object that was given up just before may have let the layout move on
 _CHANGED = "the object or the layout has changed during the check: try again"
 
 
@@ -126,14 +127,18 @@ class GivingUp:
             raise ConfigError(
                 f"the tier {version.tiered.tier} holds this version, so it cannot be given up"
             )
-        epoch = context.layout().epoch
-        if not await self._is_lost(ref, version):
-            raise ConfigError("its data can be read or repaired, so it cannot be given up")
-        # Shards also disappear when a body is recoded, or moves to other drives or to a tier.
-        now = find_version((await context.table.read(ref)).state, version_id)
-        if now != version or context.layout().epoch != epoch:
-            raise UnavailableError(_CHANGED)
-        return AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes)
+        for _ in range(_MAX_CHECKS):
+            epoch = context.layout().epoch
+            if not await self._is_lost(ref, version):
+                raise ConfigError("its data can be read or repaired, so it cannot be given up")
+            # Shards also disappear when a body is recoded, or moves to other drives or to a tier.
+            if find_version((await context.table.read(ref)).state, version_id) != version:
+                break
+            if context.layout().epoch == epoch:
+                return AttributesAre(
+                    version_ballot=version.version_ballot, attributes=version.attributes
+                )
+        raise UnavailableError(_CHANGED)
 
     async def _is_lost(self, ref: RegisterRef, version: Version) -> bool:
         context = self._store.context
