@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.base.clock import Ballot
+from cluster.base.clock import MAX_HLC, MAX_LOGICAL, MAX_PROPOSER, Ballot
 from cluster.base.ids import BucketId, UploadId
 from cluster.engine.index.rows import pack_bodies, unpack_bodies
 from cluster.register.keys import (
@@ -37,7 +37,9 @@ NUMBERS = st.integers(0, 2**40)
 IDS = st.binary(min_size=16, max_size=16)
 TEXT = st.text(max_size=6)
 BYTES = st.binary(max_size=6)
-BALLOTS = st.builds(Ballot, NUMBERS, NUMBERS, NUMBERS)
+BALLOTS = st.builds(
+    Ballot, *(st.integers(0, most) for most in (MAX_HLC, MAX_LOGICAL, MAX_PROPOSER))
+)
 PARTS = st.builds(
     Part, number=NUMBERS, size=NUMBERS, etag=TEXT, attributes=BYTES, data_id=IDS, intro=BALLOTS,
     codec=TEXT, set_id=NUMBERS, k=NUMBERS, m=NUMBERS, block=NUMBERS, staged=NUMBERS, digest_root=IDS,
