@@ -136,7 +136,7 @@ class DelegatedS3:
     async def _identify(self, call: S3Call, caller: S3Caller) -> Identity:
         """Returns the identity with which a call is authorized. Raises S3Error or ClusterError."""
         if reason := self._refusal():
-            raise S3Error("ServiceUnavailable", reason)
+            raise S3Error("ServiceUnavailable", reason, reason=reason)
         # An empty key must not turn DeleteObject into DeleteBucket.
         if call.bucket == "" or call.key == "" or (call.key and call.bucket is None):
             raise S3Error("InvalidRequest", "The name of the bucket or the key is empty.")

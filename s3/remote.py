@@ -90,9 +90,6 @@ class _AdminError(msgspec.Struct, rename="pascal"):
     message: str = ""
 
 
-_ADMIN_ERROR = msgspec.json.Decoder(_AdminError)
-
-
 class _Connection(httpcore2.AsyncHTTP11Connection):
     READ_NUM_BYTES = 1 << 20  # with the default of 64 KiB, a large body takes four times the CPU
 
@@ -253,7 +250,7 @@ class RemoteS3:
             error = parse_xml(body, "Error")
         except S3Error:
             with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
-                found = _ADMIN_ERROR.decode(body)
+                found = msgspec.json.decode(body, type=_AdminError)
                 return RemoteError(self.url, status, found.code, found.message)
             error = Element("Error")
         code = error.get("Code") or f"HTTP {status}"

@@ -209,8 +209,8 @@ class AdminService:
         """Executes a request for a caller who is allowed its action. Raises only AdminError."""
         with supervise_operation(request, caller, self.emit):
             # A resumed import would undo the change. A node that cannot even start may need one.
-            is_held = self.node.import_status and self.node.waits is None
-            if is_held and request.is_change() and not self.is_for_import:
+            is_foreign_change = request.is_change() and not self.is_for_import
+            if is_foreign_change and self.node.import_status and self.node.waits is None:
                 raise AdminError(503, self.node.import_status)
             handler = self.operations.find(request.route).handler
             response = await handler(

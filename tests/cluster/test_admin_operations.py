@@ -35,6 +35,7 @@ class Untouchable:
 
 
 class Node:
+    import_status = ""
     core = Untouchable()
     core.gateways = GatewayGroup(Untouchable())
 

@@ -37,7 +37,7 @@ def test_all_documented_files_move_and_those_of_the_operator_stay(tmp_path):
         .split("\n## ")[0]
     )
     names = set(re.findall(r"`(.+?)`", " ".join(re.findall(r"(?m)^\|(.*?)\|", table))))
-    names -= {"admin.sock", "endpoint.json", "fork.json", "moved-to", "moving-from"}
+    names -= {"admin.sock", "endpoint.json", "fork.json", "import/", "moved-to", "moving-from"}
     make_state(old / "former")
     for name in *names, "storectl.toml":
         (old / name).touch()
