@@ -201,6 +201,7 @@ class Bench:
             loaded = LoadedNode(node, directory, self.seconds)
             loaded.ask("PUT", "/bench")
             yield loaded
+            _stop([node])
         finally:
             if node.process is not None:
                 node.kill()
@@ -223,6 +224,7 @@ class Bench:
                 loaded = LoadedNode(first, directory, self.seconds, peers)
                 loaded.ask("PUT", "/bench")
                 yield loaded
+                _stop(cluster.nodes)
         finally:
             shutil.rmtree(directory)
 
@@ -261,6 +263,15 @@ class Bench:
         """Print a row, and keep it for the table."""
         self.rows.append(row)
         print(json_line(row), flush=True)
+
+
+def _stop(nodes):
+    """The CPU time of a killed node's workers would count as that of other programs."""
+    running = [node for node in nodes if node.process is not None]
+    for node in running:
+        node.process.terminate()
+    for node in running:
+        node.wait_stopped()
 
 
 def _environment(directory, settings, *, tls):
