@@ -53,5 +53,6 @@ SSDs under the same load wear out together, so watch their SMART data.
 |---|---:|---:|---:|
 {_REBUILDS}
 
-The times are extrapolated from short runs, and a heavy load makes them longer. The store has one parity shard less
-meanwhile, so use at least two with hard disks."""
+The times are extrapolated from short runs on one node. Three nodes that shared two cores took twice as long, and a full
+load makes them four times as long. The store has one parity shard less meanwhile, so
+use at least two with hard disks."""

@@ -12,10 +12,8 @@ from cluster.admin.api.diagnosis import CheckResult
 
 CACHE_BYTES_PER_ROW = 30  # of page cache, with which a lookup takes two reads (ADR 92)
 CACHE_SHARE = 0.5  # of a node's memory; the rest is for processes and file systems
-REBUILD_MB_PER_SECOND = {
-    "16 MiB": 41.0,
-    "1 MiB": 10.5,
-}  # of one hard disk, by the size of the objects
+# Of one hard disk in a single node, by the size of the objects.
+REBUILD_MB_PER_SECOND = {"16 MiB": 67.0, "1 MiB": 27.0}
 SMALL_PUT_KIB = {
     "xfs": 42,
     "ext4": 44,
