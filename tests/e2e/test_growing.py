@@ -102,6 +102,19 @@ def use_new_nodes(cluster):
     assert f"node {away['name']}" in away["reason"]
 
 
+def test_a_node_in_maintenance_serves_but_is_not_ready(tmp_path):
+    with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
+        first, second, _ = cluster.nodes
+        said(first, "heal", "pause")
+        said(second, "node", "maintenance", "on")
+        assert not is_ready(second)
+        with contextlib.closing(cluster.client(1)) as client:
+            assert ask(client, "GET", "/old/key") == (200, body(300_000))
+        said(second, "node", "maintenance", "off")
+        assert is_ready(second)
+        assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
+
+
 def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
     with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
         first, second, third = cluster.nodes
@@ -109,18 +122,10 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         said(first, "heal", "pause")  # the nodes that joined receive no data
         assert refused(first, "node", "remove", "7")[0] == exits.NOT_FOUND
         assert refused(first, "node", "remove", "x")[0] == exits.NOT_FOUND
-        assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
         status, why = refused(first, "node", "remove", str(own))
         assert (status, "cannot remove itself" in why) == (exits.CONFIG, True)
         status, why = refused(second, "node", "remove", str(own))
         assert (status, "retire" in why) == (exits.CONFIG, True)
-
-        said(second, "node", "maintenance", "on")
-        assert not is_ready(second)
-        with contextlib.closing(cluster.client(1)) as client:
-            assert ask(client, "GET", "/old/key") == (200, body(300_000))
-        said(second, "node", "maintenance", "off")
-        assert is_ready(second)
 
         host = Config().node_name
         names = {row["node"]: row["name"] for row in said(first, "node", "list")}
