@@ -70,7 +70,7 @@ def _exported(kind: str, text: bytes) -> object:
     is_enabled = key.get("status", "") in ("", "on", "enabled")
     if kind == "users":
         return key | {"status": "enabled" if is_enabled else "disabled"}
-    # Whoever can forge this token can also write any other identity, so its signature is not verified.
+    # A forger of this token could also write any other identity, so its signature is not verified.
     _, payload, _ = str(key.get("sessionToken")).split(".")
     claims = _decode(payload)
     policy = claims.get("sessionPolicy")
