@@ -1,4 +1,4 @@
-"""Throttles background work, so that clients hardly notice it and it still keeps up (ADR 28).
+"""Throttles background work, so that clients hardly notice it and it still keeps up (ADR 90).
 
 Each drive has one Throttle. Work runs at full speed while nothing competes with it. Otherwise each piece is followed by
 a delay, a multiple of the time that the piece took, which depends on the priority. No priority waits for another one,

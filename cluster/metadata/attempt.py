@@ -47,7 +47,7 @@ FetchBodies = Callable[[KeyState], Awaitable[Mapping[BodyId, bytes] | None]]
 
 
 class EarlyPrepare:
-    """A PREPARE that is sent before its operation is ready, and that buffers the replies (ADR 7).
+    """A PREPARE that is sent before its operation is ready, and that buffers the replies (ADR 34).
 
     It lets a PUT collect its promises while its shards become durable, which saves a round trip. It goes to the nearest
     read quorum, and to the other voters after a refusal. It must be either passed to an Attempt or closed.

@@ -29,7 +29,7 @@ class Medium(enum.Enum):
     TCP = "tcp"  # with TLS 1.3
 
 
-# TCP needs far less CPU for bulk data (ADR 17).
+# TCP needs far less CPU for bulk data (ADR 76).
 PREFERRED_MEDIUM = {Traffic.CALLS: Medium.QUIC, Traffic.SHARDS: Medium.TCP}
 
 
