@@ -14,7 +14,7 @@ from s3.objects.merging import merge_changes
 from s3.objects.metadata import ObjectMeta
 from s3.policies.language import Grants, parse_policy
 from tests.objects.local_store import open_store
-from tests.s3.buckets import test_lifecycle as lifecycle
+from tests.s3.buckets import lifecycle_rules
 from tests.s3.client import Client
 from tests.s3.fake_objects import START_MS
 from tests.s3.test_imports import (
@@ -252,10 +252,10 @@ def test_merges_end_alike_in_any_order_and_number(states, rng, now_ms):
 async def test_a_backdated_version_does_not_make_its_predecessor_expire_early(
     client, forged, autojump_clock
 ):
-    three_days = lifecycle.document(lifecycle.rule(lifecycle.OLD.format("")))
+    three_days = lifecycle_rules.document(lifecycle_rules.rule(lifecycle_rules.OLD.format("")))
     await client("PUT", "/bkt", "lifecycle", body=three_days)
     await client("PUT", "/bkt/k", headers=replica(OLD))
     await client("PUT", "/bkt/k", headers=forged)
     for days, kept in (2, 2), (5, 1):
-        await lifecycle.expirer(client.objects, START_MS / 1000 + days * DAY_SECONDS, []).run_once()
+        await lifecycle_rules.expirer(client.objects, START_MS / 1000 + days * DAY_SECONDS, []).run_once()
         assert len(await listed(client)) == kept

@@ -148,3 +148,8 @@ async def move(rng, trace):
 
 def test_current_drives_take_the_place_of_a_node_that_is_down():
     simulate(move, seed=1)
+
+
+def test_the_mutant_still_applies_to_the_code():
+    with taking_all_drives_for_current():
+        pass

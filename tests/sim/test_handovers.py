@@ -576,3 +576,9 @@ async def hint_for_a_purged_row(rng, trace):
 
 def test_the_hint_of_a_former_drive_does_not_hold_up_a_move():
     simulate(hint_for_a_purged_row, seed=1)
+
+
+def test_the_mutants_still_apply_to_the_code():
+    for _, mutant, _ in MUTANTS.values():
+        with mutant():
+            pass

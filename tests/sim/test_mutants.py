@@ -8,32 +8,13 @@ from pathlib import Path
 import pytest
 
 from cluster.register import acceptor
-from tests.sim import (
-    test_clones,
-    test_handovers,
-    test_recoding,
-    test_replicas,
-    test_sharing,
-    test_tiers,
-    test_version_requests,
-)
 from tests.sim.mutants import MUTANTS, edited
 
-LONG_MUTANTS = {
-    **MUTANTS,
-    **{name: mutant for name, (_, mutant, _) in test_handovers.MUTANTS.items()},
-    **{name: mutant for name, (_, mutant, _) in test_recoding.MUTANTS.items()},
-    **{name: partial(edited, *edit) for name, (*edit, _) in test_replicas.MUTANTS.items()},
-    **{name: partial(edited, *edit) for name, (_, _, edit) in test_sharing.MUTANTS.items()},
-    **{name: partial(edited, *edit) for name, (*edit, _) in test_version_requests.BUGS.items()},
-    **{name: mutant for name, (_, mutant, _) in test_tiers.SAFEGUARDS.items()},
-    "all drives are current": test_clones.taking_all_drives_for_current,
-}
 
 
-@pytest.mark.parametrize("name", LONG_MUTANTS)
+@pytest.mark.parametrize("name", MUTANTS)
 def test_a_mutant_applies_and_finds_its_names(name):
-    with LONG_MUTANTS[name]():
+    with MUTANTS[name]():
         pass
 
 

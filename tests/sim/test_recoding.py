@@ -489,3 +489,9 @@ def test_the_mutant_is_caught(name):
 def test_the_seeds_show_every_step_and_a_reversal():
     wanted = {"wider", "narrower", "verifying", "narrowing", "reverse", "kill"}
     see_all(recoding.scenario, range(80), wanted, lambda world: world.changes, "recoding")
+
+
+def test_the_mutants_still_apply_to_the_code():
+    for _, mutant, _ in MUTANTS.values():
+        with mutant():
+            pass

@@ -68,3 +68,9 @@ def test_a_missing_safeguard_is_noticed(name):
     function, old, new, said = MUTANTS[name]
     with edited(function, old, new):
         find_violation(scenario, range(40), said)
+
+
+def test_the_mutants_still_apply_to_the_code():
+    for *edit, _ in MUTANTS.values():
+        with edited(*edit):
+            pass

@@ -398,3 +398,9 @@ def test_a_missing_safeguard_is_noticed(name):
     run, said, edit = MUTANTS[name]
     with edited(*edit):
         find_violation(run, [1], said)
+
+
+def test_the_mutants_still_apply_to_the_code():
+    for _, _, edit in MUTANTS.values():
+        with edited(*edit):
+            pass

@@ -381,3 +381,9 @@ def test_a_restored_version_is_read_without_its_tier_and_expires_only_if_its_cop
             assert not any(drive.disk.index.shards for drive in world.drives())
 
     simulate(run, seed=1)
+
+
+def test_the_mutants_still_apply_to_the_code():
+    for _, mutant, _ in SAFEGUARDS.values():
+        with mutant():
+            pass

@@ -70,3 +70,9 @@ def test_a_planted_bug_is_found(name):
     function, right, wrong, said = BUGS[name]
     with edited(function, right, wrong):
         find_violation(scenario, range(2000), said)
+
+
+def test_the_mutants_still_apply_to_the_code():
+    for *edit, _ in BUGS.values():
+        with edited(*edit):
+            pass
