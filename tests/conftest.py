@@ -25,6 +25,7 @@ settings.load_profile("steady")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 os.environ["XDG_STATE_HOME"] = os.devnull  # nodes leave no spare record in the home directory
 
+pytest_plugins = ["tests.fixtures"]
 collect_ignore = ["disks"]  # they need root, and run only if they are named, as by `make disks`
 
 MEMORY = "/dev/shm"

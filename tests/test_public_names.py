@@ -2,9 +2,9 @@
 
 import ast
 from collections import defaultdict
-from pathlib import Path
 
-ROOT = Path(__file__).parents[1]
+from tests.checkout import ROOT
+
 PACKAGES = ("cluster", "s3", "cli", "ext", "storectl")
 ENTRY = "main"  # what Python runs of a module
 

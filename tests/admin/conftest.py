@@ -1,15 +1,7 @@
 import pytest
 
 from tests.admin.callers import LISTENING
-from tests.certificates import make_files
 from tests.e2e.node import running_node
-
-
-@pytest.fixture(scope="module")
-def certificates(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("certificates")
-    make_files(directory)
-    return directory
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.admin.callers import LISTENING, connect, signed_in
-from tests.e2e.forking import ROOT
+from tests.checkout import ROOT
 from tests.e2e.node import running_node
 
 pytestmark = pytest.mark.e2e

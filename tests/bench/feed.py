@@ -10,7 +10,7 @@ import pytest
 from tests.bench.core import KIB
 from tests.bench.measure import cpu_seconds, family
 from tests.bench.report import Row
-from tests.e2e.test_change_feed import install_follower
+from tests.e2e.feed_follower import install_follower
 
 PAIRS = 10
 _AFTERMATH_SECONDS = 0.6  # in which the last changes are queued, dropped and delivered

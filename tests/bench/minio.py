@@ -1,21 +1,17 @@
 """Runs MinIO for a comparison: one drive or six with 4+2, and otherwise its defaults, with which it syncs its writes."""
 
 import contextlib
-import http.client
 import os
 import shutil
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
-
-import attrs
 
 from tests.bench.core import DRIVES, LoadedNode
 from tests.certificates import make_files
-from tests.e2e.client import Client
-from tests.e2e.cluster import READY_SECONDS, free_port
+from tests.e2e.cluster import free_port
+from tests.interop.minio_process import MinioProcess
 
 PROGRAM = Path(".cache/minio/bin/minio")  # `make bench PEER=minio` installs it
 ADDRESS = "198.18.0.1"  # of the range for benchmarks (RFC 2544)
@@ -44,37 +40,6 @@ def enter_network_namespace():
 def release():
     """Returns the name of the installed release."""
     return subprocess.check_output([PROGRAM, "--version"], text=True).split()[2]
-
-
-@attrs.frozen
-class MinioProcess:
-    """One node, with the attributes that LoadedNode needs."""
-
-    process: subprocess.Popen
-    endpoint: str
-    access_key: str
-    secret_key: str
-    log: Path
-
-    def wait_ready(self, root, drives=DRIVES):
-        """Creates the bucket, and waits until a PUT through this node reaches so many drives below `root`.
-
-        MinIO reports itself as healthy with a quorum of drives, when writes may still fail or skip the others.
-        """
-        deadline = time.monotonic() + READY_SECONDS
-        while self.process.poll() is None and time.monotonic() < deadline:
-            client = Client(self.endpoint, self.access_key, self.secret_key)
-            path = f"/bench/probe-{time.monotonic_ns()}"
-            with (
-                contextlib.suppress(OSError, http.client.HTTPException),
-                contextlib.closing(client),
-            ):
-                client.ask("PUT", "/bench")
-                client.ask("PUT", path, b"probe")
-            if len(list(root.glob(f"drive*{path}"))) >= drives:
-                return
-            time.sleep(0.2)
-        raise AssertionError(f"MinIO did not start:\n{self.log.read_text()}")
 
 
 @contextlib.contextmanager

@@ -28,8 +28,10 @@ from tests.bench.paired import REQUIREMENTS, Pair, check_out, other_pins, summar
 from tests.bench.report import COLUMNS, Row, json_line, table
 from tests.bench.stream import get_stream, put_stream
 from tests.bench.versus import Sample, cells_table, compare
+from tests.checkout import ROOT
 from tests.e2e.client import Client
-from tests.s3.signatures.test_signed_trailer import CHECKSUM, DATA, SCOPE, SECRET, SEED, TRAILER
+from tests.s3.signatures.examples import SECRET
+from tests.s3.signatures.trailer_example import CHECKSUM, DATA, SCOPE, SEED, TRAILER
 
 DISKSTATS = """\
    7       0 loop0 4923 90 41826 206 307886 1611363 20851976 94558 0 47776 130213 0 0 0 0 186465 35448
@@ -231,7 +233,7 @@ def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
 @pytest.fixture
 def disk_directory():
     """A directory on the project's disk, because many systems keep temporary files in memory."""
-    cache = Path(__file__).parents[2] / ".cache"
+    cache = ROOT / ".cache"
     cache.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=cache) as directory:
         yield Path(directory)

@@ -1,34 +1,17 @@
 """Output fits a terminal of 80 columns, is complete in a pipe, and never interprets the text of others."""
 
-import io
 import re
-import sys
 
 import pytest
 
 from cli.output import console
 from cli.output.console import WorkLeft, follow_progress, paragraph, short_id, table
 from cli.output.text import escaped
+from tests.cli.terminal import on_terminal
 
 ID = "0123456789abcdef" * 2
 PATH = "/srv/" + "a-long-name/" * 8 + "drive1"
 HOSTILE = "[bold]a[/nothing] :smile: \x1b[2J"
-
-
-class Terminal(io.StringIO):
-    def isatty(self):
-        return True
-
-
-def on_terminal(monkeypatch, work):
-    """Returns the lines that `work` prints on a terminal of 80 columns, without colours and trailing spaces."""
-    with monkeypatch.context() as patch:
-        for name, value in {"COLUMNS": "80", "TERM": "xterm", "TTY_COMPATIBLE": "1"}.items():
-            patch.setenv(name, value)
-        patch.setattr(sys, "stdout", terminal := Terminal())
-        work()
-    text = re.sub(r"\x1b\[[0-9;]*m", "", terminal.getvalue())
-    return [line.rstrip() for line in text.splitlines()]
 
 
 def print_sample():

@@ -2,12 +2,10 @@
 
 import re
 import tomllib
-from pathlib import Path
 
 from cluster.node.join.address import peer_address
 from cluster.state.config import load_config
-
-ROOT = Path(__file__).parents[2]
+from tests.checkout import ROOT
 
 
 def test_the_image_has_all_extras_in_the_tested_versions():

@@ -13,7 +13,7 @@ from cluster.admin.api.feed import GetFeed
 from cluster.admin.service import AdminCall
 from cluster.membership.monitor import PeerChanged
 from ext.api import connect_consumers
-from tests.cli.test_log import answered
+from tests.cli.answered_requests import answered
 
 
 class Process:

@@ -9,22 +9,13 @@ import threading
 
 import pytest
 from hypothesis import example, given, strategies as st
-from msgspec.structs import replace
 
 from cli.serve.line_writer import LineWriter
 from cli.serve.log import Log
-from s3.answered import Answered
 from s3.service import Failure
+from tests.cli.answered_requests import answered
 
 FORGED = 'k\n2026-01-01T00:00:00.000+00:00 listening endpoint=evil status=200 "x" \x1b[2J\u2028\x85'
-
-
-def answered(**changes):
-    event = Answered(
-        request_id="1", remote="::1", method="GET", operation="GetObject", bucket="b", key="k",
-        access_key=None, status=403, code="AccessDenied", seconds=0.1,
-    )  # fmt: skip
-    return replace(event, **changes)
 
 
 def written(*events, as_json):

@@ -4,15 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from cli.output import drives as output
-from cluster.admin.api.drives import DriveInfo, ReplacementPlan, ReplacementPlans, ScrubProgress
+from cluster.admin.api.drives import ReplacementPlan, ReplacementPlans
 from cluster.admin.api.nodes import DegradedSet, NodeRetirement
-from tests.cli.test_console import on_terminal
+from tests.cli.drive_rows import ROW
+from tests.cli.terminal import on_terminal
 
-ROW = DriveInfo(
-    drive="79d8b4c0" * 4, node=3368194201, machine="node 3368194201", path="/mnt/drive3", node_name="storage-12",
-    set=12, position=11, state="rebuilding", reason="", votes=False, is_complete=False, total_bytes=18 * 10**12,
-    used_bytes=17 * 10**12, free_bytes=10**12, missing_shards=12345, scrub=ScrubProgress(), is_retiring=False,
-)  # fmt: skip
 OTHER = replace(
     ROW, node=5, node_name="storage-5", machine="node 5", set=None, state="missing", total_bytes=None,
     missing_shards=None,

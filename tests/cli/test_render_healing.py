@@ -7,7 +7,7 @@ from cli.output import healing as output
 from cluster.admin.api.drives import ScrubProgress
 from cluster.admin.api.healing import DriveScrub, ScrubReport
 from cluster.admin.handlers.healing import summarize_scrubs
-from tests.cli.test_render_drives import ROW
+from tests.cli.drive_rows import ROW
 
 FINISHED = ScrubProgress(checked_ms=1000, begun_ms=1000, progress=1.0, corruptions=0)
 FIRST = ScrubProgress(begun_ms=1000, progress=0.25, corruptions=0)

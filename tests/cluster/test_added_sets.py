@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.erasure.profile import Profile
-from tests.cluster.test_drive_changes import Machine
+from tests.cluster.node_in_process import Machine
 from tests.objects.local_store import noise, put_request, read_all
 from tests.version_1 import move_body
 

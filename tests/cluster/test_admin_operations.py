@@ -19,9 +19,8 @@ from cluster.base.errors import ConfigError, OutcomeUnknownError, QuorumError
 from cluster.node.gateways.group import GatewayGroup
 from s3.protocol.messages import BodyError, Headers, RequestHead
 from tests.access.world import over_drives
+from tests.cluster.admin_calls import OPERATIONS, call_admin
 from tests.s3.client import Raw
-
-OPERATIONS = node_operations()
 
 
 class Untouchable:
@@ -41,17 +40,6 @@ class Node:
 
     def __init__(self, directory, store=None):
         self.directory, self.store = directory, store
-
-
-async def call_admin(node, method, target, body=b"", *, operations=OPERATIONS, emit=print):
-    """Sends a request to the handler of the admin socket. Returns the status and the decoded body."""
-    path, _, query = target.partition("?")
-    head = RequestHead(
-        method=method, path=path.encode(), query=query.encode(), headers=Headers([]), remote="uid=7"
-    )
-    handler = AdminHandler(operations, AdminService(node, operations, emit).execute)
-    answer = await handler.handle(head, Raw(body))
-    return answer.status, json.loads(answer.body)
 
 
 async def call(directory, method, target, body=b"", store=None):

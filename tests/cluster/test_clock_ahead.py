@@ -1,23 +1,13 @@
 """After a start with a clock that was ahead, the first writes of later starts succeed."""
 
-import attrs
 import pytest
 
 from cluster.node.startup import open_node
 from cluster.state.config import Config
-from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all
+from tests.cluster.shifted_clock import ShiftedRuntime
+from tests.objects.local_store import noise, put_request, read_all
 
 HOUR = 3_600_000
-
-
-@attrs.define
-class ShiftedRuntime(ThreadRuntime):
-    """The machine, with a wall clock that is wrong."""
-
-    ahead_ms: int = 0
-
-    def wall_ms(self):
-        return super().wall_ms() + self.ahead_ms
 
 
 @pytest.mark.slow

@@ -3,16 +3,11 @@
 import errno
 import socket
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from cluster.base.listening import bound_port, open_listeners
-
-_INTERFACES = Path("/proc/net/if_inet6")
-needs_ipv6 = pytest.mark.skipif(
-    not (_INTERFACES.exists() and " lo\n" in _INTERFACES.read_text()), reason="IPv6 is turned off"
-)
+from tests.ipv6 import needs_ipv6
 
 
 @needs_ipv6

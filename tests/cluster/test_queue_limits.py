@@ -9,7 +9,7 @@ from cluster.feed.limit import plan_overflow, queue_limits
 from cluster.feed.model import FeedSettings
 from cluster.feed.sizes import QueueSize
 from cluster.rpc.messages import pack_status, unpack_status
-from tests.topology.test_remaining import LAYOUT, status
+from tests.topology.drive_reports import LAYOUT, status
 
 GIB = 1 << 30
 

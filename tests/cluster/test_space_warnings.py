@@ -5,7 +5,7 @@ import trio
 
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.health import DriveSpaceChanged
-from tests.cluster.test_drive_changes import Machine
+from tests.cluster.node_in_process import Machine
 from tests.objects.local_store import ThreadRuntime
 
 pytestmark = pytest.mark.slow

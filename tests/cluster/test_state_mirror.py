@@ -1,6 +1,5 @@
 """The mirror of a state directory undoes what a disk does to a file, and nothing that anybody has meant to do."""
 
-import os
 import shutil
 
 import pytest
@@ -14,6 +13,7 @@ from cluster.state.mirror import MIRROR, scrub_mirrored
 from cluster.state.relocation import move_state
 from cluster.state.secrets import identify_key, read_root_key_pair
 from cluster.transport.tls.identity import make_authority
+from tests.bit_rot import rot
 
 KEY, OTHER, CLUSTER = bytes(range(32)), bytes(range(1, 33)), ClusterId(bytes(16))
 
@@ -24,13 +24,6 @@ def state(tmp_path):
     directory = StateDirectory(tmp_path / "state")
     directory.write_key(KEY)
     return directory
-
-
-def rot(path, data):
-    """Changes a file as a disk does, without a trace in its inode."""
-    before = path.stat()
-    path.write_bytes(data)
-    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
 def holders(state, secret):

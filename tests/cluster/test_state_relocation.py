@@ -3,7 +3,6 @@
 import os
 import re
 import shutil
-from pathlib import Path
 
 import pytest
 
@@ -13,6 +12,7 @@ from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.node.preparation import open_state_directory
 from cluster.state.directory import NodeRecord, StateDirectory
 from cluster.state.relocation import move_state
+from tests.checkout import ROOT
 
 KEY = bytes(range(32))
 
@@ -31,11 +31,7 @@ def make_state(root):
 
 def test_all_documented_files_move_and_those_of_the_operator_stay(tmp_path):
     old, new = make_state(tmp_path).path, tmp_path / "new"
-    table = (
-        (Path(__file__).parents[2] / "docs/formats/state-directory.md")
-        .read_text()
-        .split("\n## ")[0]
-    )
+    table = (ROOT / "docs/formats/state-directory.md").read_text().split("\n## ")[0]
     names = set(re.findall(r"`(.+?)`", " ".join(re.findall(r"(?m)^\|(.*?)\|", table))))
     names -= {"admin.sock", "endpoint.json", "fork.json", "import/", "moved-to", "moving-from"}
     make_state(old / "former")

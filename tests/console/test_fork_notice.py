@@ -5,7 +5,7 @@ from playwright.sync_api import expect
 
 from tests.console.driver import ADMIN_LISTENER
 from tests.e2e.node import running_node
-from tests.e2e.test_fork_of_a_node import copy_of, fork, running
+from tests.e2e.node_copies import copy_of, fork, running
 from tests.tier.processes import run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

@@ -7,11 +7,11 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.console.driver import ADMIN_LISTENER
+from tests.e2e.index_damage import damage_leaf, fill_and_stop
 from tests.e2e.node import running_node
-from tests.e2e.test_lost_pages import damage_leaf, fill_and_stop
+from tests.metrics.scrape_tokens import create_token
 from tests.metrics.scraping import MOVE_FAMILIES, Scraper
-from tests.metrics.test_cluster import create_token
-from tests.metrics.test_node import ask
+from tests.metrics.traffic import ask
 from tests.tier.processes import run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

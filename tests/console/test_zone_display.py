@@ -7,8 +7,8 @@ from playwright.sync_api import expect
 
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.node import NO_RESERVE
+from tests.metrics.scrape_tokens import create_token
 from tests.metrics.scraping import ADMIN_LISTENER, ZONE_FAMILIES, Scraper, eventually
-from tests.metrics.test_cluster import create_token
 
 pytestmark = pytest.mark.e2e
 

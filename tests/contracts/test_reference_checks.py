@@ -32,7 +32,7 @@ from tests.contracts.benches import (
     stored,
     tombstone,
 )
-from tests.contracts.test_shards import SMALL, until
+from tests.contracts.shards import SMALL, until
 
 OTHER = object_row(BUCKET, b"other")
 HOME = 7  # another set than the drive's, which is 0

@@ -1,6 +1,5 @@
 """Every drive keeps a shard that was closed, drops one that was not, and never gives wrong bytes."""
 
-import random
 from contextlib import suppress
 
 import pytest
@@ -33,21 +32,9 @@ from tests.contracts.benches import (
     stored,
     tombstone,
 )
+from tests.contracts.shards import LARGE, SMALL, read, until
 
-SMALL = [random.Random(1).randbytes(5000)]  # an index row in a LocalDrive
-LARGE = [random.Random(2).randbytes(BLOCK), random.Random(3).randbytes(BLOCK), b"the rest"]
 SIZES = pytest.mark.parametrize("blocks", [SMALL, LARGE], ids=["small", "large"])
-
-
-async def read(drive, shard, blocks, first=0):
-    lengths = [len(block) for block in blocks[first:]]
-    return [bytes(view) for view in await drive.read_blocks(shard, first, lengths)]
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not await condition():  # noqa: ASYNC110 - a drive tells nobody when it has noted something
-            await trio.sleep(0.01)
 
 
 async def stat_after_crash(drive, shard):

@@ -14,8 +14,8 @@ import yaml
 
 from cli.declared.files import format_yaml, read_declaration
 from cli.declared.model import Declaration
+from tests.checkout import ROOT
 from tests.e2e.client import Client
-from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.identity.clients import trusting
 

@@ -16,8 +16,8 @@ from tests.disks.bucket import BUCKET, hashed_keys
 from tests.disks.disk import KIB, MIB
 from tests.disks.model import DefectKind
 from tests.disks.store import Shape, running_store
-from tests.e2e.test_growing import said
-from tests.e2e.test_replacing import client_of
+from tests.e2e.commands import said
+from tests.e2e.fresh_client import client_of
 from tests.waiting import block_until
 
 SIZES = 100, 30 * KIB, 600 * KIB  # inline, with shards in the index, and with files

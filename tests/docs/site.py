@@ -8,11 +8,11 @@ import re
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import yaml
 
-ROOT = Path(__file__).parents[2]
+from tests.checkout import ROOT
+
 SOURCE, SITE = ROOT / ".cache/site-source", ROOT / ".cache/site"
 PUBLISHED = (":(glob)*.md", "docs", "deploy", "examples")
 

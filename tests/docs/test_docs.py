@@ -5,33 +5,17 @@ from pathlib import Path
 
 import pytest
 
+from tests.checkout import ROOT
 from tests.docs.generate import REFERENCE, render_pages
+from tests.docs.links import read_prose, resolves
 
-ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*.md")])
-
-
-def read_prose(page: Path) -> str:
-    """Returns the text of a page without its fenced code blocks."""
-    return re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
 
 
 def find_links(page: Path) -> list[str]:
     """Returns the relative links of a page."""
     targets = re.findall(r"\]\(([^)\s]+)\)", re.sub(r"`[^`\n]*`", "", read_prose(page)))
     return [target for target in targets if not re.match(r"[a-z]+:", target)]
-
-
-def find_anchors(page: Path) -> set[str]:
-    """Returns the anchors that GitHub derives from the headings of a page."""
-    headings = re.findall(r"^#+ (.*)$", read_prose(page), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
-
-
-def resolves(page: Path, link: str) -> bool:
-    path, _, anchor = link.partition("#")
-    target = page.parent / path if path else page
-    return target.exists() and (not anchor or anchor in find_anchors(target))
 
 
 def test_relative_links_and_anchors_resolve():

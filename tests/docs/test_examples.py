@@ -9,16 +9,17 @@ from pathlib import Path
 import httpx2
 import pytest
 
+from tests.checkout import ROOT
 from tests.console.driver import running_browser
 from tests.e2e.client import Client
 from tests.e2e.cluster import free_port
 from tests.e2e.node import running_node
-from tests.e2e.test_clients import CLEAN_ENVIRONMENT, in_environment
+from tests.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
 from tests.programs import require
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-EXAMPLES = Path(__file__).parents[2] / "examples"
+EXAMPLES = ROOT / "examples"
 
 
 @pytest.fixture(scope="module")

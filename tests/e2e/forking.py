@@ -18,7 +18,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).parents[2]
+from tests.checkout import ROOT
+
 # What nodes and commands import only when they need it. Nothing here may start a thread, as gRPC does.
 _LOADED_ON_DEMAND = (
     "cli.declared.files",

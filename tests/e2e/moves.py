@@ -9,8 +9,8 @@ from pathlib import Path
 from cli.client import send_request
 from cluster.admin.api.layout import GetLayout, LayoutInfo, ListLayoutHistory
 from tests.e2e.cluster import ClusterOfProcesses
+from tests.e2e.commands import id_of, said, wait_for
 from tests.e2e.node import NodeProcess
-from tests.e2e.test_growing import id_of, said, wait_for
 from tests.tier.processes import run
 
 MOVE_SECONDS = 400

@@ -31,8 +31,9 @@ from typing import NamedTuple, TypeVar
 
 import attrs
 
+from tests.checkout import ROOT
 from tests.e2e.cluster import ClusterOfProcesses, free_port
-from tests.e2e.forking import ROOT, ForkedProcess
+from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import NodeProcess
 
 PASSPHRASE = "correct horse battery"

@@ -9,6 +9,7 @@ from botocore.exceptions import ClientError
 
 from cli import exits
 from tests.e2e.node import running_node
+from tests.e2e.outcomes import code, done
 from tests.migrate.stores import SESSION
 
 pytestmark = pytest.mark.e2e
@@ -27,19 +28,6 @@ def client(node, access_key, secret_key, signature="s3v4"):
         "s3", endpoint_url=node.endpoint, region_name="us-east-1", aws_access_key_id=access_key,
         aws_secret_access_key=secret_key, config=Config(retries={"max_attempts": 1}, signature_version=signature),
     )  # fmt: skip
-
-
-def code(call, **arguments):
-    """The error that a call gets."""
-    with pytest.raises(ClientError) as caught:
-        call(**arguments)
-    return caught.value.response["Error"]["Code"]
-
-
-def done(node, *command, status=exits.OK):
-    ended = node.storectl(*command)
-    assert ended.returncode == status, ended
-    return ended.stdout if status == exits.OK else ended.stderr
 
 
 @pytest.fixture(scope="module")

@@ -8,6 +8,7 @@ import pytest
 
 from tests.e2e.client import Client
 from tests.e2e.node import running_node
+from tests.e2e.shard_damage import damage, shard_files
 from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e
@@ -18,21 +19,6 @@ def ask(node, *command):
     done = node.storectl(*command, "--json")
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
-
-
-def shard_files(node, number):
-    return sorted(path for path in node.drive(number).glob("shards/*/*") if path.is_file())
-
-
-def damage(node, *drives):
-    """Write over a few bytes in the middle of every shard file of these drives."""
-    for number in drives:
-        files = shard_files(node, number)
-        assert files
-        for path in files:
-            with path.open("r+b") as file:
-                file.seek(path.stat().st_size // 2)
-                file.write(b"damage")
 
 
 def check_all(node):

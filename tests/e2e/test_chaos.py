@@ -1,7 +1,6 @@
 """What is taken from a running store, and what it must not lose by it: processes killed, drives gone, emptied, damaged, full."""
 
 import contextlib
-import hashlib
 import http.client
 import json
 import random
@@ -13,18 +12,12 @@ from typing import Self
 
 import pytest
 
-from cluster.engine.index.sqlite import INDEX_FILE
 from tests.e2e.client import Client
+from tests.e2e.filling import body_of, fill_small_drives
 from tests.e2e.node import NodeProcess, lose_directory, running_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = (10, 4096, 5000, 70_000, 300_000, 2_000_000)
-
-
-def body_of(key: str, size: int) -> bytes:
-    """Bytes that name their writer: a mixture of two objects would show."""
-    seed = hashlib.sha256(f"{key}:{size}".encode()).digest()
-    return (seed * (size // len(seed) + 1))[:size]
 
 
 class Load:
@@ -290,23 +283,6 @@ def _flip(path, rng):
         byte = file.read(1)[0]
         file.seek(at)
         file.write(bytes([byte ^ 1 << rng.randrange(8)]))
-
-
-def fill_small_drives(node, client, size, count=0):
-    """Puts /full/N from N = `count` until drives of 24 MiB refuse, also once their logs have given space back."""
-    logs = list(node.root.rglob(f"{INDEX_FILE}-wal"))
-    deadline = time.monotonic() + 120
-    while True:
-        before = count
-        while (answer := client.ask("PUT", f"/full/{count}", body_of(str(count), size)))[0] == 200:
-            count += 1
-        assert answer[0] in {503, 507}, answer
-        if count == before:
-            return range(count)
-        time.sleep(3)  # for the last flags to be committed, and the space to be measured
-        while any(log.stat().st_size > (6 * 192 << 10) // len(logs) for log in logs):
-            assert time.monotonic() < deadline, "a log keeps its space"
-            time.sleep(0.5)
 
 
 @pytest.mark.mounts

@@ -5,11 +5,9 @@ A missing client fails the run and names the package: it is never skipped.
 
 import json
 import os
-import subprocess
 import urllib.error
 import urllib.parse
 import urllib.request
-from pathlib import Path
 
 import pytest
 from botocore.auth import S3SigV4QueryAuth
@@ -18,51 +16,16 @@ from botocore.credentials import Credentials
 
 from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess, running_node
+from tests.e2e.real_clients import HERE, in_environment, read, run
 from tests.programs import require
 
 pytestmark = pytest.mark.e2e
-HERE = Path(__file__).parent / "clients"
-# What the machine says about AWS or proxies must not reach a client that talks to loopback.
-CLEAN_ENVIRONMENT = {
-    name: value
-    for name, value in os.environ.items()
-    if not name.upper().startswith(("AWS_", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"))
-}
-ENVIRONMENTS = Path(__file__).parents[2] / ".cache" / "clients"
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     with running_node(tmp_path_factory.mktemp("clients")) as started:
         yield started
-
-
-def in_environment(name: str, program: str) -> str:
-    path = ENVIRONMENTS / name / "bin" / program
-    assert path.exists(), (
-        f"{name} is not installed: `make clients` installs tests/e2e/clients/{name}.txt"
-    )
-    return str(path)
-
-
-def run(*command: str, env: dict[str, str] | None = None, stdin: bytes | None = None) -> str:
-    done = subprocess.run(
-        command,
-        env=CLEAN_ENVIRONMENT | (env or {}),
-        input=stdin or b"",
-        capture_output=True,
-        timeout=600,
-        check=False,
-    )
-    assert done.returncode == 0, (
-        f"{command} exited with {done.returncode}:\n{done.stdout.decode()}\n{done.stderr.decode()}"
-    )
-    return done.stdout.decode()
-
-
-def read(url: str | urllib.request.Request) -> bytes:
-    with urllib.request.urlopen(url) as answer:
-        return answer.read()
 
 
 def session(name: str, node: NodeProcess, *more: str) -> None:

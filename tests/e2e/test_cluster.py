@@ -1,7 +1,6 @@
 """Three real nodes: every node serves every object, and the death of one is a non-event for clients."""
 
 import contextlib
-import hashlib
 import json
 import time
 
@@ -9,24 +8,11 @@ import pytest
 
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster, use_transport
+from tests.e2e.retries import ask, body
 from tests.metrics.scraping import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = (0, 10, 5_000, 300_000, 9_000_000)
-
-
-def ask(client: Client, method: str, path: str, data: bytes = b"") -> tuple[int, bytes]:
-    """Ask as SDKs do: a 503 is tried again, soon at first."""
-    for pause in (0.1, 0.3, 1, 2, 4):
-        status, _, answer = client.ask(method, path, data)
-        if status != 503:
-            break
-        time.sleep(pause)
-    return status, answer
-
-
-def body(size: int) -> bytes:
-    return (hashlib.sha256(str(size).encode()).digest() * (size // 32 + 1))[:size]
 
 
 def keep_accounts_and_quotas(cluster, clients):

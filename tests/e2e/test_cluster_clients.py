@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.cluster import running_cluster, use_transport
 from tests.e2e.node import NodeProcess
-from tests.e2e.test_clients import HERE, in_environment, run
+from tests.e2e.real_clients import HERE, in_environment, run
 from tests.programs import require
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]

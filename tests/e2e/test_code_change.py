@@ -9,10 +9,10 @@ import pytest
 from cli import exits
 from tests.certificates import make_files
 from tests.e2e.client import Client
+from tests.e2e.commands import refused, said, wait_for
 from tests.e2e.ledger import filled_ledger
 from tests.e2e.node import running_node
-from tests.e2e.test_cluster import body
-from tests.e2e.test_growing import refused, said, wait_for
+from tests.e2e.retries import body
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 KEY = bytes(range(32))

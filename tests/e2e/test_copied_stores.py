@@ -9,8 +9,8 @@ from cli import exits
 from cluster.engine.local.whereabouts import WHEREABOUTS_FILE
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, running_node
-from tests.e2e.test_fork import DATA, connect_to_others
-from tests.e2e.test_fork_of_a_node import copy_of, fork, running
+from tests.e2e.node_copies import copy_of, fork, running
+from tests.e2e.outbound import DATA, connect_to_others
 from tests.metrics.scraping import ADMIN_LISTENER, Scraper, becomes
 from tests.notifications.receivers import Receiver
 from tests.tier.processes import QUICK, ask, list_keys, run

@@ -15,7 +15,7 @@ from cluster.state.directory import PEER_WATERMARKS_FILE
 from tests.e2e.client import Client
 from tests.e2e.cluster import READY_SECONDS, ClusterOfProcesses, Place, free_port, running_cluster
 from tests.e2e.node import NodeProcess
-from tests.e2e.test_runbook import ask, fill, refused, verify
+from tests.e2e.runbook_store import ask, fill, refused, verify
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 

@@ -13,11 +13,11 @@ import pytest
 from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage, SetBucketDedup, SetBucketQuota
 from cluster.admin.api.status import InspectObject
+from tests.checkout import ROOT
 from tests.e2e.client import Client
-from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.e2e.test_clients import in_environment, run
-from tests.e2e.test_salvage import salvage
+from tests.e2e.real_clients import in_environment, run
+from tests.e2e.salvage import salvage
 from tests.metrics.scraping import eventually
 
 pytestmark = pytest.mark.e2e

@@ -5,11 +5,10 @@ import time
 import pytest
 
 from tests.e2e.client import Client
+from tests.e2e.expiry_rules import RULES
 from tests.e2e.node import NO_RESERVE, NodeProcess
 
 pytestmark = pytest.mark.e2e
-RULES = b"""<LifecycleConfiguration><Rule><Filter><Prefix>tmp/</Prefix></Filter><Status>Enabled</Status>
-<Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>"""
 
 
 def test_objects_and_uploads_go_when_their_time_is_over(tmp_path):

@@ -5,16 +5,17 @@ import re
 import subprocess
 import sys
 import tomllib
-from pathlib import Path
 
 import pytest
 
 from cluster.base.errors import ConfigError
 from ext.loading import load_extensions
+from tests.checkout import ROOT
 from tests.e2e.client import Client
+from tests.e2e.extensions import install
 from tests.e2e.node import running_node
 
-GUIDE = (Path(__file__).parents[2] / "docs/extending.md").read_text()
+GUIDE = (ROOT / "docs/extending.md").read_text()
 MODULE, PROJECT, CONFIGURATION = re.findall(r"```\w+\n(.*?)```", GUIDE, re.DOTALL)
 OTHERS = """
 import msgspec, trio
@@ -44,19 +45,6 @@ def nothing():
     pass
 """
 OTHER_POINTS = {name: f"others:{name}" for name in ("watcher", "limited", "nothing", "absent")}
-
-
-def install(directory, module, source, groups):
-    """Writes what `pip install` would."""
-    metadata = directory / f"{module}-1.0.dist-info"
-    metadata.mkdir(parents=True)
-    (directory / f"{module}.py").write_text(source)
-    (metadata / "METADATA").write_text(f"Name: {module}\nVersion: 1.0\n")
-    sections = [
-        f"[{group}]\n" + "".join(f"{name} = {target}\n" for name, target in points.items())
-        for group, points in groups.items()
-    ]
-    (metadata / "entry_points.txt").write_text("\n".join(sections))
 
 
 @pytest.mark.e2e

@@ -7,12 +7,12 @@ import re
 import pytest
 
 from cluster.state.mirror import MIRROR
-from tests.cluster.test_state_mirror import rot
+from tests.bit_rot import rot
 from tests.e2e.client import Client
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.node import NO_RESERVE, running_node
+from tests.metrics.scrape_tokens import create_token
 from tests.metrics.scraping import ADMIN_LISTENER, Scraper
-from tests.metrics.test_cluster import create_token
 from tests.waiting import block_until
 
 

@@ -8,36 +8,16 @@ import pytest
 from cli import exits
 from tests.e2e.cluster import ClusterOfProcesses, running_cluster
 from tests.e2e.node import NodeProcess, running_node
+from tests.e2e.outbound import DATA, connect_to_others
 from tests.e2e.runbook import Runbook, read_entries
-from tests.e2e.test_runbook import BACK_UP, fill, verify
-from tests.notifications.receivers import Receiver, rules_xml
-from tests.tier.processes import QUICK, add_tier, ask, list_keys, move, run
+from tests.e2e.runbook_store import BACK_UP, fill, verify
+from tests.notifications.receivers import Receiver
+from tests.tier.processes import QUICK, ask, list_keys, run
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 FORK, START, PROMOTE = filter(None, read_entries("rehearse-a-restore.md").values())
-DATA = bytes(range(250)) * 1000
-VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
-REPLICATION = (
-    b"<ReplicationConfiguration><Role>arn:storectl:remote:::cold</Role><Rule>"
-    b"<Status>Enabled</Status><Prefix></Prefix><Destination><Bucket>arn:aws:s3:::replicas</Bucket>"
-    b"</Destination></Rule></ReplicationConfiguration>"
-)
-
-
-def connect_to_others(node: NodeProcess, remote: NodeProcess, webhook: Receiver) -> None:
-    """Moves /warm/key to a tier, and makes the bucket `sent` replicate and notify."""
-    add_tier(node, "COLD", remote, "cold")
-    ask(node, "PUT", "/warm")
-    ask(node, "PUT", "/warm/key", DATA)
-    move(node, "warm", "COLD")
-    for server, bucket in (node, "/sent"), (remote, "/replicas"):
-        ask(server, "PUT", bucket)
-        ask(server, "PUT", bucket, VERSIONING, "versioning")
-    ask(node, "PUT", "/sent", REPLICATION, "replication")
-    run(node, "target", "add", "hook", "webhook", webhook.url)
-    ask(node, "PUT", "/sent", rules_xml("hook:webhook"), "notification")
 
 
 def copy_drives(original: ClusterOfProcesses, copies: ClusterOfProcesses) -> None:

@@ -1,10 +1,8 @@
 """Forks of a store with one node: from copied state, after interruptions, at the original's paths, and from 1.0."""
 
-import contextlib
 import json
 import shutil
 
-import attrs
 import pytest
 
 from cli import exits
@@ -12,10 +10,11 @@ from cluster.engine.local.format import COPIES
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from cluster.state.directory import AUTHORITY_FILE, FORK_FILE, NEXT_KEY_FILE, NODE_FILE
 from tests.e2e.node import NodeProcess, running_node
+from tests.e2e.node_copies import copy_of, fork, running
 from tests.metrics.scraping import ADMIN_LISTENER, Scraper, becomes
 from tests.tier.processes import ask, run
+from tests.upgrade.frozen_stores import assert_unchanged, unpack_frozen_store
 from tests.upgrade.sample_store import CONTENTS, describe_store, point_at_itself
-from tests.upgrade.test_frozen_stores import assert_unchanged, unpack_frozen_store
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 DATA = bytes(range(250)) * 1000
@@ -30,26 +29,6 @@ def original(tmp_path_factory):
         cluster = node.status()["cluster"]
         assert node.stop() == 0
     return node, cluster
-
-
-def copy_of(node: NodeProcess, root) -> NodeProcess:
-    shutil.copytree(node.root, root, ignore=shutil.ignore_patterns("*.sock"))
-    return attrs.evolve(node, root=root)
-
-
-def fork(node: NodeProcess, parent: str, *options: str, status: int = 0) -> str:
-    drives = f"--drives={node.root}/drive{{1...{node.drives}}}"
-    said = run(node, "cluster", "fork", drives, f"--confirm={parent}", *options, status=status)
-    return " ".join(said.split())
-
-
-@contextlib.contextmanager
-def running(node: NodeProcess):
-    try:
-        node.start()
-        yield
-    finally:
-        node.kill()
 
 
 def assert_is_fork(node: NodeProcess, parent: str) -> None:

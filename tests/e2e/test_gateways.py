@@ -15,23 +15,18 @@ from urllib.parse import urlsplit
 import pytest
 
 from cli import exits
-from cli.serve.supervisor import GATEWAY_NAME, STORAGE_NAME, find_children
+from cli.serve.supervisor import STORAGE_NAME, find_children
 from tests.bench.measure import tcp_connections
 from tests.certificates import make_files
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
+from tests.e2e.gateways import PATIENCE, client_of, gateways_of, until
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
 
 pytestmark = pytest.mark.e2e
 
 KEYS = ["key-1", "key-2"]
 LARGE = os.urandom(300_000)
-PATIENCE = 120.0  # seconds, on a busy machine
-
-
-def gateways_of(node: NodeProcess) -> list[int]:
-    children = find_children(node.process.pid)
-    return [pid for name, pid in children.items() if name.startswith(GATEWAY_NAME)]
 
 
 def has_ended(pid: int) -> bool:
@@ -68,15 +63,6 @@ def statuses(clients, *request) -> set[int]:
     return {client.ask(*request)[0] for client in clients}
 
 
-@contextlib.contextmanager
-def client_of(node: NodeProcess):
-    client = Client(node.endpoint, node.access_key, node.secret_key)
-    try:
-        yield client
-    finally:
-        client.close()
-
-
 def fill(node: NodeProcess, bucket: str) -> None:
     with client_of(node) as client:
         assert client.ask("PUT", f"/{bucket}")[0] == 200
@@ -92,13 +78,6 @@ def check(node: NodeProcess, bucket: str) -> None:
             assert client.ask("GET", f"/{bucket}/large-{key}")[2] == LARGE
         listed = client.ask("GET", f"/{bucket}", query="list-type=2&prefix=key-")[2]
         assert listed.count(b"<Key>") == len(KEYS)
-
-
-def until(condition) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 @pytest.fixture(scope="module")

@@ -1,10 +1,8 @@
 """A store of one node becomes a cluster: two nodes join, and the data spreads to them."""
 
 import contextlib
-import json
 import os
 import re
-import time
 
 import pytest
 
@@ -12,38 +10,12 @@ from cli import exits
 from cluster.layout.document import REMOVED
 from cluster.state.config import Config
 from tests.e2e.cluster import ClusterOfProcesses, free_port, is_ready
+from tests.e2e.commands import holds_shards, id_of, refused, said, wait_for
 from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import running_node
-from tests.e2e.test_cluster import ask, body
+from tests.e2e.retries import ask, body
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-
-
-def said(node, *command):
-    """What a command answers, for scripts."""
-    answer = node.storectl(*command, "--json")
-    assert answer.returncode == exits.OK, answer.stderr
-    return json.loads(answer.stdout)
-
-
-def id_of(node):
-    """The number that the cluster knows the node by: which of two joined first is not known."""
-    return next(row["node"] for row in said(node, "node", "list") if row["is_asked"])
-
-
-def refused(node, *command):
-    """The exit status of a command that fails, and why."""
-    answer = node.storectl(*command)
-    assert "Traceback" not in answer.stderr
-    return answer.returncode, answer.stderr
-
-
-def wait_for(what, seconds=120):
-    """Polls until `what` returns a true value."""
-    deadline = time.monotonic() + seconds
-    while not what():
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
 
 
 @contextlib.contextmanager
@@ -66,10 +38,6 @@ def grown_cluster(root, *, drives, erasure):
             for node in cluster.nodes[1:]:
                 if node.process is not None:
                     node.kill()
-
-
-def holds_shards(node):
-    return any(node.root.glob("drive*/shards/*/*"))
 
 
 def test_two_nodes_that_join_a_store_of_one_take_their_share_of_an_old_bucket(tmp_path):

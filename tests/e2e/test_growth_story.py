@@ -14,11 +14,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.checkout import ROOT
 from tests.e2e.client import Client
 from tests.e2e.cluster import free_port
-from tests.e2e.test_cluster import body
-from tests.e2e.test_growing import wait_for
-from tests.e2e.test_story import ROOT, SECONDS, clone, move, settings  # noqa: F401 - a fixture
+from tests.e2e.commands import wait_for
+from tests.e2e.retries import body
+from tests.e2e.tutorials import SECONDS, move, settings
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long]
 KEYS = "tutorial", "only-for-this-tutorial"
@@ -119,7 +120,7 @@ def check_promise(terminal, load, promised):
     wait_for(is_whole, SECONDS)
 
 
-def test_the_story_of_growth_is_true(clone):  # noqa: F811
+def test_the_story_of_growth_is_true(clone):
     s3 = free_port(6)
     page = move(move((ROOT / "docs/tutorial-growth.md").read_text(), "900", s3), "400", s3 + 3)
     sections = [re.findall(r"^    \$ (.*)$", one, re.MULTILINE) for one in page.split("\n## ")]

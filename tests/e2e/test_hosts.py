@@ -15,10 +15,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from cli import exits
 from tests.certificates import make_files
-from tests.cluster.test_listening import needs_ipv6
 from tests.e2e.client import Client
 from tests.e2e.cluster import free_port, is_ready
 from tests.e2e.node import NO_RESERVE, READY_SECONDS, NodeProcess
+from tests.ipv6 import needs_ipv6
 
 pytestmark = pytest.mark.e2e
 

@@ -11,8 +11,8 @@ import attrs
 import pytest
 
 from cli import exits
+from tests.checkout import ROOT
 from tests.e2e.cluster import ClusterOfProcesses, free_port, running_cluster
-from tests.e2e.forking import ROOT
 from tests.e2e.node import NodeProcess
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]

@@ -4,11 +4,11 @@ import random
 
 import pytest
 
-from tests.drives.local.test_bad_sectors import lose_index
+from tests.drives.local.bad_sectors import lose_index
+from tests.e2e.commands import said, wait_for
+from tests.e2e.failing_disks import states
+from tests.e2e.fresh_client import client_of
 from tests.e2e.node import running_node
-from tests.e2e.test_growing import said, wait_for
-from tests.e2e.test_replacing import client_of
-from tests.e2e.test_returning import states
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 BODIES = {f"/kept/{number}": random.Random(number).randbytes(600_000) for number in range(20)}

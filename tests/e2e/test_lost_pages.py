@@ -1,7 +1,6 @@
 """What clients and the operator see when pages of the indexes are damaged. `make disks` does this with real sectors."""
 
 import re
-from contextlib import closing
 
 import pytest
 
@@ -9,37 +8,13 @@ from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.status import GetClusterStatus
-from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from tests.disks.index_pages import leaf_with_keys, settle_index
-from tests.e2e.client import Client
+from tests.disks.index_pages import settle_index
+from tests.e2e.index_damage import KEYS, ask, damage_leaf, damage_page, fill_and_stop
 from tests.e2e.node import lose_directory, running_node
 from tests.tier.processes import run
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-KEYS = [f"data/{number:03}{'x' * 200}" for number in range(120)]
-
-
-def ask(node, method, key="", **options):
-    with closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
-        return client.ask(method, f"/bucket/{key}".rstrip("/"), **options)
-
-
-def fill_and_stop(node):
-    ask(node, "PUT")
-    for key in KEYS:
-        assert ask(node, "PUT", key, body=key.encode())[0] == 200
-    node.stop()
-
-
-def damage_leaf(drive, fraction=0.5, prefix="data/"):
-    damage_page(drive, leaf_with_keys(drive, prefix, fraction))
-
-
-def damage_page(drive, page):
-    with (drive / INDEX_FILE).open("r+b") as file:
-        file.seek(page.offset)
-        file.write(b"\xa5" * PAGE_BYTES)
 
 
 def find_unreadable(node):

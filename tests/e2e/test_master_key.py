@@ -12,6 +12,7 @@ from cli.client import send_request
 from cluster.admin.api.iam import ReplaceMasterKey
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
+from tests.e2e.key_commands import done
 from tests.e2e.node import NodeProcess, running_node
 from tests.waiting import block_until
 
@@ -28,12 +29,6 @@ def ask(node: NodeProcess, keys, method, path, body=b"") -> tuple[int, bytes]:
 
 def root(node: NodeProcess):
     return json.loads((node.state / "root-credentials.json").read_text())
-
-
-def done(node: NodeProcess, *command: str, status: int = exits.OK) -> str:
-    ended = node.storectl(*command)
-    assert ended.returncode == status, ended
-    return ended.stdout if status == exits.OK else ended.stderr
 
 
 def until_it_serves(node: NodeProcess, keys) -> None:

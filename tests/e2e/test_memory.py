@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.forking import ROOT
+from tests.checkout import ROOT
+from tests.e2e.gateways import client_of, until
 from tests.e2e.node import NodeProcess, running_node
-from tests.e2e.test_gateways import client_of, until
 
 pytestmark = pytest.mark.e2e
 

@@ -6,6 +6,8 @@ import time
 import pytest
 
 from tests.e2e.cluster import running_cluster
+from tests.e2e.commands import id_of, said
+from tests.e2e.drive_loss import CRAWL, check_without
 from tests.e2e.ledger import filled_ledger
 from tests.e2e.moves import (
     begin_retirement,
@@ -17,13 +19,11 @@ from tests.e2e.moves import (
     wait_settled,
     wait_until,
 )
-from tests.e2e.node import lose_directory, running_node
-from tests.e2e.test_growing import id_of, said
-from tests.e2e.test_salvage import salvage
+from tests.e2e.node import running_node
+from tests.e2e.salvage import salvage
 from tests.tier.processes import run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long]
-CRAWL = "0.02"  # MiB per second
 
 
 def add_drive(node, number):
@@ -34,14 +34,6 @@ def add_drive(node, number):
 
 def count_shards(directory):
     return len(list(directory.glob("shards/*/*")))
-
-
-def check_without(ledger, node, *numbers):
-    """Loses as many drives as the code has parity, so that every read needs all other shards."""
-    node.wait_caught_up()
-    for number in numbers:
-        lose_directory(node.drive(number))
-    ledger.check()
 
 
 def test_a_move_is_paused_throttled_and_reversed_across_restarts(tmp_path):

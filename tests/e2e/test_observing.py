@@ -17,7 +17,7 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api.feed import GetActivity, GetFeed
 from s3.protocol.router import HEALTH
-from tests.cli.test_audit_log import running_collector, wait_until
+from tests.cli.audit_collector import running_collector, wait_until
 from tests.e2e.client import Client, connect_to
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.node import NO_RESERVE, running_node

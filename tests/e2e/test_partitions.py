@@ -7,9 +7,9 @@ from operator import itemgetter
 import pytest
 
 from tests.e2e.cluster import running_cluster
+from tests.e2e.commands import wait_for
 from tests.e2e.lan import NoNamespacesError, Wire, open_lan
 from tests.e2e.recorded_load import RecordedLoad
-from tests.e2e.test_growing import wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 REFUSED_SECONDS = 25.0  # two seconds until the others are missed, on a busy machine

@@ -8,6 +8,9 @@ import pytest
 from cli.chaos.faults import kill_drive, return_drive
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
+from tests.e2e.commands import said
+from tests.e2e.drive_loss import CRAWL, check_without
+from tests.e2e.filling import body_of
 from tests.e2e.ledger import filled_ledger
 from tests.e2e.moves import (
     count_moves,
@@ -18,9 +21,6 @@ from tests.e2e.moves import (
     wait_until,
 )
 from tests.e2e.node import lose_directory, running_node
-from tests.e2e.test_chaos import body_of
-from tests.e2e.test_growing import said
-from tests.e2e.test_moves import CRAWL, check_without
 from tests.tier.processes import run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long]

@@ -23,24 +23,17 @@ from cluster.admin.api.drives import (
 )
 from cluster.admin.api.healing import StartScrub
 from cluster.admin.api.nodes import SetMaintenance
-from tests.e2e.client import Client
 from tests.e2e.cluster import is_ready, running_cluster
+from tests.e2e.commands import id_of, refused, said, wait_for
+from tests.e2e.filling import body_of, fill_small_drives
+from tests.e2e.fresh_client import client_of
 from tests.e2e.node import NodeProcess, lose_directory, running_node
-from tests.e2e.test_background_work import damage
-from tests.e2e.test_chaos import body_of, fill_small_drives
-from tests.e2e.test_growing import id_of, refused, said, wait_for
+from tests.e2e.shard_damage import damage
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = {
     f"key{number}": size for number, size in enumerate((10, 5000, 70_000, 300_000, 5_000_000) * 3)
 }
-
-
-@contextlib.contextmanager
-def client_of(node):
-    """A connection of its own: an idle one is closed after a minute."""
-    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
-        yield client
 
 
 def write(node):

@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 from tests.e2e.cluster import running_cluster
+from tests.e2e.commands import holds_shards, said
 from tests.e2e.ledger import filled_ledger
 from tests.e2e.moves import (
     begin_retirement,
@@ -17,7 +18,6 @@ from tests.e2e.moves import (
     wait_settled,
     wait_until,
 )
-from tests.e2e.test_growing import holds_shards, said
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long, pytest.mark.mounts]
 # The sizes of the drives of each machine, in MiB.

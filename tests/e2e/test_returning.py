@@ -1,31 +1,20 @@
 """A store whose disks all stall or fail for a while returns to service, and `drive readmit` needs no running node."""
 
 import shutil
-from contextlib import suppress
 
 import pytest
 
 from cli import exits
-from cli.chaos.faults import pretend
 from cli.client import send_request
-from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import ListDrives
-from cluster.admin.api.healing import StartScrub
 from tests.e2e.cluster import is_ready
+from tests.e2e.commands import refused, said, wait_for
+from tests.e2e.failing_disks import BODY, break_disks, fail_disks, states, write
+from tests.e2e.fresh_client import client_of
 from tests.e2e.live_index import read_live_index
 from tests.e2e.node import NO_RESERVE, running_node
-from tests.e2e.test_growing import refused, said, wait_for
-from tests.e2e.test_replacing import client_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-BODY = bytes(range(256)) * 400
-
-
-def write(node, key):
-    """Returns the status of a PUT."""
-    with client_of(node) as client:
-        client.ask("PUT", "/kept")
-        return client.ask("PUT", f"/kept/{key}", BODY)[0]
 
 
 def check(node, key):
@@ -33,37 +22,11 @@ def check(node, key):
         assert client.ask("GET", f"/kept/{key}")[::2] == (200, BODY)
 
 
-def states(node):
-    return [row.state for row in send_request(node.state, ListDrives())]
-
-
 def read_rows(node, number):
     """Returns the keys in a drive's index. The status does not tell whether a drive lacks a system register."""
     return read_live_index(
         node.drive(number), lambda index: set(index._db.execute("SELECT row FROM head"))
     )
-
-
-def break_disks(node, fault, *numbers):
-    """Pretend a fault on the drives with these numbers."""
-    for row in send_request(node.state, ListDrives()):
-        if row.path in {str(node.drive(number)) for number in numbers}:
-            pretend(node.state, row.drive, fault)
-
-
-def fail_disks(node, *numbers):
-    """Makes writes to these disks fail, and waits until their drives are out of service.
-
-    A drive notices the fault at its next commit. A PUT does not always cause one, because it is refused outright if
-    background work has already taken out too many drives. A scrub commits its checkpoint even then.
-    """
-    break_disks(node, "errors", *numbers)
-    assert write(node, "meanwhile") == 503
-    wait_for(lambda: "faulty" in states(node))
-    for number in numbers:
-        with suppress(AdminError):  # the drive is out of service already
-            send_request(node.state, StartScrub(str(node.drive(number))))
-    wait_for(lambda: states(node).count("faulty") >= len(numbers))
 
 
 def outcomes(node, *named):

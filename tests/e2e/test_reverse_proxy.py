@@ -8,7 +8,6 @@ import ssl
 import subprocess
 import time
 from contextlib import closing, contextmanager, suppress
-from pathlib import Path
 from urllib.parse import urlsplit
 
 import botocore.session
@@ -16,12 +15,13 @@ import pytest
 from botocore.config import Config
 
 from tests.certificates import make_files
+from tests.checkout import ROOT
 from tests.e2e.node import READY_SECONDS, running_node
 from tests.programs import require
 
 pytestmark = pytest.mark.e2e
 
-GUIDE = Path(__file__).parents[2] / "docs/how-to/reverse-proxy.md"
+GUIDE = ROOT / "docs/how-to/reverse-proxy.md"
 CLIENT = "127.0.0.9"  # not a trusted address
 FORGED = {
     "X-Forwarded-For": "10.0.0.1", "X-Forwarded-Proto": "https", "X-Forwarded-Host": "evil.example",

@@ -2,24 +2,22 @@
 
 import contextlib
 import json
-import random
 import shutil
-import time
 from itertools import product
 
 import pytest
 
 from cli import exits
 from tests.e2e.client import Client
-from tests.e2e.cluster import READY_SECONDS, ClusterOfProcesses, free_port, running_cluster
+from tests.e2e.cluster import ClusterOfProcesses, free_port, running_cluster
+from tests.e2e.commands import wait_for
+from tests.e2e.failing_disks import fail_disks
 from tests.e2e.node import NodeProcess, lose_directory, running_node
 from tests.e2e.runbook import TESTED, Runbook, entry, read_entries
-from tests.e2e.test_growing import wait_for
-from tests.e2e.test_returning import fail_disks
+from tests.e2e.runbook_store import BACK_UP, ENCRYPTED, OBJECTS, ask, fill, refused, verify
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-BACK_UP = "Make the backup"
 DRIVES_OUT = "Too many drives are out of service, but the disks work again"
 NEW_MACHINES = "The machines are lost, but the drives are intact"
 SALVAGE = "Salvage the objects of a store that cannot start"
@@ -28,47 +26,6 @@ NEW_DISKS = "All disks of one node were replaced"
 LOST_NODE = "One of two nodes is lost permanently"
 LOST_DRIVES = "More drives are lost than the code has parity"
 SNAPSHOT = "Drives were restored from a snapshot"
-
-ENCRYPTED = {"x-amz-server-side-encryption": "AES256"}
-OBJECTS = {
-    f"/data/{name}{size}": (random.Random(size).randbytes(size), headers)
-    for name, headers in (("plain", {}), ("encrypted", ENCRYPTED))
-    for size in (100, 30_000, 600_000)
-}
-
-
-def fill(cluster: ClusterOfProcesses) -> None:
-    with contextlib.closing(cluster.client(0)) as client:
-        assert client.ask("PUT", "/data")[0] == 200
-        for path, (body, headers) in OBJECTS.items():
-            assert client.ask("PUT", path, body, headers=headers)[0] == 200
-    for path in OBJECTS:
-        if len(OBJECTS[path][0]) > 100:
-            cluster.nodes[0].wait_for_shards(path)
-
-
-def verify(client: Client) -> None:
-    """Reads all objects. A node that has just started may not reach all its peers yet."""
-    deadline = time.monotonic() + READY_SECONDS
-    with contextlib.closing(client):
-        for path, (body, _) in OBJECTS.items():
-            while (answer := client.ask("GET", path))[0] == 503 and time.monotonic() < deadline:
-                time.sleep(0.1)
-            assert (answer[0], answer[2]) == (200, body)
-
-
-def ask(node: NodeProcess, *command: str):
-    done = node.storectl(*command, "--json")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
-
-
-def refused(node: NodeProcess) -> str:
-    """Starts a node that must refuse to. Returns its last words."""
-    node.start(wait=False)
-    assert node.process.wait(timeout=120) == exits.CONFIG, node.log.read_text()
-    node.process = None
-    return node.log.read_text()
 
 
 def test_every_entry_with_commands_has_a_test():

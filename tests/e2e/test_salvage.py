@@ -3,8 +3,6 @@
 import base64
 import contextlib
 import hashlib
-import json
-import os
 import random
 import re
 import shutil
@@ -21,8 +19,8 @@ from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory, store_fault
 from tests.e2e.client import Client
-from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import NodeProcess, running_node
+from tests.e2e.salvage import salvage
 from tests.programs import in_mount_namespace
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -123,42 +121,6 @@ def store(tmp_path_factory):
         # The node's other processes end a little later: a lock on its state directory waits for them.
         subprocess.run(["flock", node.root / "kept", "true"], check=True, timeout=60)
     return Store(node, filler.bodies)
-
-
-@attrs.frozen
-class Salvaged:
-    """The outcome of a salvage."""
-
-    status: int
-    report: dict
-    root: Path
-
-    @property
-    def manifest(self):
-        entries = map(json.loads, (self.root / "manifest.jsonl").read_text().splitlines())
-        return [((one["bucket"], one["key"], one["version_id"]), one) for one in entries]
-
-    @property
-    def bodies(self):
-        paths = [(name, self.root / one["path"]) for name, one in self.manifest if "path" in one]
-        assert len(dict(paths)) == len(paths) == self.report["written"]
-        return {name: b"" if path.is_dir() else path.read_bytes() for name, path in paths}
-
-    @property
-    def failures(self):
-        return {
-            (f["bucket"], f["key"], f["version_id"]): f["error"] for f in self.report["failures"]
-        }
-
-
-def salvage(tmp_path: Path, drives, *options: str) -> Salvaged:
-    root, said = tmp_path / "out", tmp_path / "said"
-    shutil.rmtree(root, ignore_errors=True)
-    said.write_text("")
-    command = ["salvage", *(f"--drives={drive}" for drive in drives), f"--to={root}", "--json"]
-    status = ForkedProcess([*command, *options], os.environ, said, said).wait(120)
-    assert said.read_text().startswith("{"), said.read_text()
-    return Salvaged(status, json.loads(said.read_text()), root)
 
 
 def snapshot(drives):

@@ -6,8 +6,8 @@ import pytest
 
 from tests.e2e.node import running_node
 from tests.e2e.short_start import running_in
+from tests.metrics.scrape_tokens import create_token
 from tests.metrics.scraping import Scraper
-from tests.metrics.test_cluster import create_token
 from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e

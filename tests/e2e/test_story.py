@@ -14,13 +14,11 @@ import httpx2
 import pytest
 
 from tests.admin.callers import CONSOLE
+from tests.checkout import ROOT
 from tests.e2e.cluster import free_port
-from tests.e2e.node import NO_RESERVE
+from tests.e2e.tutorials import SECONDS, move, settings
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-ROOT = Path(__file__).parents[2]
-AWS = ROOT / ".cache/clients/awscli/bin"
-SECONDS = 600
 
 
 def commands_of(page: str) -> list[str]:
@@ -30,22 +28,6 @@ def commands_of(page: str) -> list[str]:
 
 TUTORIAL = commands_of("docs/tutorial.md")
 CLUSTER_BEGINS = TUTORIAL.index("make cluster")
-
-
-@pytest.fixture
-def clone(tmp_path):
-    """The project as a fresh clone has it, with its environment made already."""
-    environment = tmp_path / ".venv"
-    environment.mkdir()
-    for entry in (ROOT / ".venv").iterdir():
-        (environment / entry.name).symlink_to(entry)
-    # All tests share what is installed there, so that make must find it new enough.
-    (environment / ".runtime").unlink(missing_ok=True)
-    (environment / ".runtime").touch()
-    for entry in ROOT.iterdir():
-        if entry.name != ".venv" and not entry.name.startswith("storectl-"):
-            (tmp_path / entry.name).symlink_to(entry)
-    return tmp_path
 
 
 @contextlib.contextmanager
@@ -78,26 +60,6 @@ def shell(script: str, clone: Path, environment: Mapping[str, str]) -> str:
     )  # fmt: skip
     assert told.returncode == 0, told.stdout + told.stderr
     return told.stdout
-
-
-def move(script: str, port: str, first: int) -> str:
-    """The script with other ports: what was at `port`1 is at `first`."""
-    return re.sub(
-        rf"127\.0\.0\.1:{port}(\d)", lambda found: f"127.0.0.1:{first + int(found[1]) - 1}", script
-    )
-
-
-def settings(**ports: str) -> dict[str, str]:
-    """The environment of a reader who has installed aws-cli."""
-    path = f"{AWS}:{os.environ['PATH']}"
-    return os.environ | NO_RESERVE | ports | {
-        "STORECTL_ADMIN_LISTEN": "127.0.0.1:0",
-        "STORECTL_FIRST_ADMIN_PORT": str(free_port(3)),
-        "PATH": path,
-        "AWS_EC2_METADATA_DISABLED": "true",
-        "AWS_RETRY_MODE": "standard",  # the machine of the tests may be busy
-        "AWS_MAX_ATTEMPTS": "10",
-    }  # fmt: skip
 
 
 def sign_in_as_printed(said: str) -> None:

@@ -6,16 +6,15 @@ import signal
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 
 from cli import exits
 from storectl.testing import StoreError, running_store
+from tests.checkout import ROOT
 from tests.e2e.client import Client
 
 pytestmark = pytest.mark.e2e
-ROOT = Path(__file__).parents[2]
 CLIENTS = ROOT / ".cache/clients"
 (BOTO3,) = CLIENTS.glob("boto3/lib/python*/site-packages")
 STORECTL = [sys.executable, "-m", "cli.main"]

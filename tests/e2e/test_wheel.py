@@ -1,17 +1,16 @@
 """The wheel installs one top-level name, and works beside foreign modules that are named like the server's packages."""
 
-import os
-import subprocess
 import sys
 import sysconfig
 import venv
 import zipfile
-from pathlib import Path
 
 import pytest
 
+from tests.checkout import ROOT
+from tests.e2e.building import run
+
 pytestmark = pytest.mark.e2e
-ROOT = Path(__file__).parents[2]
 SERVER_PACKAGES = ("cli", "cluster", "s3", "ext")
 USERS_TEST = f"""
 import importlib, urllib.request
@@ -23,14 +22,6 @@ def test_the_store_runs(s3_store):
 def test_the_modules_are_mine():
     assert all(importlib.import_module(name).IS_MINE for name in {SERVER_PACKAGES})
 """
-
-
-def run(*command, cwd, **environment):
-    done = subprocess.run(
-        command, cwd=cwd, env=os.environ | environment, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 def test_the_wheel_works_beside_foreign_modules(tmp_path):

@@ -20,7 +20,7 @@ from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv2 import SIGNED_PARAMETERS
 from tests.fuzz.store import FuzzedStore
 from tests.s3.client import Raw, route
-from tests.s3.test_service import ACCESS, DATE, NOW, SECRET
+from tests.s3.service import ACCESS, DATE, NOW, SECRET
 
 PROXIES = TrustedProxies(["10.0.0.0/8"])
 REQUESTS_PER_CONNECTION = 4  # each has a fixed cost that is far above that of its bytes

@@ -20,8 +20,8 @@ from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.listener import QuicListener
 from cluster.transport.quic.path import MIN_DATAGRAM
 from cluster.transport.tls.identity import PeerName, make_authority
-from tests.rpc.test_register_codec import HEADER, REPLIES, REQUESTS
-from tests.rpc.test_server_fuzz import requests
+from tests.rpc.requests import requests
+from tests.rpc.samples import HEADER, REPLIES, REQUESTS
 from tests.transport.networks import CLUSTER, NOW_MS, issue
 
 ID = b"i" * 16

@@ -5,7 +5,7 @@ import trio
 from s3.service import Failure
 from tests.s3.client import Raw, md5_header
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_service import gateway, request
+from tests.s3.service import gateway, request
 
 MAX_ERROR_BYTES = 40 << 10
 

@@ -2,9 +2,10 @@
 
 import subprocess
 import sys
-from pathlib import Path
 
-SOURCE = Path(__file__).parents[2] / "ext/grpc/storectl_objects.proto"
+from tests.checkout import ROOT
+
+SOURCE = ROOT / "ext/grpc/storectl_objects.proto"
 DESCRIPTOR = SOURCE.with_suffix(".binpb")
 
 

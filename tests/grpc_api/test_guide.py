@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.forking import ROOT
+from tests.checkout import ROOT
+from tests.docs.code_blocks import blocks_of
 from tests.e2e.node import running_node
 from tests.grpc_api.client import GRPC_LISTENER, TIMEOUT, address_of
 from tests.grpc_api.schema import SOURCE
-from tests.web.test_guides import blocks_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 

@@ -9,7 +9,7 @@ from cluster.healing.rebalance.growth import ClusterGrowth
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
 from tests.drives.memory.drive import MemoryDrive
-from tests.healing.test_layout_changes import ME, World
+from tests.healing.changing_world import ME, World
 from tests.sim.run import SimRuntime
 from tests.topology.layouts import drive_ref
 

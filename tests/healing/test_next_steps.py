@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
+from cluster.drives.drive import DriveUsage
 from cluster.healing.rebalance.absences import Absences, find_overdue
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.next_steps import find_movable, plan_wave
@@ -20,10 +20,8 @@ from cluster.topology.changes.system_set import leave_system_set, list_system_dr
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planning import disks_of, key_spaces, with_plan
 from cluster.topology.tolerance import tolerates
+from tests.topology.inventories import FIRST, MINUTE, NEW, TB, inventory
 from tests.topology.layouts import drive_ref, make_layout
-
-TB, MINUTE = 10**12, 60
-FIRST, NEW = drive_ref(1, 0), drive_ref(4, 0)
 
 
 def listed(nodes):
@@ -36,22 +34,6 @@ def listed(nodes):
 def growing():
     layout = listed(4)
     return with_plan(layout, assign(disks_of(layout), key_spaces(layout, {})))
-
-
-def inventory(layout, *, used=0.5, new_available=TB, without=None, stale=()):
-    """Returns the reports of drives whose holders are `used` full."""
-    statuses, reports = {}, {}
-    for entry in layout.drives:
-        if entry.ref != without:
-            stored = round(used * TB) if entry.ref in layout.holders else 0
-            available = new_available if entry.ref == NEW else TB - stored
-            statuses[entry.drive] = DriveStatus(
-                drive=entry.drive, path="", set_id=0, position=0, state=DriveState.ACTIVE, reason="",
-                usage=DriveUsage(total=TB, free=TB - stored, available=available), missing_shards=0,
-            )  # fmt: skip
-            old = stale if entry.ref == NEW else ()
-            reports[entry.drive] = HoldingsReport(0, old, False, [0], [2 * stored])
-    return Inventory(layout, [entry.ref for entry in layout.drives], statuses, reports)
 
 
 def test_the_other_files_of_a_drive_that_has_not_reported_do_not_count_as_objects():

@@ -5,40 +5,15 @@ import trio
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import OutcomeUnknownError
-from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.index.rows import CheckKind
 from cluster.healing.gc.homeless_bodies import find_garbage
-from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.metadata.table import Table
 from cluster.register.messages import Accept, Nack, Prepare
 from cluster.register.records import encode_parts
 from tests.drives.memory.drive import MemoryDrive
+from tests.healing.reference_checks import DAY, places_of, run
 from tests.healing.world import world
 from tests.sim.mutants import replaced
-
-DAY = 25 * 3600
-
-
-def make_worker(w):
-    return ReferenceCheckWorker(
-        table=w.table, drives_of=lambda _: w.drives, own=lambda: {d.drive_id: d for d in w.drives},
-        runtime=w.runtime, settings=w.copier.settings,
-        throttle=BackgroundSwitch().throttle(),
-    )  # fmt: skip
-
-
-async def run(w, rounds=1):
-    """The drives search their bodies, the node asks the registers, and the drives remove what is garbage."""
-    worker = make_worker(w)
-    for _ in range(rounds):
-        await w.collect()
-        await worker.check()
-        await trio.sleep(2)
-        await w.collect()
-
-
-def places_of(w, part):
-    return [position for position in range(4) if w.has_shard(position, part.data_id)]
 
 
 async def test_a_body_that_was_staged_and_never_committed_goes_after_a_day(autojump_clock):

@@ -17,7 +17,7 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.scrub.small_files import SMALL_FILES
 from cluster.state.durable_files import write_private
 from tests.contracts.benches import LocalBench
-from tests.healing.test_scrubber import scrub, status_of
+from tests.healing.scrubbing import scrub, status_of
 from tests.waiting import until
 
 FAULTS = {"unreadable": None, "zeros": bytes(PAGE_BYTES), "garbage": b"junk" * (PAGE_BYTES // 4)}

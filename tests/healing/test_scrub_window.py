@@ -11,7 +11,7 @@ from cluster.drives.scrub_window import ScrubWindow, parse_scrub_window
 from cluster.drives.throttle import BackgroundSettings
 from cluster.healing.scrubber.progress import LATE_SHARDS, ScrubCheckpoint
 from tests.contracts.benches import BLOCK, LocalBench, header, stage
-from tests.healing.test_scrubber import count_reads, status_of
+from tests.healing.scrubbing import count_reads, status_of
 from tests.waiting import until
 
 HOUR, DAY, WEEK = 3_600_000, 86_400_000, 7 * 86_400_000

@@ -29,6 +29,7 @@ from tests.contracts.benches import (
     stage,
     stored,
 )
+from tests.healing.scrubbing import count_reads, scrub, status_of
 from tests.waiting import until
 
 LARGE = [bytes(BLOCK)] * 70 + [b"the rest"]  # more than one piece
@@ -39,18 +40,6 @@ BODY = BodyId(b"b" * 16)
 @pytest.fixture
 def bench(tmp_path):
     return LocalBench(tmp_path)
-
-
-async def scrub(bench, drive):
-    """Requests a full scrub, waits for its end, and returns the number of corruptions found."""
-    switch, plan = bench.settings.background, drive._scrubber._checkpoint
-    switch.apply(BackgroundSettings(scrub_request=switch.scrub_request + 1))
-    await until(lambda: plan.request == switch.scrub_request and (status_of(drive).share == 1))
-    return status_of(drive).corruptions
-
-
-def status_of(drive):
-    return drive._scrubber.status()
 
 
 async def repairs(drive):
@@ -221,19 +210,6 @@ async def test_a_shard_that_may_still_arrive_is_not_reported_as_corruption(bench
         await expect(drive, accept(ballot, stored(ballot, header(1, ballot))), Accepted)
         await expect(drive, learn(ballot), Done)
         assert await scrub(bench, drive) == 0
-
-
-def count_reads(bench):
-    """Which shard files the scrubber opens from now on."""
-    opened, open_file = [], bench.tools.open_direct
-
-    def noted(path):
-        if path.parent != bench.root:
-            opened.append(path.name)
-        return open_file(path)
-
-    bench.tools.open_direct = noted
-    return opened
 
 
 async def test_a_restart_goes_on_where_the_check_was(bench):

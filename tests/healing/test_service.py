@@ -18,7 +18,7 @@ from cluster.register.mutations import AbortUpload, OpenUpload
 from cluster.register.records import Upload
 from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement
 from cluster.topology.changes.positions import PositionRef, begin_replacement
-from tests.healing.test_layout_changes import ME, world
+from tests.healing.changing_world import ME, world
 from tests.healing.world import BUCKET
 from tests.topology.layouts import drive_ref
 

@@ -16,7 +16,7 @@ from cluster.register.mutations import DeleteVersion, PutVersion
 from cluster.register.order import Insertion
 from cluster.register.records import BodyId, BodyRef, Move, Version, encode_parts
 from cluster.register.remote_bodies import first_check
-from tests.healing.test_references import DAY, make_worker, places_of, run
+from tests.healing.reference_checks import DAY, make_worker, places_of, run
 from tests.healing.world import world
 
 ALL = [0, 1, 2, 3]

@@ -3,15 +3,8 @@
 import pytest
 
 from tests.admin.callers import LISTENING
-from tests.e2e.node import running_node
 from tests.identity.clients import aws_client
-
-
-def running_iam_node(root, *arguments):
-    """Returns a node with the extension iam, and with an audit log in `root`."""
-    config = root / "storectl.toml"
-    config.write_text(f'node.extensions = ["iam"]\naudit.file = "{root}/audit.jsonl"\n')
-    return running_node(root, drives=1, arguments=(*arguments, "--config", str(config)))
+from tests.identity.iam_node import running_iam_node
 
 
 @pytest.fixture(scope="package")

@@ -8,7 +8,7 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api import iam
 from tests.admin.callers import CONSOLE, Signature, change, connect, signed_in, with_token
-from tests.e2e.test_access import code, done
+from tests.e2e.outcomes import code, done
 from tests.identity.clients import allowing, aws_client
 
 pytestmark = pytest.mark.e2e

@@ -2,7 +2,6 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 from botocore.auth import SigV4Auth
@@ -14,8 +13,9 @@ from cli.client import send_request
 from cluster.admin.api import buckets, iam as admin, roles
 from ext.iam.extension import IAM_ACTIONS
 from tests.admin.callers import connect, signed_in
-from tests.e2e.test_access import code, done
-from tests.e2e.test_clients import in_environment, run
+from tests.checkout import ROOT
+from tests.e2e.outcomes import code, done
+from tests.e2e.real_clients import in_environment, run
 from tests.identity.clients import allowing, aws_client, client_of, policy_of, trusting
 from tests.metrics.scraping import Scraper, eventually, rises
 
@@ -247,7 +247,7 @@ def test_calls_and_assumed_roles_are_counted_and_audited_without_secrets(node, i
 
 
 def test_the_reference_lists_each_action_with_the_admin_actions_that_it_needs():
-    text = (Path(__file__).parents[2] / "docs" / "reference" / "iam.md").read_text()
+    text = (ROOT / "docs" / "reference" / "iam.md").read_text()
     documented = {
         action: set(re.findall(r"admin:\w+", needs))
         for actions, needs in re.findall(r"^\| ([\w, ]+) \| (`admin:.*?) \|", text, re.MULTILINE)

@@ -10,13 +10,12 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api import iam, ldap
 from cluster.admin.api.ldap import GetLdap
-from tests.console.conftest import browser, console  # noqa: F401
+from tests.e2e.outcomes import code, done
 from tests.e2e.short_start import running_in
-from tests.e2e.test_access import code, done
 from tests.identity.clients import ROLE, allowing, aws_client, trusting
 from tests.identity.directory import ask_sts, assume, connected_node, may_write
 from tests.identity.slapd import GROUPS, PEOPLE, READER, READER_PASSWORD, group_dn, password_of
-from tests.minio_api.test_server_command import ANY_PORTS, ROOT
+from tests.minio_api.server_settings import ANY_PORTS, ROOT
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -121,7 +120,7 @@ def test_people_have_inline_policies_and_assume_roles_while_they_are_in_the_dire
     assert not may_write(node, session)
 
 
-def test_the_console_connects_a_directory_and_signs_its_people_in(world, console):  # noqa: F811
+def test_the_console_connects_a_directory_and_signs_its_people_in(world, console):
     node, slapd, page = world.node, world.slapd, console.page
     console.sign_in(node)
     console.visit("/access/ldap")

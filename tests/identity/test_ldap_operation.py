@@ -12,11 +12,11 @@ from cluster.admin.api.base import AdminError
 from ext.identity.ldap.sync import KEPT_MS
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
-from tests.e2e.test_access import done
+from tests.e2e.outcomes import done
 from tests.identity.clients import allowing
 from tests.identity.directory import Connected, ask_sts, assume, connected_node, may_write
 from tests.identity.slapd import running_slapd
-from tests.upgrade.test_frozen_stores import running_frozen_store
+from tests.upgrade.frozen_stores import running_frozen_store
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

@@ -15,9 +15,8 @@ from cli.client import send_request
 from cluster.admin.api import iam
 from cluster.admin.api.providers import PolicyGrant, ProviderSettings, RemoveProvider, SetProvider
 from tests.admin.callers import CONSOLE, as_root, connect
-from tests.console.conftest import browser, console  # noqa: F401
-from tests.e2e.test_access import code, done
-from tests.e2e.test_clients import in_environment, run
+from tests.e2e.outcomes import code, done
+from tests.e2e.real_clients import in_environment, run
 from tests.identity.clients import ROLE, allowing, aws_client, client_of
 from tests.identity.provider import running_provider
 
@@ -238,7 +237,7 @@ def test_a_sign_in_needs_its_own_state_nonce_and_verifier(node, provider):
     assert "client secret" not in node.log.read_text() + done(node, "oidc", "list", "--json")
 
 
-def test_a_browser_signs_in_through_a_provider_on_another_site(node, provider, console):  # noqa: F811
+def test_a_browser_signs_in_through_a_provider_on_another_site(node, provider, console):
     page = console.page
 
     def sign_in(subject):

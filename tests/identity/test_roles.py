@@ -15,7 +15,7 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.inline_policies import RemoveInlinePolicy, SetInlinePolicy
 from cluster.admin.api.providers import ProviderSettings, RemoveProvider, SetProvider
 from tests.admin.callers import Signature, connect, with_token
-from tests.e2e.test_access import code, done
+from tests.e2e.outcomes import code, done
 from tests.identity.clients import allowing, aws_client, client_of, policy_of, trusting
 
 pytestmark = pytest.mark.e2e

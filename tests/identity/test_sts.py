@@ -11,8 +11,8 @@ from botocore.credentials import Credentials
 from cli.client import send_request
 from cluster.admin.api import iam
 from tests.admin.callers import connect, with_token
-from tests.e2e.test_access import code
-from tests.e2e.test_clients import in_environment, run
+from tests.e2e.outcomes import code
+from tests.e2e.real_clients import in_environment, run
 from tests.identity.clients import ROLE, allowing, aws_client, client_of
 
 pytestmark = pytest.mark.e2e

@@ -19,7 +19,8 @@ from pathlib import Path
 import attrs
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.checkout import ROOT
+
 _STORAGE = (ROOT / ".cache").resolve() / "image"
 _BASE = "localhost/base"
 _AUTHORITIES = "/run/authorities.pem"  # those of this machine, which may reach PyPI through a proxy

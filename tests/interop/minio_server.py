@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.minio import MinioProcess
+from tests.checkout import ROOT
 from tests.e2e.cluster import READY_SECONDS, free_port
+from tests.interop.minio_process import MinioProcess
 
-PROGRAM = Path(__file__).parents[2] / ".cache" / "minio" / "bin" / "minio"
+PROGRAM = ROOT / ".cache" / "minio" / "bin" / "minio"
 KMS_KEY = "the-key"
 
 

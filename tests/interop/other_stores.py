@@ -14,12 +14,13 @@ from pathlib import Path
 import attrs
 import pytest
 
+from tests.checkout import ROOT
 from tests.e2e.cluster import free_port
 from tests.e2e.node import running_node
 from tests.interop.minio_server import running_minio
 from tests.waiting import block_until
 
-PROGRAMS = Path(__file__).parents[2] / ".cache/stores/bin"
+PROGRAMS = ROOT / ".cache/stores/bin"
 WEBSITE_DOMAIN = "sites.test"
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import yaml
 
 from tests.interop.containers import USER, Container, Engine, make_volume, wait_until
-from tests.interop.test_chart import CHART, succeed
+from tests.interop.helm import CHART, succeed
 
 
 class Release:

@@ -3,7 +3,6 @@
 import contextlib
 import json
 import subprocess
-from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -11,11 +10,9 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from tests.e2e.cluster import free_port
 from tests.interop.containers import find_program, wait_until
-from tests.interop.image import ROOT
+from tests.interop.helm import ALL_PARTS, CHART, call, succeed
 
 pytestmark = pytest.mark.interop
-CHART = str(ROOT / "deploy/helm/storectl")
-ALL_PARTS = f"--values={Path(__file__).with_name('chart-values.yaml')}"
 # The operator's own definition is not available, so the fields of the ServiceMonitor are not validated.
 SERVICE_MONITORS = """
 apiVersion: apiextensions.k8s.io/v1
@@ -31,17 +28,6 @@ spec:
       storage: true
       schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
 """
-
-
-def call(program: str, *arguments: str, text: str = "") -> "subprocess.CompletedProcess[str]":
-    command = [find_program(program), *arguments]
-    return subprocess.run(command, check=False, capture_output=True, text=True, input=text)
-
-
-def succeed(program: str, *arguments: str, text: str = "") -> str:
-    done = call(program, *arguments, text=text)
-    assert (done.returncode, done.stderr) == (0, ""), done.stdout
-    return done.stdout
 
 
 @pytest.mark.parametrize("values", ["--set=replicas=3", ALL_PARTS], ids=["defaults", "all"])

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import running_cluster
-from tests.e2e.test_clients import CLEAN_ENVIRONMENT, ENVIRONMENTS, run
+from tests.e2e.real_clients import CLEAN_ENVIRONMENT, ENVIRONMENTS, run
 from tests.interop.applications import OBJECT_ACTIONS, declare_application
 from tests.migrate.stores import connect
 

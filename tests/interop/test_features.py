@@ -11,7 +11,6 @@ import http.server
 import json
 import queue
 import threading
-from pathlib import Path
 
 import botocore.session
 import httpx2
@@ -19,10 +18,11 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
+from tests.checkout import ROOT
 from tests.interop import other_stores
 
 pytestmark = pytest.mark.interop
-PAGE = Path(__file__).parents[2] / "docs/features.md"
+PAGE = ROOT / "docs/features.md"
 HTTP = {"trust_env": False, "timeout": 60}
 
 

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.certificates import make_files
+from tests.checkout import ROOT
 from tests.e2e.client import Client
 from tests.interop.compose import Project
 from tests.interop.containers import USER, Container, make_volume, open_engine
-from tests.interop.image import ROOT
 
 pytestmark = pytest.mark.interop
 BODY = secrets.token_bytes(100_000)

@@ -8,9 +8,9 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
+from tests.checkout import ROOT
 from tests.e2e.client import Client
 from tests.interop.containers import Container, open_engine
-from tests.interop.image import ROOT
 from tests.interop.minio_server import running_minio
 
 pytestmark = pytest.mark.interop

@@ -17,15 +17,15 @@ from joserfc import jwk, jwt
 from cli import exits
 from cluster.access.key_server import KeyServerError
 from ext.loading import load_extensions
+from tests.checkout import ROOT
 from tests.e2e.cluster import free_port, is_ready, running_cluster
-from tests.e2e.forking import ROOT
+from tests.e2e.commands import said, wait_for
+from tests.e2e.key_commands import done
 from tests.e2e.node import running_node
-from tests.e2e.test_growing import said, wait_for
-from tests.e2e.test_master_key import done
+from tests.rotation.encrypted_store import fill, salvage
 from tests.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
-from tests.rotation.test_cluster import fill, passphrase, salvage  # noqa: F401 - a fixture
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("passphrase")]
 PROGRAMS = ROOT / ".cache/key-servers/bin"
 POLICY = """
 path "transit/encrypt/storectl" { capabilities = ["update"] }

@@ -16,9 +16,9 @@ from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.e2e.test_clients import CLEAN_ENVIRONMENT
+from tests.e2e.real_clients import CLEAN_ENVIRONMENT
+from tests.interop.installed import PROGRAMS
 from tests.interop.minio_server import running_minio
-from tests.interop.test_programs import PROGRAMS
 from tests.migrate.stores import LATER, connect
 from tests.notifications.receivers import Receiver
 from tests.waiting import block_until

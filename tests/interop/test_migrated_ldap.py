@@ -16,8 +16,8 @@ from tests.e2e.node import running_node
 from tests.identity.clients import allowing
 from tests.identity.directory import ask_sts, assume, connected_node, may_write
 from tests.identity.slapd import GROUPS, PEOPLE, READER, READER_PASSWORD, group_dn, password_of
+from tests.interop.minio_admin import admin
 from tests.interop.minio_server import PROGRAM, running_minio
-from tests.interop.test_migrated_users import admin
 from tests.migrate.stores import connect, migration, run_to_end
 
 pytestmark = pytest.mark.interop

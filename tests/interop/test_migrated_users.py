@@ -13,6 +13,7 @@ import pytest
 
 from tests.e2e.client import Client
 from tests.e2e.node import running_node
+from tests.interop.minio_admin import admin
 from tests.interop.minio_server import running_minio
 from tests.migrate.stores import connect, migration, run_to_end
 
@@ -96,13 +97,6 @@ def random_policy(rng):
 
     effects = ["Allow", *rng.choices(["Allow", "Deny"], k=rng.randint(0, 2))]
     return {"Version": "2012-10-17", "Statement": list(map(statement, effects))}
-
-
-def admin(minio, method, call, query="", body=b""):
-    """Calls MinIO's admin API, which is much faster than `mc`. Returns the answer, or None for a refusal."""
-    with closing(Client(minio.endpoint, minio.access_key, minio.secret_key)) as client:
-        status, _, answer = client.ask(method, f"/minio/admin/v3/{call}", body, query)
-    return answer if status == 200 else None
 
 
 def add_policies(minio, rng):

@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.certificates import make_files
+from tests.checkout import ROOT
 from tests.e2e.node import running_node
 from tests.interop.minio_server import running_minio
 
 SDKS, SESSIONS = (
-    Path(__file__).parents[2] / ".cache" / "minio-sdks",
+    ROOT / ".cache" / "minio-sdks",
     Path(__file__).with_name("minio-sdks"),
 )
 pytestmark = [

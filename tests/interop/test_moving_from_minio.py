@@ -14,12 +14,12 @@ import httpx2
 import pytest
 from botocore.exceptions import ClientError
 
+from tests.checkout import ROOT
 from tests.e2e.cluster import free_port
-from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE
-from tests.e2e.test_clients import CLEAN_ENVIRONMENT
+from tests.e2e.real_clients import CLEAN_ENVIRONMENT
+from tests.interop.installed import PROGRAMS
 from tests.interop.minio_server import running_minio
-from tests.interop.test_programs import PROGRAMS
 from tests.migrate.stores import LATER, connect, snapshot
 from tests.waiting import block_until
 

@@ -9,8 +9,8 @@ import threading
 import pytest
 
 from tests.e2e.cluster import running_cluster
-from tests.e2e.test_clients import in_environment, run
-from tests.interop.test_programs import PROGRAMS
+from tests.e2e.real_clients import in_environment, run
+from tests.interop.installed import PROGRAMS
 from tests.notifications.receivers import Receiver
 from tests.waiting import block_until
 

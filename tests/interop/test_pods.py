@@ -14,9 +14,9 @@ from tests.certificates import make_files
 from tests.e2e.client import Client
 from tests.e2e.node import lose_directory
 from tests.interop.containers import open_engine, wait_until
+from tests.interop.helm import ALL_PARTS
 from tests.interop.image import build_image
 from tests.interop.pods import Release
-from tests.interop.test_chart import ALL_PARTS
 
 pytestmark = pytest.mark.interop
 APP_SECRET = secrets.token_hex(20)

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.node import running_node
-from tests.e2e.test_clients import CLEAN_ENVIRONMENT, read, run
+from tests.e2e.real_clients import CLEAN_ENVIRONMENT, read, run
+from tests.interop.installed import PROGRAMS
 
 pytestmark = pytest.mark.interop
-PROGRAMS = Path(__file__).parents[2] / ".cache" / "interop"
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.interop.image import ROOT
+from tests.checkout import ROOT
 from tests.interop.minio_server import running_minio
 from tests.minio_api.mc_session import replay_mc_session
 

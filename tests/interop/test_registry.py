@@ -16,7 +16,7 @@ import pytest
 
 from tests.e2e.cluster import READY_SECONDS, free_port
 from tests.e2e.node import running_node
-from tests.e2e.test_clients import CLEAN_ENVIRONMENT, run
+from tests.e2e.real_clients import CLEAN_ENVIRONMENT, run
 from tests.interop.applications import OBJECT_ACTIONS, declare_application
 from tests.migrate.stores import connect
 from tests.programs import require

@@ -4,31 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
-from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.layout.document import NodeEntry
 from cluster.node.join.bootstrap import ClusterBootstrap
-from cluster.node.join.server import BootstrapNode, JoiningNode, JoinPendingError
-from cluster.node.join.tokens import Token, TokenError
+from cluster.node.join.server import BootstrapNode, JoinPendingError
+from cluster.node.join.tokens import TokenError
 from cluster.topology.tolerance import tolerates
-
-CLUSTER = ClusterId(b"c" * 16)
-
-
-def entry(number):
-    return NodeEntry(node=NodeId(number), address=f"n{number}:1", fingerprint=bytes([number]) * 32)
-
-
-def drives(number, count):
-    return tuple(DriveId(bytes([number, index]) * 8) for index in range(count))
-
-
-def joining(number, count=2, *, uses=9):
-    token = Token(cluster=CLUSTER, authority=b"", token_id=b"t", expires_ms=0, uses=uses)
-    return JoiningNode(entry=entry(number), drives=drives(number, count), token=token)
-
-
-def bootstrap(wanted=3, code=None, own=2):
-    return ClusterBootstrap(CLUSTER, BootstrapNode(entry(1), drives(1, own)), wanted, code)
+from tests.joining.bootstrap import CLUSTER, bootstrap, drives, entry, joining
 
 
 def test_three_nodes_of_two_drives_survive_the_loss_of_one():

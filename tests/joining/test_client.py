@@ -8,9 +8,9 @@ import trio
 from cluster.node.join import client
 from cluster.node.join.admission import JoinOptions
 from cluster.node.join.messages import JoinRequest
-from tests.joining.test_rejoining import token
+from tests.joining.tokens import token
+from tests.transport.calls import wait_until
 from tests.transport.networks import RealRuntime
-from tests.transport.test_peer_transport import wait_until
 
 REQUEST = JoinRequest(
     protocol=1, token="", signing_request=b"", address="", machine="", drives=(), now_ms=0

@@ -14,8 +14,8 @@ from cluster.node.join.messages import JoinError
 from cluster.node.startup import open_node
 from cluster.state.config import Config
 from cluster.state.key_shares import KEY_SHARE_FILE
-from tests.cluster.test_clock_ahead import ShiftedRuntime
-from tests.joining.test_bootstrap import bootstrap, joining
+from tests.cluster.shifted_clock import ShiftedRuntime
+from tests.joining.bootstrap import bootstrap, joining
 
 
 def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():

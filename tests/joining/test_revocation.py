@@ -1,7 +1,6 @@
 """Real nodes in one process: what a removed node can do with its secrets, and how a member gets its key back."""
 
 import shutil
-from contextlib import asynccontextmanager
 from functools import partial
 
 import pytest
@@ -9,14 +8,10 @@ import pytest
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.nodes import CreateJoinToken
 from cluster.admin.service import AdminContext
-from cluster.base.errors import ConfigError
 from cluster.membership.addresses import AddressBook
-from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.key_copies import KEY_COPY_FILE
 from cluster.node.join.tokens import decode_token
-from cluster.node.startup import open_node
 from cluster.state.backup import create_authority
-from cluster.state.config import Config
 from cluster.state.directory import AUTHORITY_FILE, CERTIFICATE_KEY_FILE, StateDirectory
 from cluster.topology.changes.members import remove_node
 from cluster.transport.base import PeerDownError, PeerRefusedError
@@ -24,38 +19,10 @@ from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import fingerprint
 from ext.identity.authenticator import Authenticator
 from ext.identity.join_tokens import CREATE_JOIN_TOKEN
-from tests.cluster.test_clock_ahead import ShiftedRuntime
+from tests.cluster.shifted_clock import ShiftedRuntime
+from tests.joining.joined_nodes import fails_to_start, first_node, start
+from tests.transport.calls import in_time, wait_until
 from tests.transport.networks import issue
-from tests.transport.test_peer_transport import in_time, wait_until
-
-
-def start(root, name, seed=None, token=None):
-    """Runs a node with one drive. With a seed it joins that node's cluster."""
-    config = Config(
-        drives=(f"{root}/{name}/drive",), state=f"{root}/{name}/state", peer_listen="127.0.0.1:0",
-        min_free_mib=0, min_free_ratio=0,
-    )  # fmt: skip
-    options = StartOptions()
-    if seed is not None:
-        token = token or seed.member.join_server.make_token(uses=1, seconds=600)
-        join = JoinOptions(seeds=(seed.member.transport.address,), token=token)
-        options = StartOptions(join=join)
-    return open_node(config, ShiftedRuntime(), {}, options)
-
-
-@asynccontextmanager
-async def first_node(root):
-    async with start(root, "first") as first:
-        await wait_until(lambda: first.layout.nodes[0].fingerprint)
-        yield first
-
-
-async def fails_to_start(says, opening):
-    with pytest.RaisesGroup(
-        pytest.RaisesExc(ConfigError, match=says), flatten_subgroups=True, allow_unwrapped=True
-    ):
-        async with opening:
-            pass
 
 
 @in_time

@@ -10,11 +10,12 @@ from urllib.parse import urlencode, urlsplit
 
 import attrs
 
+from tests.checkout import ROOT
 from tests.e2e.cluster import free_port
 from tests.metrics.scraping import eventually, fetch
 from tests.programs import require
 
-MONITORING = Path(__file__).parents[2] / "deploy/monitoring"
+MONITORING = ROOT / "deploy/monitoring"
 _VARIABLES = {"$job": "storectl", "$node": ".*", "$__rate_interval": "5m"}
 
 

@@ -7,7 +7,8 @@ import subprocess
 import pytest
 
 from cluster.base.meters import METERS
-from tests.docs.test_docs import ROOT, resolves
+from tests.checkout import ROOT
+from tests.docs.links import resolves
 from tests.metrics.prometheus import MONITORING, dashboard_queries
 from tests.programs import require
 

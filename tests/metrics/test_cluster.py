@@ -18,6 +18,7 @@ from storectl.__main__ import STORECTL_COMMAND
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.node import NO_RESERVE, lose_directory
 from tests.metrics.prometheus import dashboard_queries, running_prometheus
+from tests.metrics.scrape_tokens import create_token, done
 from tests.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
@@ -28,7 +29,7 @@ from tests.metrics.scraping import (
     fetch,
     rises,
 )
-from tests.metrics.test_node import MIB, ask
+from tests.metrics.traffic import MIB, ask
 
 pytestmark = pytest.mark.e2e
 DAY_SECONDS = 86_400
@@ -57,16 +58,6 @@ def test_an_operator_sees_and_repairs_faults_with_prometheus(tmp_path):
             metrics.lint()
             lose_nodes(nodes, metrics, prometheus)
     assert CLUSTER_FAMILIES - metrics.checked == set()
-
-
-def done(node, *command):
-    result = node.storectl(*command)
-    assert result.returncode == 0, result.stderr
-    return result.stdout
-
-
-def create_token(node, action):
-    return done(node, "token", "create", action.replace(":", "-"), "--allow", action).strip()
 
 
 def name_of(node):

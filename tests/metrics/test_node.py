@@ -25,10 +25,9 @@ from s3.service import Failure
 from storectl import __version__
 from tests.admin.callers import signed_in
 from tests.certificates import make_files
-from tests.e2e.client import Client
+from tests.e2e.expiry_rules import RULES
+from tests.e2e.gateways import gateways_of
 from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.e2e.test_expiry import RULES
-from tests.e2e.test_gateways import gateways_of
 from tests.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
@@ -43,13 +42,13 @@ from tests.metrics.scraping import (
     fetch,
     rises,
 )
+from tests.metrics.traffic import MIB, ask, connected
 from tests.notifications.receivers import Receiver, rules_xml
 from tests.replication.sites import replicate_to_itself
 from tests.tier.processes import move_to_a_tier
 from tests.waiting import block_until
 from tests.web.processes import serve_a_logged_website, web_configuration
 
-MIB = 1 << 20
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 SETTINGS = {
     "STORECTL_ADMIN_METRICS_PUBLIC": "true",
@@ -66,19 +65,6 @@ ABORT_RULE = RULES.replace(
     b"<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation>"
     b"</AbortIncompleteMultipartUpload></Rule>",
 )
-
-
-@contextlib.contextmanager
-def connected(node):
-    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
-        yield client
-
-
-def ask(node, *request, status=200, **options):
-    with connected(node) as client:
-        answer = client.ask(*request, **options)
-    assert answer[0] == status, answer
-    return answer[2]
 
 
 @pytest.mark.e2e

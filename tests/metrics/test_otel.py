@@ -13,7 +13,7 @@ from cluster.base.errors import ConfigError
 from ext.loading import load_extensions
 from tests.e2e.node import running_node
 from tests.metrics.scraping import eventually
-from tests.metrics.test_node import ask
+from tests.metrics.traffic import ask
 
 TRACE, PARENT = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 

@@ -16,13 +16,14 @@ from click.testing import CliRunner
 from cli.main import main
 from cli.mc.main import _EQUIVALENTS, run_mc
 from ext.minio.anonymous import ANONYMOUS_MODES, with_anonymous_mode
+from tests.checkout import ROOT
 from tests.e2e.short_start import running_in
 from tests.minio_api.mc_session import replay_mc_session
 from tests.notifications.receivers import Receiver
 
 pytestmark = pytest.mark.e2e
 KEYS = ("the-root", "the/root@password")
-SCRIPT = Path(__file__).parents[2] / "deploy/image/mc.py"
+SCRIPT = ROOT / "deploy/image/mc.py"
 
 
 def start(data, **more):

@@ -11,7 +11,7 @@ from botocore.exceptions import ClientError
 from cluster.base.errors import ConfigError
 from ext.minio.environment import root_key_variables
 from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.e2e.test_clients import in_environment, run
+from tests.e2e.real_clients import in_environment, run
 from tests.migrate.stores import connect
 from tests.waiting import block_until
 

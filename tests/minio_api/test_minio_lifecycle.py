@@ -7,10 +7,10 @@ from cli.declared.bucket_settings import BUCKET_SETTINGS
 from ext.minio.lifecycle import MINIO_PUT_LIFECYCLE, parse_minio_lifecycle
 from s3.buckets.lifecycle import DAY_SECONDS, lifecycle_xml, parse_lifecycle
 from s3.errors import S3Error
-from tests.s3.buckets.test_lifecycle import NEWER, TAG, document, expirer, rule
+from tests.s3.buckets.lifecycle_rules import NEWER, TAG, document, expirer, rule
 from tests.s3.client import BY_NAME, Client
 from tests.s3.fake_objects import START_MS, FakeObjects
-from tests.s3.ops.test_versioning import configuration
+from tests.s3.ops.versioning import configuration
 
 ALL = "<Expiration><Days>2</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>"
 OF_MARKER = "<DelMarkerExpiration><Days>2</Days></DelMarkerExpiration>"

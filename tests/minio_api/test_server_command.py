@@ -13,19 +13,17 @@ import pytest
 
 from cli.client import send_request
 from ext.notifications.api import AddTarget, TargetSettings
-from tests.admin.conftest import certificates  # noqa: F401
 from tests.e2e.client import Client, trusting_context
 from tests.e2e.cluster import free_port
 from tests.e2e.forking import run_forked
 from tests.e2e.node import NO_RESERVE
 from tests.e2e.short_start import running_in
 from tests.identity.provider import running_provider
+from tests.minio_api.server_settings import ANY_PORTS, ROOT
 from tests.notifications.receivers import Receiver, rules_xml
 from tests.waiting import block_until
 
 pytestmark = pytest.mark.e2e
-ROOT = {"MINIO_ROOT_USER": "the-root", "MINIO_ROOT_PASSWORD": "the-root-password"}
-ANY_PORTS = ("--address", "127.0.0.1:0", "--console-address", "127.0.0.1:0")
 ALLOW = {"STORECTL_ACCESS_ALLOW_WELL_KNOWN_KEYS": "true"}
 
 
@@ -240,7 +238,7 @@ def test_four_volumes_outlast_the_loss_of_the_one_with_the_state(tmp_path):
 
 
 @pytest.mark.long
-def test_the_directory_of_certificates_turns_on_https_and_adds_authorities(tmp_path, certificates):  # noqa: F811
+def test_the_directory_of_certificates_turns_on_https_and_adds_authorities(tmp_path, certificates):
     (tmp_path / "certs/CAs").mkdir(parents=True)
     for ours, theirs in (
         ("cert.pem", "public.crt"),

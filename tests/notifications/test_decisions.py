@@ -10,7 +10,7 @@ from ext.notifications.rules import notification_xml, parse_notification_rules
 from ext.notifications.targets import TargetSecrets, check_target
 from s3.errors import S3Error
 from s3.protocol.xml import document
-from tests.docs.test_docs import ROOT
+from tests.checkout import ROOT
 
 QUEUE = "<Queue>arn:storectl:sqs::hook:webhook</Queue>"
 RULE = f"{QUEUE}<Event>s3:ObjectCreated:*</Event>"

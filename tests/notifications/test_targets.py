@@ -25,12 +25,12 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import CreateAccount, RemoveAccount
 from ext.notifications import api
 from tests.certificates import make_files
-from tests.docs.test_docs import ROOT
+from tests.checkout import ROOT
 from tests.e2e.client import Client
 from tests.e2e.cluster import free_port
+from tests.e2e.expiry_rules import RULES as EXPIRY
 from tests.e2e.forking import ForkedProcess
-from tests.e2e.test_clients import CLEAN_ENVIRONMENT, in_environment
-from tests.e2e.test_expiry import RULES as EXPIRY
+from tests.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
 from tests.identity.clients import allowing, aws_client
 from tests.notifications.receivers import Receiver, key_in, rules_xml, running_server
 from tests.programs import require

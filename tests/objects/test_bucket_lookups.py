@@ -10,33 +10,8 @@ from cluster.layout.document import SYSTEM
 from cluster.objects.model import Versioning
 from cluster.objects.write_counts import WriteCounts
 from cluster.register.keys import object_row, system_row
-from cluster.register.messages import Query
-from tests.objects.faulty_drive import FaultyDrive
+from tests.objects.counting import Counting
 from tests.objects.local_store import make_layout, open_store
-from tests.waiting import until
-
-
-class Counting:
-    """Counts the questions that the drives of a store get."""
-
-    def __init__(self):
-        self.asked, self._drives = [], []
-
-    def wrap(self, _, inner):
-        asked = self.asked
-
-        class Drive(FaultyDrive):
-            def submit(self, request, reply):
-                if isinstance(request, Query):
-                    asked.append(request.row)
-                super().submit(request, reply)
-
-        self._drives.append(Drive(inner))
-        return self._drives[-1]
-
-    async def wait_for_writes(self):
-        """A write returns with a quorum. Each late drive makes what was read until then look old."""
-        await until(lambda: not any(drive.unanswered for drive in self._drives))
 
 
 def test_a_bucket_stays_known_while_it_is_changed_and_observers_see_each_record(tmp_path):

@@ -1,61 +1,23 @@
 """Shards in the page cache are read without a thread, and all shards are read into one buffer of the pool."""
 
 import contextlib
-from collections.abc import AsyncIterator
 from pathlib import Path
 from random import Random
 
-import attrs
 import pytest
 import trio
 
 from cluster.drives.drive import DriveError, ShardMissingError
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.shards.page_cache import CachedFileOps
-from cluster.objects.settings import ObjectSettings
-from tests.objects.faulty_drive import FaultyDrive
-from tests.objects.local_store import noise, open_store, put_request, read_all, read_range
-
-MI = 1 << 20
+from tests.objects.local_store import noise, put_request, read_all, read_range
+from tests.objects.page_cache import MI, forget_pages, open_cached
 
 
 @pytest.fixture(autouse=True)
 def all_is_cached(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some file systems cannot tell what they have in memory."""
     monkeypatch.setattr(CachedFileOps, "open_read", FileOps.open_read)
-
-
-class CountingDrive(FaultyDrive):
-    """Counts the reads that are not of the page cache."""
-
-    reads = 0
-
-    async def reading(self) -> None:
-        self.reads += 1
-        await super().reading()
-
-
-@attrs.frozen
-class Cached:
-    local: object
-    drives: list[CountingDrive]
-    bucket: object
-
-    def count(self) -> int:
-        return sum(drive.reads for drive in self.drives)
-
-
-@contextlib.asynccontextmanager
-async def open_cached(root: Path, **settings: float) -> AsyncIterator[Cached]:
-    settings |= {"straggler_min_seconds": 60.0, "straggler_max_seconds": 60.0}
-    drives: list[CountingDrive] = []
-
-    def wrap(_, drive):
-        drives.append(CountingDrive(drive))
-        return drives[-1]
-
-    async with open_store(root, settings=ObjectSettings(**settings), wrap=wrap) as local:
-        yield Cached(local, drives, await local.store.create_bucket("bucket", "me", b""))
 
 
 @pytest.mark.parametrize("size", [66_000, 300_001, MI, 9 * MI + 5])
@@ -69,13 +31,6 @@ async def test_cached_bodies_are_read_without_the_drives_threads(tmp_path: Path,
             assert await read_range(found, start, stop) == data[start:stop]
         assert await read_range(found, 0, size) == data
         assert cached.count() == 0
-
-
-def forget_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(*_: object) -> int:
-        raise BlockingIOError(11, "not in the page cache")
-
-    monkeypatch.setattr(CachedFileOps, "read", refuse)
 
 
 async def test_what_is_not_cached_is_read_from_the_drives(

@@ -3,7 +3,7 @@
 import trio
 
 from cluster.objects.model import Quota
-from tests.objects.test_quotas import with_two_nodes
+from tests.objects.two_nodes import with_two_nodes
 
 NAMES = [f"{letter}{number}" for letter in "abcd" for number in range(10)]
 

@@ -1,7 +1,6 @@
 """Quotas: the limits by themselves, and two nodes that enforce them over the same drives in virtual time."""
 
 import contextlib
-import functools
 import random
 
 import pytest
@@ -14,9 +13,8 @@ from cluster.objects.quotas.ledger import check_quota
 from cluster.objects.quotas.usage import Usage, stored_usage
 from cluster.register.counts import RECORD_BYTES, add_counts
 from tests.objects.local_store import Bytes, put_request
-from tests.objects.test_usage import check_usage
-from tests.sim.run import simulate
-from tests.sim.single_node import SingleNode
+from tests.objects.two_nodes import with_two_nodes
+from tests.objects.usage import check_usage
 
 BARE = RECORD_BYTES + 1  # the metadata of a one-letter key without attributes
 SMALL = BARE + len(b"attributes")  # with those of put_request
@@ -41,24 +39,6 @@ def test_a_quota_says_what_fits(quota, added, fits):
     refused = pytest.raises(QuotaExceededError, match="bucket b may hold")
     with contextlib.nullcontext() if fits else refused:
         check_quota("bucket", "b", quota, Usage(60, 7), added)
-
-
-def with_two_nodes(test, seed=1):
-    """A test in virtual time that gets two stores over the same drives."""
-
-    @functools.wraps(test)
-    def run():
-        async def main(rng, trace):
-            async with trio.open_nursery() as nursery:
-                world = SingleNode(rng, nursery, trace)
-                stores = [world.coordinator(nursery) for _ in range(2)]
-                await test(*stores)
-                nursery.cancel_scope.cancel()
-
-        simulate(main, seed=seed, limit=100_000)
-
-    del run.__wrapped__  # pytest takes its arguments for fixtures
-    return run
 
 
 async def used(store, owner="root"):

@@ -7,12 +7,11 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError
-from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.shards.files import shard_path
-from cluster.healing.repair.reconstruction import Rebuilder
 from tests.objects.local_store import noise, put_request
-from tests.objects.test_cached_chunks import MI, open_cached
+from tests.objects.page_cache import MI, open_cached
+from tests.objects.rebuilding import lose_and_rebuild
 
 
 async def put(cached, size):
@@ -26,15 +25,6 @@ async def put(cached, size):
         part,
         [shard_path(root, part.data_id, p) for p, root in enumerate(cached.local.paths)],
     )
-
-
-async def lose_and_rebuild(cached, ref, part, files, lost):
-    before = [files[position].read_bytes() for position in lost]
-    for position in lost:
-        files[position].unlink()
-    rebuilder = Rebuilder(cached.local.store.context, BackgroundSwitch(BackgroundSettings()))
-    assert await rebuilder.rebuild(ref.row, ref.set_id, part, lost) == set(lost)
-    assert [files[position].read_bytes() for position in lost] == before
 
 
 @pytest.mark.parametrize("size", [66_001, MI, 4 * MI + 3, 9 * MI + 5])

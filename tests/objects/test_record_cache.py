@@ -8,8 +8,8 @@ from cluster.base.ids import RowKey
 from cluster.metadata.table import Reading, RegisterRef
 from cluster.objects.record_cache import RecordCache
 from cluster.register.records import BOTTOM, BodyId
+from tests.objects.counting import Counting
 from tests.objects.local_store import open_store, put_request, read_all
-from tests.objects.test_bucket_lookups import Counting
 from tests.sim.cluster import NODES
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate

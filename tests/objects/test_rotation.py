@@ -12,8 +12,8 @@ from cluster.offline.drives import OfflineDrive
 from cluster.offline.shards import OfflineShards
 from tests.objects import local_store
 from tests.objects.local_store import noise, put_request, read_all
-from tests.objects.test_cached_chunks import MI, forget_pages, open_cached
-from tests.objects.test_rebuild import lose_and_rebuild
+from tests.objects.page_cache import MI, forget_pages, open_cached
+from tests.objects.rebuilding import lose_and_rebuild
 
 
 def rotation_of(key, number=1):

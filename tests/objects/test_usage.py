@@ -4,39 +4,12 @@ import pytest
 import trio
 
 from cluster.base.errors import QuorumError
-from cluster.objects.model import Versioning, VersionPosition
-from cluster.register.counts import Counts, counted_bytes
+from cluster.objects.model import Versioning
 from tests.objects.local_store import open_store, put_request
+from tests.objects.usage import check_usage
 from tests.sim.cluster import NODES
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
-
-
-async def check_usage(store, bucket):
-    """Asserts that the counters agree with listings, and returns them."""
-    everything = {"prefix": b"", "limit": 1000}
-    page = await store.list_versions(
-        bucket, delimiter=b"", start=VersionPosition(b""), **everything
-    )
-    objects = await store.list(bucket, delimiter=b"", start=b"", **everything)
-    uploads, _ = await store.list_uploads(bucket, start=b"", **everything)
-    markers = sum(one.version.delete_marker for one in page.entries)
-    quota_bytes = sum(
-        counted_bytes(one.key, one.version.size, one.version.attributes) for one in page.entries
-    ) + sum(
-        counted_bytes(one.key, 0, one.upload.attributes) + one.upload.counted_bytes
-        for one in uploads
-    )
-    listed = Counts(
-        objects=len(objects.entries),
-        versions=len(page.entries) - markers,
-        delete_markers=markers,
-        uploads=len(uploads),
-        bytes=sum(one.version.size for one in page.entries),
-        quota_bytes=quota_bytes,
-    )
-    assert await store.usage([bucket]) == [listed]
-    return listed
 
 
 async def test_real_drives_count_each_bucket_and_keep_the_counts(tmp_path):

@@ -37,9 +37,9 @@ from tests.contracts.benches import (
     tombstone,
 )
 from tests.contracts.postgres_bench import PostgresBench
-from tests.drives.index.test_sqlite import everything_in, some_batch
+from tests.drives.index.index_batches import everything_in, some_batch
 from tests.drives.memory.index import MemoryIndex
-from tests.healing.test_scrubber import scrub
+from tests.healing.scrubbing import scrub
 from tests.postgres.server import PASSWORD, new_schema, shared_postgres
 
 DATA = random.Random(1).randbytes(40 * BLOCK + 5)  # three rows

@@ -4,7 +4,7 @@ import pytest
 
 from tests.register.histories import History, run
 from tests.register.mutants import MUTANTS
-from tests.register.test_schedules import SCHEDULED
+from tests.register.samples import SCHEDULED
 
 # The number of histories within which each mutant is caught. The seeds are fixed, so this is
 # deterministic.

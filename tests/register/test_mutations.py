@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock, floor_at
-from cluster.base.ids import BucketId, DataId, UploadId
+from cluster.base.ids import DataId, UploadId
 from cluster.register.acceptor import (
     CORRUPT,
     PROMISED_BYTES,
@@ -64,14 +64,12 @@ from cluster.register.records import (
     Part,
     Register,
     Upload,
-    Version,
     decode_state,
     encode_state,
 )  # fmt: skip
+from tests.register.samples import BUCKET, ROW, attrs_replace, version
 
 B1, B2, B3 = (Ballot(n * 1000, 0, 7) for n in (1, 2, 3))
-BUCKET = BucketId(b"b" * 16)
-ROW = object_row(BUCKET, b"k")
 UPLOAD = UploadId(b"u" * 16)
 
 
@@ -84,26 +82,6 @@ def part(data, **changes):
         number=1, size=1, etag="p", attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c", set_id=0, k=4, m=2, block=1,
         staged=0b111111, digest_root=b"",
     )  # fmt: skip
-    return attrs_replace(base, **changes)
-
-
-def attrs_replace(struct, **changes):
-    import msgspec
-
-    return msgspec.structs.replace(struct, **changes)
-
-
-def version(etag="e", **changes):
-    base = Version(
-        version_id=None,
-        delete_marker=False,
-        version_ballot=BALLOT_ZERO,
-        op_hlc=900,
-        size=1,
-        etag=etag,
-        attributes=b"",
-        mtime_ms=5,
-    )
     return attrs_replace(base, **changes)
 
 

@@ -6,7 +6,7 @@ from cluster.base.clock import Ballot
 from cluster.register.mutations import DeleteVersion, PutVersion, apply_mutation, check_not_moved
 from cluster.register.order import DELETIONS_KEPT, MAX_FOREIGN_ORDER, Insertion, note_deletion
 from cluster.register.records import EMPTY
-from tests.register.test_versions import template
+from tests.register.samples import template
 
 WRITE = PutVersion(version=template("local"), named=True)
 

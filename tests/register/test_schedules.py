@@ -31,10 +31,6 @@ TTL = 400
 T = 10_000  # ms of the hybrid clock
 K, N = 2, 3
 UPLOAD = Upload(upload_id=UploadId(bytes(16)), created=BALLOT_ZERO, attributes=b"", mtime_ms=0)
-SCHEDULED = {
-    "purge-floor-is-tombstone", "purge-floor-in-mid-millisecond", "sync-without-ceilings",
-    "ceiling-of-promises-alone",
-}  # fmt: skip
 
 
 class Set:

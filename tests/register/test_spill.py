@@ -29,7 +29,7 @@ from cluster.register.records import (
     Spilled,
 )
 from cluster.register.spill import CloseSpill, FillSpill, MoveVersions
-from tests.register.test_versions import template
+from tests.register.samples import template
 
 KEY = object_row(BucketId(b"b" * 16), b"key")
 TTL_MS = 1000

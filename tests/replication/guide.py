@@ -9,9 +9,10 @@ from pathlib import Path
 
 import attrs
 
-from tests.e2e.forking import ROOT, ForkedProcess
+from tests.checkout import ROOT
+from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import NodeProcess
-from tests.e2e.test_clients import in_environment
+from tests.e2e.real_clients import in_environment
 
 TEXT = (ROOT / "docs/how-to/replication.md").read_text()
 COMMANDS = {

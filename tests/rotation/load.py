@@ -8,7 +8,7 @@ import time
 from contextlib import closing, contextmanager
 
 from tests.e2e.client import Client
-from tests.e2e.test_growing import wait_for
+from tests.e2e.commands import wait_for
 
 BUCKET = "sealed"
 SSE_S3 = {"x-amz-server-side-encryption": "AES256"}

@@ -25,16 +25,12 @@ from cluster.transport.base import PeerDownError
 from cluster.transport.claims import MUST_CLAIM
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials, make_authority
-from tests.cluster.test_clock_ahead import ShiftedRuntime
-from tests.joining.test_revocation import fails_to_start, first_node, start
-from tests.rotation.test_steps import until
+from tests.cluster.shifted_clock import ShiftedRuntime
+from tests.joining.joined_nodes import fails_to_start, first_node, start
+from tests.rotation.progress import until
 from tests.transport.networks import issue
 
-
-@pytest.fixture(autouse=True)
-def short_polls(monkeypatch):
-    monkeypatch.setattr("cluster.node.rotation._IDLE_SECONDS", 0.1)
-    monkeypatch.setattr("cluster.node.rotation._BUSY_SECONDS", 0.05)
+pytestmark = pytest.mark.usefixtures("short_polls")
 
 
 @pytest.fixture(params=[True, False])

@@ -17,42 +17,20 @@ from cluster.state.key_shares import KEY_SHARE_FILE
 from cluster.transport.tls.contexts import PEER_ALPN
 from s3.objects.metadata import decode
 from tests.e2e.cluster import is_ready, running_cluster
+from tests.e2e.commands import id_of, said, wait_for
+from tests.e2e.key_commands import done
 from tests.e2e.node import running_node
-from tests.e2e.test_growing import id_of, said, wait_for
-from tests.e2e.test_master_key import done
+from tests.rotation.encrypted_store import fill, salvage
 from tests.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("passphrase")]
 SECRETS = ("master-key", "authority")
-
-
-@pytest.fixture(autouse=True)
-def passphrase(monkeypatch):
-    monkeypatch.setenv("STORECTL_PASSPHRASE", "a long passphrase")
-
-
-def fill(node):
-    """Creates the bucket and the named key, and returns the key pair of a new user."""
-    done(node, "encryption-key", "create", "shop")
-    done(node, "user", "add", "ann", "--policy", "readwrite")
-    pair = said(node, "key", "create", "ann")
-    keys = pair["access_key"], pair["secret_key"]
-    assert ask(node, keys, "PUT", f"/{BUCKET}")[0] == 200
-    return keys
 
 
 def progress(node):
     """Returns the step of the rotation, and whether each node that it waits for is up."""
     rotation = send_request(node.state, GetSecretsStatus()).rotation
     return rotation and (rotation.step, [one.is_up for one in rotation.waiting_for])
-
-
-def salvage(nodes, target, *options):
-    """Returns the contents that `salvage` writes from the drives of stopped nodes, by path."""
-    drives = [f"--drives={node.drive(n)}" for node in nodes for n in range(1, node.drives + 1)]
-    nodes[0].storectl("salvage", *drives, "--to", str(target), target=options)
-    files = (target / "objects").glob("*/*")
-    return {f"/{BUCKET}/{path.name}": path.read_bytes() for path in files}
 
 
 def read_keys(nodes, state):

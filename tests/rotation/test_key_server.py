@@ -25,9 +25,10 @@ from cluster.state.config import Config
 from cluster.state.directory import derive_members_secret
 from cluster.state.secrets import unseal_key
 from ext.loading import load_extensions
-from tests.cluster.test_clock_ahead import ShiftedRuntime
-from tests.rotation.test_authority import short_polls  # noqa: F401 - a fixture
-from tests.rotation.test_steps import until
+from tests.cluster.shifted_clock import ShiftedRuntime
+from tests.rotation.progress import until
+
+pytestmark = pytest.mark.usefixtures("short_polls")
 
 
 @attrs.define

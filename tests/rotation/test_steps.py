@@ -29,7 +29,8 @@ from cluster.state.directory import StateDirectory
 from cluster.state.key_shares import KEY_SHARE_FILE
 from cluster.state.secrets import KeyPair, is_sealed_with
 from ext.identity.authenticator import Authenticator
-from tests.cluster.test_clock_ahead import ShiftedRuntime
+from tests.cluster.shifted_clock import ShiftedRuntime
+from tests.rotation.progress import until
 
 REMOTES = EntryKind("example", str)
 PASSWORD = "a long password"
@@ -85,12 +86,6 @@ class Store:
         backup = collect_backup(self.state, 0)
         note_backup(backup, self.state)
         return backup
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110 - the node has no event for it
-            await trio.sleep(0.02)
 
 
 async def until_step(node, step):

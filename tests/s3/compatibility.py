@@ -4,7 +4,6 @@
 """
 
 import re
-from pathlib import Path
 
 import botocore.session
 
@@ -18,13 +17,14 @@ from s3.operations import S3_OPERATIONS
 from s3.ops.buckets import EMPTY_CONFIGURATIONS, NOT_CONFIGURED
 from s3.protocol.messages import Headers, RequestHead
 from s3.protocol.router import NOT_IMPLEMENTED, S3Router
+from tests.checkout import ROOT
 
 
 async def _begin_nothing(_bucket, _scan_queues):
     return 0
 
 
-FILE = Path(__file__).parents[2] / "docs" / "s3-compatibility.md"
+FILE = ROOT / "docs" / "s3-compatibility.md"
 
 
 async def _restore_nothing(*_):

@@ -9,10 +9,10 @@ from s3.errors import S3Error
 from s3.policies.acl import CANNED, acl_of_headers, acl_xml, allows, bind, parse_acl
 from s3.policies.language import grants_of
 from s3.protocol.messages import Headers
-from tests.s3.browsers.test_forms import encode, post
 from tests.s3.client import Client, Raw
-from tests.s3.ops.test_versioning import configuration
-from tests.s3.test_service import gateway, request
+from tests.s3.forms import encode, post
+from tests.s3.ops.versioning import configuration
+from tests.s3.service import gateway, request
 
 ALL = "http://acs.amazonaws.com/groups/global/AllUsers"
 ENFORCED = b"<OwnershipControls><Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>"

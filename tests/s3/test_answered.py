@@ -11,7 +11,7 @@ from s3.answered import NO_RESPONSE, Answered
 from s3.http.server import HttpServer, ServerSettings
 from s3.protocol.messages import Response
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_service import ACCESS, all_run, gateway, request
+from tests.s3.service import ACCESS, all_run, gateway, request
 
 PIECE = 1 << 20
 

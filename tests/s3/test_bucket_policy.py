@@ -11,9 +11,10 @@ from s3.policies.conditions import PolicyError
 from s3.policies.language import KEYS, NO_GRANTS, REQUEST_TAG, grants_of, parse_policy
 from s3.policies.public import is_public
 from s3.request import Credential, Identity, Need
+from tests.s3.bucket_policies import block, policy
 from tests.s3.client import Client, Raw, md5_header
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_service import ACCESS, NOW, SECRET, gateway, request
+from tests.s3.service import ACCESS, NOW, SECRET, gateway, request
 
 ANN = {"AWS": "arn:aws:iam::123456789012:user/ann"}
 
@@ -23,10 +24,6 @@ def statement(effect, principal, *actions, where="/*", **more):
         "Effect": effect, "Principal": principal, "Action": [f"s3:{a}" for a in actions], "Resource": f"arn:aws:s3:::bkt{where}",
         **more,
     }  # fmt: skip
-
-
-def policy(*statements):
-    return json.dumps({"Version": "2012-10-17", "Statement": statements}).encode()
 
 
 @pytest.fixture
@@ -281,11 +278,6 @@ async def test_a_policy_is_kept_as_it_was_written(client):
         assert (await client.refused("PUT", "/bkt", "policy", body=wrong)).code == "MalformedPolicy"
     assert (await client("DELETE", "/bkt", "policy")).status == 204
     assert (await client.refused("GET", "/bkt", "policy")).code == "NoSuchBucketPolicy"
-
-
-def block(**chosen):
-    rows = "".join(f"<{name}>{str(value).lower()}</{name}>" for name, value in chosen.items())
-    return f"<PublicAccessBlockConfiguration>{rows}</PublicAccessBlockConfiguration>".encode()
 
 
 async def test_a_block_keeps_a_bucket_from_being_public(client):

@@ -3,14 +3,13 @@
 import ast
 import gc
 import tracemalloc
-from pathlib import Path
 
 from hypothesis import given, strategies as st
 
 from cluster.base.cache import MIB, SizedCache, memoize
-from tests.s3.test_accounts import Store, allow, policy
+from tests.checkout import ROOT
+from tests.s3.accounts import Store, allow, policy
 
-ROOT = Path(__file__).parents[2]
 # Caches that count entries although their arguments are not numbers, each with the reason why that is enough.
 BOUNDED_OTHERWISE = {
     "_advise": "one list of the drives of the layout",

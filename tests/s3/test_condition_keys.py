@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from s3.policies.language import grants_of
 from s3.request import Credential, Identity
+from tests.s3.bucket_policies import policy
 from tests.s3.client import Client, Raw
-from tests.s3.test_bucket_policy import policy
-from tests.s3.test_service import ACCESS, SECRET, gateway, request
+from tests.s3.service import ACCESS, SECRET, gateway, request
 
 LATER = {days: f"2013-05-{24 + days}T00:00:00Z" for days in (2, 7)}  # from the gateway's today
 CREATED_IN = b"<CreateBucketConfiguration><LocationConstraint>%s</LocationConstraint></CreateBucketConfiguration>"

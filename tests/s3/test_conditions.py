@@ -17,7 +17,7 @@ from s3.protocol.preconditions import (
     time_condition,
     write_conditions,
 )
-from tests.register.test_mutations import version
+from tests.register.samples import version
 
 MTIME_MS = 784_111_777_500  # half a second behind the full one
 FOUND = version("abc", mtime_ms=MTIME_MS)

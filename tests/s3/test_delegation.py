@@ -18,7 +18,7 @@ from s3.request import Context, Identity
 from s3.service import S3Service, S3ServiceSettings
 from tests.s3.client import Raw, _read
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_service import FixedHealth, OneKey
+from tests.s3.service import FixedHealth, OneKey
 
 LOCAL = local_caller("uid=0")
 

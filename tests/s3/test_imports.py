@@ -6,16 +6,21 @@ import pytest
 
 from s3.buckets.expirer import ObjectsExpired
 from s3.policies.language import Grants, parse_policy
-from tests.s3.buckets.test_lifecycle import document, expirer, rule
+from tests.s3.buckets.lifecycle_rules import document, expirer, rule
 from tests.s3.client import Client
-from tests.s3.encryption.test_digests import stored_digests
-from tests.s3.encryption.test_encryption import AES
-from tests.s3.encryption.test_master_keys import NAMED, NamedKeys
+from tests.s3.encryption.digests import stored_digests
+from tests.s3.encryption.keys import AES, NAMED, NamedKeys
 from tests.s3.fake_objects import START_MS
-from tests.s3.ops.test_versioning import configuration
+from tests.s3.imported_writes import (
+    ETAG,
+    THEN,
+    TIME,
+    WRITES,
+    open_upload,
+    set_default_retention,
+)
+from tests.s3.ops.versioning import configuration
 
-TIME, ETAG = "x-amz-storectl-last-modified", "x-amz-storectl-etag"
-THEN = {TIME: "2015-03-04T05:06:07.890Z"}
 MD5 = hashlib.md5(b"other").hexdigest()
 
 
@@ -24,27 +29,6 @@ async def client():
     client = Client(key_encryption_keys=NamedKeys())
     await client("PUT", "/bkt", headers={"x-amz-bucket-object-lock-enabled": "true"})
     return client
-
-
-async def open_upload(client, headers):
-    """Returns the query and the body that complete an upload of one part."""
-    created = await client("POST", "/bkt/k", "uploads", headers=headers)
-    query = f"uploadId={created.text('UploadId')}"
-    part = await client("PUT", "/bkt/k", f"partNumber=1&{query}", body=b"data")
-    listed = f"<Part><PartNumber>1</PartNumber><ETag>{part.headers['etag']}</ETag></Part>"
-    return query, f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>".encode()
-
-
-async def put(client, headers):
-    await client("PUT", "/bkt/k", body=b"data", headers=headers)
-
-
-async def upload(client, headers):
-    query, body = await open_upload(client, headers)
-    await client("POST", "/bkt/k", query, body=body)
-
-
-WRITES = pytest.mark.parametrize("write", [put, upload])
 
 
 @WRITES
@@ -65,14 +49,6 @@ async def test_versions_and_markers_keep_times_that_are_out_of_order(client):
     for method, time in zip(("PUT", "PUT", "DELETE"), times, strict=True):
         await client(method, "/bkt/k", headers={TIME: time})
     assert (await client("GET", "/bkt", "versions")).texts("*/LastModified") == times[::-1]
-
-
-async def set_default_retention(client):
-    default = (
-        "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>9</Days></DefaultRetention></Rule>"
-    )
-    body = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{default}</ObjectLockConfiguration>"
-    await client("PUT", "/bkt", "object-lock", body=body.encode())
 
 
 @WRITES

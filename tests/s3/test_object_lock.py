@@ -5,10 +5,10 @@ import pytest
 
 from s3.objects.lock import Lock, may_change_lock, may_remove
 from s3.policies.language import grants_of
-from tests.s3.buckets.test_lifecycle import OLD, document, expirer, rule
+from tests.s3.buckets.lifecycle_rules import OLD, document, expirer, rule
 from tests.s3.client import Client, md5_header
 from tests.s3.fake_objects import START_MS
-from tests.s3.ops.test_versioning import configuration
+from tests.s3.ops.versioning import configuration
 
 SOON, LATER, LATEST = "2023-12-01T00:00:00Z", "2024-01-01T00:00:00Z", "2030-01-01T00:00:00Z"
 BYPASS = {"x-amz-bypass-governance-retention": "true"}

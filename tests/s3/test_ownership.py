@@ -4,9 +4,9 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
+from tests.s3.accounts import SALES, Store, allow, policy
+from tests.s3.bucket_policies import block
 from tests.s3.client import etag
-from tests.s3.test_accounts import SALES, Store, allow, policy
-from tests.s3.test_bucket_policy import block
 
 FULL = {"x_amz_acl": "bucket-owner-full-control"}
 

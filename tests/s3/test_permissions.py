@@ -15,7 +15,7 @@ from s3.request import Credential, Identity
 from tests.s3 import client
 from tests.s3.client import Client, Raw, md5_header
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_service import ACCESS, SECRET, Empty, Untouchable, gateway, request
+from tests.s3.service import ACCESS, SECRET, Empty, Untouchable, gateway, request
 
 SOURCE = ((b"x-amz-copy-source", b"/source/some%2Fkey"),)
 LOCKED = (

@@ -6,7 +6,7 @@ from hypothesis import given, strategies as st
 from s3.errors import S3Error
 from s3.http.rate_limits import RateLimit, RateLimits, RateTable
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_service import NOW, Empty, gateway, request
+from tests.s3.service import NOW, Empty, gateway, request
 
 
 def allowed(limit, caller, now):

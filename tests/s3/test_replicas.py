@@ -17,14 +17,7 @@ from tests.objects.local_store import open_store
 from tests.s3.buckets import lifecycle_rules
 from tests.s3.client import Client
 from tests.s3.fake_objects import START_MS
-from tests.s3.test_imports import (
-    THEN,
-    WRITES,
-    open_upload,
-    put,
-    set_default_retention,
-    upload,
-)
+from tests.s3.imported_writes import THEN, WRITES, open_upload, put, set_default_retention, upload
 
 VERSION, REPLICA, CHANGED = (f"x-amz-storectl-{name}" for name in ("version", "replica", "changed"))
 OLD, NEW, FUTURE = "00" * 15 + "01", "00" * 15 + "02", "7f" + "00" * 15
@@ -257,5 +250,7 @@ async def test_a_backdated_version_does_not_make_its_predecessor_expire_early(
     await client("PUT", "/bkt/k", headers=replica(OLD))
     await client("PUT", "/bkt/k", headers=forged)
     for days, kept in (2, 2), (5, 1):
-        await lifecycle_rules.expirer(client.objects, START_MS / 1000 + days * DAY_SECONDS, []).run_once()
+        await lifecycle_rules.expirer(
+            client.objects, START_MS / 1000 + days * DAY_SECONDS, []
+        ).run_once()
         assert len(await listed(client)) == kept

@@ -17,7 +17,7 @@ from s3.request import Context, Credential, Identity
 from s3.service import S3Service, S3ServiceSettings
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD
 from tests.s3.client import Raw
-from tests.s3.test_service import ACCESS, NOW, SECRET, FixedHealth, OneKey, request
+from tests.s3.service import ACCESS, NOW, SECRET, FixedHealth, OneKey, request
 from tests.sim.checkers import Op, ViolationError, check_key
 from tests.sim.gateways import GatewayWorld
 

@@ -12,8 +12,8 @@ from cluster.engine.local.settings import DriveSettings
 from cluster.engine.rows import partition_cleanup
 from tests.sim.content import put_request
 from tests.sim.oracle import holdings_of
+from tests.sim.quiet_moves import moves
 from tests.sim.run import simulate
-from tests.sim.test_handovers import moves
 
 pytestmark = pytest.mark.sim
 

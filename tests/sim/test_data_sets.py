@@ -25,39 +25,13 @@ from cluster.register.age_rule import Limits
 from cluster.topology.changes.positions import PositionRef, begin_replacement, position_at
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import content, part_request, put_request
-from tests.sim.run import simulate
-from tests.sim.spread import Face, Plan, Spread, in_a_spread
-from tests.sim.test_puts import holders, timed_put
-from tests.sim.test_reads import read
+from tests.sim.reading import read
+from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
+from tests.sim.spread import Face, Plan
+from tests.sim.timed_puts import holders, timed_put
 from tests.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
-SIZE = 200_000
-
-
-def run(work, plan=None, seed=1):
-    simulate(in_a_spread(plan or Plan(sets=2), work, seed), seed=seed)
-
-
-def fill_up(world: Spread, set_id: int, count: int = 6) -> None:
-    for drive in world.bare[set_id][:count]:
-        drive.faults.full = True
-
-
-async def bucket_in_the_first_set(world: Spread):
-    """Returns a store, a bucket, and a function that generates keys whose home set is the first."""
-    layout, store = world.layout, world.lives[world.nodes[0]].store
-    keys = iter(range(1_000_000))
-    bucket = await store.create_bucket("sim", "me", b"")
-    assert bucket.placement_sets == tuple(s.set_id for s in layout.partitions)
-
-    def key():
-        while True:
-            name = b"%d" % next(keys)
-            if store.context.key_ref(bucket, name).set_id == 0:
-                return name
-
-    return store, bucket, key
 
 
 @pytest.mark.parametrize(("size", "k", "m"), [(SIZE, 4, 2), (6_000_000, 4, 2), (SIZE, 8, 4)])

@@ -30,9 +30,9 @@ from tests.sim.content import Bytes
 from tests.sim.feed import MOODY, PREFIX, STEADY, SUBSCRIBE, WithFeed
 from tests.sim.mutants import edited, replaced
 from tests.sim.quiet import quiet_world
+from tests.sim.quiet_changes import QuietChanges
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
-from tests.sim.test_takeovers import QuietChanges
 
 pytestmark = pytest.mark.sim
 LEADER, SECOND, THIRD = NODES

@@ -10,29 +10,10 @@ from cluster.base.clock import MAX_SKEW_MS, Ballot
 from cluster.rpc.messages import Ping, Pong
 from cluster.rpc.replay import WINDOW
 from cluster.transport.base import Traffic
-from tests.sim.cluster import NODES
 from tests.sim.content import put_request
-from tests.sim.gateways import GatewayWorld
-from tests.sim.quiet import QuietWorld, quiet_world
-from tests.sim.run import simulate
+from tests.sim.quiet_gateways import FIRST, SECOND, THIRD, in_quiet_world
 
 pytestmark = pytest.mark.sim
-FIRST, SECOND, THIRD = NODES
-
-
-class QuietGatewayWorld(GatewayWorld, QuietWorld):
-    """Gateways without faults."""
-
-
-def in_quiet_world(work):
-    async def main(rng, trace):
-        async with quiet_world(
-            rng, trace, delay=0.001, commit=0.001, make_world=QuietGatewayWorld
-        ) as found:
-            with trio.fail_after(120):
-                await work(*found)
-
-    simulate(main, seed=1)
 
 
 def test_maintenance_waits_for_an_upload_in_a_gateway_of_another_node():

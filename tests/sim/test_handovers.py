@@ -1,21 +1,17 @@
 """Scenarios that each depend on one safeguard of partition moves, and fail with its mutant."""
 
-import math
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import product
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from cluster.admin.forced_recovery import force_recovery, prepare_recovery
 from cluster.base.errors import ClusterError, NotFoundError, StaleBucketError
 from cluster.drives.drive import ANSWERING
 from cluster.engine.rows import listing_pages
-from cluster.engine.rows.queues.hints import HintedHandoff
 from cluster.engine.rows.register_rows import RegisterRows
-from cluster.erasure.profile import Profile
 from cluster.healing import settings as healing_settings
 from cluster.healing.anti_entropy import full_sync, scan
 from cluster.healing.rebalance import layout_changes, next_steps, rebalancer
@@ -28,185 +24,33 @@ from cluster.objects.write import moved_shards
 from cluster.register import acceptor, partitions
 from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import object_row
-from cluster.register.messages import Accept, Learn
-from cluster.topology.changes.drive_list import list_drives, set_drive_state
-from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner import assignment
-from tests.drives.memory.drive import MemoryDrive
 from tests.objects.local_store import read_all
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
 from tests.sim.content import Bytes, content, put_request
 from tests.sim.feed import WithFeed, list_all
-from tests.sim.moving import STILL, MovingWorld, upgraded
+from tests.sim.moving import STILL
 from tests.sim.mutants import edited, replaced
 from tests.sim.oracle import holdings_of
-from tests.sim.quiet import quiet_world
+from tests.sim.quiet_moves import (
+    LARGE,
+    QuietMoves,
+    missed_by,
+    moves,
+    refused,
+    require_readable,
+    without,
+)
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
-from tests.topology.layouts import list_positions
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-FIRST = NODES[0]
-LARGE = (1, 70_000)
-
-
-class QuietMoves(MovingWorld):
-    """A world without faults, in which only the test adds and retires drives."""
-
-    new_share = 0
-    shares = (0.0,)
-    grow_after_seconds = rebuild_seconds = math.inf
-    kept = ()  # the drives that put off their cleanup
-
-    @property
-    def core(self):
-        return self.processes[FIRST].core
-
-    @property
-    def store(self):
-        return self.core.store
-
-    @property
-    def positions(self):
-        return [one for _, one in list_positions(self.follow())]
-
-    async def collect(self):
-        while True:
-            for drive in self.hosted:
-                if drive not in self.kept and not drive.faults.hung and drive.state in ANSWERING:
-                    await drive.collect()
-            await trio.sleep(0.2)
-
-    async def until(self, condition):
-        with trio.fail_after(120):
-            while not condition():
-                await trio.sleep(0.05)
-                self.oracle.look()
-        self.oracle.look()
-
-    async def use(self, new, retired=()):
-        """Lets the planner use some drives and empty others, in one epoch."""
-        known = set(self.follow().entries)
-        entries = []
-        while not {one.drive_id for one in new} <= known | {one.drive for one in entries}:
-            await trio.sleep(0.2)  # until the node of a new drive has given it the layout
-            await self.core.peers.refresh_drives()
-            entries = (await self.core.rebalancer.take_inventory()).entries()
-            known = set(self.follow().entries)
-
-        def change(layout):
-            changed = layout
-            with suppress(WrongStepError):
-                changed = list_drives(changed, entries)
-            for drives, state in ((new, "active"), (retired, "retiring")):
-                with suppress(WrongStepError):
-                    changed = set_drive_state(changed, [one.drive_id for one in drives], state)
-            return replace(changed, epoch=layout.epoch + 1)
-
-        await self.core.agreement.propose(self.core.table, change)
-
-    async def begin_move(self, old, new=None):
-        """Retires a drive in favour of another one, by default a new one on the same node, and returns that."""
-        new = new or self.add_drive(self.node_of(old))
-        await self.use([new], [old])
-        return new
-
-    async def until_left(self, old):
-        await self.until(lambda: not self.follow().positions_of(old.drive_id))
-
-    async def until_clean(self, old):
-        await self.until_left(old)
-        await self.until(lambda: not holdings_of(old).roles and not holdings_of(old).stale)
-
-    async def grow(self, count):
-        nodes = [NODES[(len(self.hosted) + number) % len(NODES)] for number in range(count)]
-        await self.use([self.add_drive(node) for node in nodes])
-        await self.until(lambda: self.follow().masks)
-
-    async def until_moved(self):
-        await self.until(lambda: not self.unfinished())
-
-    async def purge(self, row):
-        """Lets a tombstone grow old, and returns whether its drives have purged it within some seconds."""
-        self.oracle.look()
-        self.calendar.leap(1)
-        for _ in range(30):
-            await trio.sleep(1)
-            self.oracle.look()
-            holders = {one.drive for one in self.positions}
-            drives = (
-                one for one in self.hosted if one.drive_id in holders and one not in self.kept
-            )
-            if all(row not in drive.disk.index.rows for drive in drives):
-                return True
-        return False
-
-
-@asynccontextmanager
-async def moves(rng, trace, k, m, *, base=QuietMoves):
-    """Yields a world at level 2 and a bucket. The set has one partition until there are more drives than it needs."""
-    make_world = type("Moves", (base,), {"profiles": (Profile(k, m),)})
-    with replaced(assignment, "POSITIONS_PER_DISK", lambda _: 2):
-        async with (
-            quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=make_world) as found,
-            trio.open_nursery() as nursery,
-        ):
-            world = found[0]
-            world.links = "calm"
-            await world.core.agreement.propose(world.core.table, upgraded)
-            nursery.start_soon(world.collect)
-            yield found
-            nursery.cancel_scope.cancel()
-
-
-def without(owner, name):
-    """Returns a context in which an async method does nothing."""
-
-    async def nothing(*_):
-        await trio.lowlevel.checkpoint()
-
-    return replaced(owner, name, lambda _: nothing)
-
-
-def refused(module, step):
-    """Returns a context in which a module cannot take this step of a handover."""
-
-    def refuse(*_, **__):
-        raise WrongStepError("not yet")
-
-    return replaced(module, step, lambda _: refuse)
 
 
 no_switch = partial(refused, layout_changes, "switched")
 no_finish = partial(refused, rebalancer, "finished")
 no_completion = partial(refused, completion, "completed")
-
-
-@contextmanager
-def missed_by(*drives):
-    """Temporarily drops all writes to these drives, and stores no hints for them."""
-    deaf = {drive.drive_id for drive in drives}
-
-    def lossy(usual):
-        def submit(self, request, reply):
-            if self.drive_id not in deaf or not isinstance(request, Accept | Learn):
-                usual(self, request, reply)
-
-        return submit
-
-    with (
-        replaced(MemoryDrive, "submit", lossy),
-        replaced(HintedHandoff, "put", lambda _: lambda *_: None),
-    ):
-        yield
-
-
-async def require_readable(world, bucket):
-    try:
-        assert await read_all(world.store, bucket, b"key") == content(LARGE)
-    except ClusterError as error:
-        raise ViolationError("the object is lost") from error
 
 
 async def partition_that_returns(rng, trace):

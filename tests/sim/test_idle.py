@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from cluster.drives.scrub_window import ScrubWindow
 from cluster.healing.settings import HealingSettings
 from cluster.register.age_rule import Limits
+from tests.sim.quiet_moves import fill
 from tests.sim.run import simulate
 from tests.sim.spread import Plan, in_a_spread
-from tests.sim.test_move_costs import fill
 
 pytestmark = [pytest.mark.sim, pytest.mark.long]
 LIMITS = Limits(op_ttl_ms=20_000)

@@ -12,7 +12,7 @@ from cluster.drives.drive import DriveUsage
 from cluster.erasure.profile import Profile
 from cluster.register.anti_entropy import Sync, SyncPage
 from cluster.register.messages import Scan
-from tests.sim.content import put_request
+from tests.sim.quiet_moves import fill
 from tests.sim.run import simulate
 from tests.sim.spread import Plan, in_a_spread
 
@@ -27,22 +27,6 @@ def overhear(world, note):
 
     for drive in (drive for drives in world.bare for drive in drives):
         drive.submit = partial(submit, drive, drive.submit)
-
-
-async def keep_collecting(world):
-    while True:
-        await trio.sleep(1)
-        for drive in world.bare[0]:
-            await drive.collect()
-
-
-async def fill(world, count, size):
-    world.nursery.start_soon(keep_collecting, world)
-    store = world.lives[1].store
-    bucket = await store.create_bucket("sim", "root", b"")
-    for number in range(count):
-        await store.put(bucket, b"%03d" % number, put_request((number, size), world.rng))
-    return bucket
 
 
 async def wait_until(is_so):

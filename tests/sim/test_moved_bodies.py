@@ -5,12 +5,13 @@ from random import Random
 import pytest
 import trio
 
-from cluster.objects.model import PartChoice, Seal, Versioning
-from tests.sim.content import content, part_request, put_request
-from tests.sim.test_data_sets import SIZE, bucket_in_the_first_set, run
-from tests.sim.test_puts import holders
-from tests.sim.test_reads import read
-from tests.sim.test_superfluous import upkeep
+from cluster.objects.model import Versioning
+from tests.sim.background_work import upkeep
+from tests.sim.content import content, put_request
+from tests.sim.quiet_moves import put_upload
+from tests.sim.reading import read
+from tests.sim.several_sets import SIZE, bucket_in_the_first_set, run
+from tests.sim.timed_puts import holders
 from tests.version_1 import move_body
 
 pytestmark = pytest.mark.sim
@@ -23,17 +24,6 @@ async def move(store, bucket, key, version_id=None):
 
 async def parts_of(store, bucket, key, version_id=None):
     return await (await store.get(bucket, key, version_id)).parts()
-
-
-async def put_upload(store, bucket, key, size, count=3):
-    upload, choices = await store.create_upload(bucket, key, b""), []
-    data, step = content((1, size)), -(-size // count)
-    for number in range(count):
-        piece = part_request(data[number * step : (number + 1) * step], Random(1))
-        part = await store.put_part(bucket, key, upload, number + 1, piece)
-        choices.append(PartChoice(number=number + 1, etag=part.etag))
-    seal = Seal(etag="upload", attributes=b"")
-    await store.complete_upload(bucket, key, upload, choices, lambda *_: seal)
 
 
 def test_moved_bodies_are_read_from_their_new_set_and_collected_in_the_old_one():

@@ -2,14 +2,12 @@
 
 import ast
 import importlib
-from functools import partial
 from pathlib import Path
 
 import pytest
 
 from cluster.register import acceptor
 from tests.sim.mutants import MUTANTS, edited
-
 
 
 @pytest.mark.parametrize("name", MUTANTS)

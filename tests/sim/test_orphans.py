@@ -9,8 +9,8 @@ from tests.sim.content import put_request
 from tests.sim.moving import upgraded
 from tests.sim.oracle import holdings_of
 from tests.sim.quiet import quiet_world
+from tests.sim.quiet_moves import LARGE, QuietMoves, require_readable
 from tests.sim.run import simulate
-from tests.sim.test_handovers import LARGE, QuietMoves, require_readable
 
 pytestmark = pytest.mark.sim
 

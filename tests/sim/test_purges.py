@@ -12,9 +12,9 @@ from cluster.objects.buckets.records import record_ref
 from cluster.topology.changes.system_set import begin_system_change
 from tests.sim.checkers import ViolationError
 from tests.sim.mutants import replaced
+from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
-from tests.sim.test_takeovers import FIRST, SECOND, THIRD, quiet_changes
 
 pytestmark = pytest.mark.sim
 

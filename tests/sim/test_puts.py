@@ -1,64 +1,22 @@
 """A PUT does not wait long for a slow, hung or dead node, which gets its shards later or never."""
 
 from functools import partial
-from random import Random
 
 import attrs
 import pytest
 import trio
-from msgspec.structs import replace
 
-from cluster.base.errors import NotFoundError, QuorumError, StorageFullError
+from cluster.base.errors import QuorumError, StorageFullError
 from cluster.erasure.profile import Profile
 from cluster.objects.settings import ObjectSettings
 from cluster.register.messages import Accept
-from tests.sim.content import Bytes, put_request
-from tests.sim.network import LinkSettings
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, Spread, in_a_spread
-from tests.sim.test_reads import read
+from tests.sim.reading import read
+from tests.sim.timed_puts import SIX, THREE, holders, run, timed_put
 
 pytestmark = pytest.mark.sim
 MI = 1 << 20
 LARGE, SMALL = 40 * MI, 300_000
 SETTINGS = ObjectSettings()
-LINKS = LinkSettings(jitter=0.0, bandwidth=1e9)
-# one drive on each node, so k + 1 shards are possible without one node
-SIX = Plan(nodes=6, links=LINKS)
-THREE = Plan(nodes=3, links=LINKS)
-
-
-def run(work, plan=SIX, seed=1):
-    simulate(in_a_spread(plan, work, seed), seed=seed)
-
-
-class Sender(Bytes):
-    """A body that calls `happens` once `at` bytes have been read."""
-
-    def __init__(self, data, at, happens):
-        super().__init__(data, Random(1))
-        self._when, self._happens = at, happens
-
-    async def readinto(self, buffer):
-        if self.at >= self._when and self._happens is not None:
-            happens, self._happens = self._happens, None
-            happens()
-        return await super().readinto(buffer)
-
-
-async def timed_put(world: Spread, size, *, happens=None, key=b"key"):
-    store = world.lives[world.nodes[0]].store
-    try:
-        bucket = await store.get_bucket("sim")
-    except NotFoundError:
-        bucket = await store.create_bucket("sim", "me", b"")
-    request = put_request((1, size), Random(1))
-    if happens is not None:
-        source = Sender(request.source.data, size // 2, happens)
-        request = replace(request, source=source)
-    begun = trio.current_time()
-    version = await store.put(bucket, key, request)
-    return trio.current_time() - begun, version.parts[0]
 
 
 def slow_down(world, node, seconds):
@@ -106,11 +64,6 @@ def keep_stages(world):
                 return stages[-1]
 
             drive.open_stage = open_stage
-
-
-def holders(world, part, set_id=0):
-    drives = enumerate(world.bare[set_id])
-    return [position for position, drive in drives if drive.disk.holds(part.data_id, position)]
 
 
 def repair(world, set_id=0):

@@ -8,24 +8,14 @@ import trio
 
 from cluster.erasure.profile import Profile
 from cluster.objects.settings import ObjectSettings
-from tests.sim.content import content, put_request
+from tests.sim.content import put_request
 from tests.sim.network import LinkSettings
+from tests.sim.reading import SIZE, read
 from tests.sim.run import simulate
 from tests.sim.spread import Plan, Spread, in_a_spread
 
 pytestmark = pytest.mark.sim
-SIZE = 600_000
 HEDGED, PLAIN = ObjectSettings(), ObjectSettings(hedge_share=0.0)
-
-
-async def read(store, bucket, key=b"key", size=SIZE):
-    found = await store.get(bucket, key)
-    reader = await found.open(0, size)
-    data = b""
-    while (buffers := await reader.next()) is not None:
-        data += b"".join(buffers)
-    await reader.aclose()
-    assert data == content((1, size))
 
 
 async def timed_reads(world: Spread, count: int) -> list[float]:

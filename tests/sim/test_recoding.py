@@ -33,10 +33,9 @@ from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
 from tests.sim.content import Bytes, content, part_request, put_request
 from tests.sim.mutants import edited, replaced
+from tests.sim.quiet_moves import LARGE, QuietMoves, missed_by, moves, put_upload, refused, without
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
-from tests.sim.test_handovers import LARGE, QuietMoves, missed_by, moves, refused, without
-from tests.sim.test_moved_bodies import put_upload
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 

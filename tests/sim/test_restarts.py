@@ -9,9 +9,9 @@ import trio
 from cluster.base.errors import UnavailableError
 from cluster.objects.stop_notices import NOTICE_SECONDS
 from tests.sim.content import Bytes, content, put_request
+from tests.sim.reading import read
 from tests.sim.spread import Spread
-from tests.sim.test_puts import SIX, THREE, run
-from tests.sim.test_reads import read
+from tests.sim.timed_puts import SIX, THREE, run
 from tests.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim

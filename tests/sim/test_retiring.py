@@ -15,8 +15,8 @@ from tests.sim.cluster import NODES
 from tests.sim.content import content, put_request
 from tests.sim.moving import upgraded
 from tests.sim.quiet import quiet_world
+from tests.sim.quiet_changes import QuietChanges
 from tests.sim.run import simulate
-from tests.sim.test_takeovers import QuietChanges
 from tests.topology.layouts import list_positions
 
 pytestmark = pytest.mark.sim

@@ -14,10 +14,10 @@ from tests.drives.memory import drive as memory_drive
 from tests.objects import local_store
 from tests.sim.checkers import ViolationError
 from tests.sim.content import put_request, value_of
+from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
 from tests.sim.returning import scenario
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
-from tests.sim.test_takeovers import FIRST, SECOND, THIRD, quiet_changes
 
 pytestmark = pytest.mark.sim
 

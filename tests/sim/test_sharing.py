@@ -1,9 +1,8 @@
 """Shared bodies (I26): every order of an upload and a deletion, a crash before each of their steps, and mutants."""
 
-import contextvars
 import itertools
 import math
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 
 import attrs
@@ -12,24 +11,23 @@ import trio
 
 from cluster.base.errors import NotShareableError
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
-from cluster.erasure.profile import Profile
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.gc.lost_referrers import restore_referrers
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.repair.lost_data import find_lost_data
 from cluster.healing.row_repair import Copier
-from cluster.metadata.table import Table
 from cluster.objects.model import Versioning
 from cluster.objects.sharing import references, referrers
-from cluster.objects.sharing.spaces import Savings, read_savings
+from cluster.objects.sharing.spaces import Savings
 from cluster.register.keys import object_key
 from cluster.register.shared import SpacePart
-from tests.sim.away_world import LIMITS, make_plan
+from tests.sim.away_world import LIMITS
 from tests.sim.checkers import ViolationError
-from tests.sim.content import content, part_request, put_request, tag_of
-from tests.sim.mutants import edited, replaced
+from tests.sim.content import content, part_request, tag_of
+from tests.sim.mutants import edited
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.sim.sharing_scenes import _STEPS, SIZE, VALUE, scene
 from tests.sim.sharing_world import (
     check_space,
     copy_request,
@@ -37,14 +35,9 @@ from tests.sim.sharing_world import (
     live_rows,
     read_and_verify,
 )
-from tests.sim.spread import Spread
-from tests.sim.world import persist
 from tests.version_1 import move_body
 
 pytestmark = pytest.mark.sim
-SIZE = 5000
-VALUE = (1, SIZE)
-_STEPS = contextvars.ContextVar("steps", default=None)
 
 
 class Steps:
@@ -78,60 +71,6 @@ class Steps:
 
     def cancel(self):
         self._scope.cancel()
-
-
-def _stepped(usual):
-    async def step(*args, **options):
-        if (steps := _STEPS.get()) is not None:
-            await steps.before_step()
-        return await usual(*args, **options)
-
-    return step
-
-
-class Scene(Spread):
-    """Three nodes without faults, and a bucket that deduplicates."""
-
-    @property
-    def store(self):
-        return self.lives[1].store
-
-    async def put(self, key, value=VALUE, node=1):
-        version = await self.lives[node].store.put(self.bucket, key, put_request(value, self.rng))
-        return version.parts[0]
-
-    async def read(self, key):
-        return await persist(partial(read_and_verify, self.store, self.bucket, key))
-
-    async def references(self, *keys):
-        found = [await self.store.get(self.bucket, key) for key in keys if await self.read(key)]
-        return [part for one in found for part in await one.parts()]
-
-    async def savings(self):
-        (savings,) = (await read_savings(self.store.context, [self.bucket])).values()
-        return savings
-
-    def shards(self):
-        return sum(len(drive.disk.index.shards) for drive in self.drives())
-
-
-@asynccontextmanager
-async def scene(rng, trace, *, sets=1, checks=True, limits=LIMITS):
-    plan = make_plan(rng)
-    healing = attrs.evolve(plan.healing, limits=limits, reference_seconds=1 if checks else math.inf)
-    plan = attrs.evolve(plan, profile=Profile(2, 1), sets=sets, healing=healing, limits=limits)
-    with (
-        replaced(Table, "_read_newest", _stepped),
-        replaced(Table, "query_set", _stepped),
-        replaced(Table, "commit", _stepped),
-    ):
-        async with trio.open_nursery() as nursery:
-            world = Scene(rng, nursery, plan, trace.say)
-            await world.settle()
-            nursery.start_soon(world.upkeep)
-            world.bucket = await create_sharing_bucket(world.store, "sim")
-            yield world
-            nursery.cancel_scope.cancel()
 
 
 async def races(rng, trace, *, is_copy=False, pauses=None):

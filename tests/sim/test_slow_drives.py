@@ -18,9 +18,9 @@ from tests.objects.local_store import read_all
 from tests.s3.client import Client
 from tests.sim.content import put_request
 from tests.sim.mutants import replaced
+from tests.sim.reading import SIZE, read
 from tests.sim.run import simulate
 from tests.sim.spread import Plan, in_a_spread
-from tests.sim.test_reads import SIZE, read
 
 pytestmark = pytest.mark.sim
 KEYS = [b"%02d/%d" % (folder, number) for folder in range(30) for number in range(2)]

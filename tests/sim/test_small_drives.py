@@ -8,11 +8,11 @@ from cluster.base.errors import NotFoundError, StorageFullError
 from cluster.drives.drive import DriveFullError, DriveState
 from cluster.objects import full_drives
 from cluster.objects.settings import ObjectSettings
+from tests.sim.quiet_moves import put_upload
+from tests.sim.reading import read
+from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.sim.spread import Plan
-from tests.sim.test_data_sets import SIZE, bucket_in_the_first_set, fill_up, run
-from tests.sim.test_moved_bodies import put_upload
-from tests.sim.test_puts import timed_put
-from tests.sim.test_reads import read
+from tests.sim.timed_puts import timed_put
 
 pytestmark = pytest.mark.sim
 STREAMED = 4_500_000  # more than a chunk: it cannot be coded again once it is under way

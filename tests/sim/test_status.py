@@ -19,7 +19,7 @@ from tests.objects.local_store import Bytes, put_request
 from tests.sim.cluster import NODES
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
-from tests.topology.test_remaining import status
+from tests.topology.drive_reports import status
 
 
 def in_quiet_world(test):

@@ -1,6 +1,5 @@
 """Tests the garbage collection of remote bodies, and the cleanup after deleted buckets."""
 
-import contextlib
 from random import Random
 
 import msgspec
@@ -8,7 +7,6 @@ import pytest
 import trio
 
 from cluster.base.errors import NotEmptyError, NotFoundError
-from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import CheckKind
 from cluster.engine.rows.queues import reference_checks
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
@@ -22,10 +20,11 @@ from cluster.register.age_rule import Limits
 from cluster.register.eras import EVERY_BUCKET
 from cluster.register.keys import object_row
 from cluster.register.remote_bodies import ReferenceCheck
+from tests.sim.background_work import upkeep
 from tests.sim.content import content, part_request, put_request
+from tests.sim.reading import read
+from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.sim.spread import Plan
-from tests.sim.test_data_sets import SIZE, bucket_in_the_first_set, fill_up, run
-from tests.sim.test_reads import read
 from tests.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
@@ -34,14 +33,6 @@ QUICKLY = HealingSettings(
     limits=QUICK, reference_seconds=1.0, reference_again_ms=1_000, reference_later_ms=2_000,
     reference_open_ms=3_000,
 )  # fmt: skip
-
-
-async def upkeep(world):
-    while True:
-        await trio.sleep(1)
-        for drive in [drive for drives in world.bare for drive in drives]:
-            with contextlib.suppress(DriveError), trio.move_on_after(1):
-                await drive.collect()
 
 
 async def bucket_of_before_the_pool(world, store):

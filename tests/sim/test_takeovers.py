@@ -11,37 +11,13 @@ from cluster.layout.document import SYSTEM, DriveRef
 from cluster.objects.context import StoreContext
 from cluster.topology.changes import positions as changes, system_set as system_changes
 from cluster.topology.changes.positions import PositionRef, begin_replacement
-from tests.sim.changing import ChangingWorld
 from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
 from tests.sim.content import put_request, value_of
-from tests.sim.network import LinkSettings
-from tests.sim.quiet import QuietWorld, quiet_world
+from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
 
 pytestmark = pytest.mark.sim
-FIRST, SECOND, THIRD = NODES
-
-
-class QuietChanges(ChangingWorld):
-    """Only the test changes the layout."""
-
-    shares, layout_seconds = QuietWorld.shares, QuietWorld.layout_seconds
-
-    async def cut_off_third(self):
-        """Isolates the third node, and waits until no message to it is in flight."""
-        for other in (FIRST, SECOND):
-            self.network.partition(other, THIRD)
-        await trio.sleep(LinkSettings().idle_seconds + 1)
-
-    async def propose(self, change):
-        core = self.processes[FIRST].core
-        await core.agreement.propose(core.table, change)
-
-
-def quiet_changes(rng, trace):
-    return quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=QuietChanges)
 
 
 async def read_beside_a_new_drive(rng, trace):

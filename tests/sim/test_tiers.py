@@ -21,7 +21,8 @@ from tests.sim.content import content, value_of
 from tests.sim.mutants import edited, replaced
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
-from tests.sim.tier_world import TIERS, SimStorage, id_of, scenario, tier_world
+from tests.sim.tier_storage import TIERS, SimStorage
+from tests.sim.tier_world import id_of, scenario, tier_world
 from tests.sim.world import persist
 
 pytestmark = pytest.mark.sim

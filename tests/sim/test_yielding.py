@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from cluster.drives.throttle import LIGHT_WAITING
 from tests.sim.content import content, put_request
-from tests.sim.test_gateways import FIRST, SECOND, in_quiet_world
-from tests.sim.test_slow_clients import MI, Slow, run, take_slowly
+from tests.sim.quiet_gateways import FIRST, SECOND, in_quiet_world
+from tests.sim.slow_clients import MI, Slow, run, take_slowly
 
 pytestmark = pytest.mark.sim
 

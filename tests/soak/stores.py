@@ -24,8 +24,8 @@ from cluster.admin.api.tiers import AddTier, TierLocation
 from cluster.state.secrets import KeyPair
 from ext.notifications.api import AddTarget, TargetSettings, target_arn
 from tests.certificates import make_files
+from tests.checkout import ROOT
 from tests.e2e.cluster import free_port
-from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.grpc_api.client import new_token
 from tests.metrics.scraping import fetch

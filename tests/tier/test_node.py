@@ -12,9 +12,9 @@ import pytest
 from cli import exits
 from cli.client import call_node
 from cluster.admin.api.buckets import ListBucketUsage, SetBucketDedup
-from tests.e2e.forking import ROOT
+from tests.checkout import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.e2e.test_clients import CLEAN_ENVIRONMENT, in_environment
+from tests.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
 from tests.tier.processes import QUICK, add_tier, ask, list_keys, move, run, transition_rule, upload
 from tests.waiting import block_until
 

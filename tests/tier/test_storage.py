@@ -20,7 +20,7 @@ from ext.tier.storage import RemoteTiers
 from tests.e2e.cluster import free_port
 from tests.sim import run
 from tests.sim.spread import Plan, Spread
-from tests.sim.tier_world import SimStorage, SimTiers
+from tests.sim.tier_storage import SimStorage, SimTiers
 from tests.tier.processes import ask, list_keys
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]

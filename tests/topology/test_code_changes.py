@@ -9,24 +9,15 @@ from cluster.admin.code_plan import plan_code
 from cluster.admin.layout_plan import plan_layout
 from cluster.base.errors import ConfigError
 from cluster.drives.drive import DriveState
-from cluster.layout.document import Code, DriveEntry, decode_layout, encode_layout
-from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.document import Code, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
 from cluster.topology.changes import code, resize
 from cluster.topology.changes.positions import PositionRef, change_positions, next_epoch
 from cluster.topology.changes.refusals import NotSyncedError, WrongStepError
-from cluster.topology.changes.system_set import list_system_drives
 from cluster.topology.tolerance import tolerates
-from tests.healing.test_next_steps import TB, inventory
-from tests.topology.layouts import drive_ref, make_layout
-
-
-def store(nodes, drives, k, m):
-    """Returns a store that lists all drives, and has one partition on the first of them."""
-    refs = [drive_ref(node + 1, index) for node in range(nodes) for index in range(drives)]
-    entries = tuple(DriveEntry(ref.drive, ref.node, TB) for ref in refs)
-    layout = make_layout(nodes, drives, k, m)
-    return list_system_drives(replace(layout, feature_level=SUPPORTED_LEVEL, drives=entries))
+from tests.topology.coded_stores import store
+from tests.topology.inventories import TB, inventory
+from tests.topology.layouts import drive_ref
 
 
 def with_partition(layout, partition):

@@ -6,20 +6,10 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.drives.drive import Backlog, DriveState, DriveStatus
+from cluster.drives.drive import Backlog
 from cluster.topology.remaining import remaining_tolerance
+from tests.topology.drive_reports import ACTIVE, FULL, LAYOUT, MISSING, status
 from tests.topology.layouts import make_layout
-
-LAYOUT = make_layout(1, 6, 4, 2)
-ACTIVE, MISSING, FULL = DriveState.ACTIVE, DriveState.MISSING, DriveState.READONLY
-
-
-def status(number, state=ACTIVE, repair=0, *, hints=False):
-    position = LAYOUT.partitions[0].positions[number]
-    return DriveStatus(
-        drive=position.drive, path="", set_id=0, position=number, state=state, reason="", usage=None,
-        missing_shards=None if state is MISSING else repair, holds_hints=hints,
-    )  # fmt: skip
 
 
 def drives(**others):

@@ -7,7 +7,7 @@ from cluster.admin.redundancy import warn_of_redundancy
 from cluster.drives.drive import DriveUsage
 from cluster.rpc.messages import pack_status, unpack_status
 from cluster.topology.remaining import remaining_tolerance
-from tests.topology.test_remaining import LAYOUT, MISSING, status
+from tests.topology.drive_reports import LAYOUT, MISSING, status
 
 
 def drives_on(disks):

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from cluster.topology.changes.system_set import choose_system_drives
 from cluster.topology.growth import find_system_size
-from tests.topology.test_code_changes import store
+from tests.topology.coded_stores import store
 
 
 @pytest.mark.parametrize(

@@ -10,14 +10,8 @@ import trio.testing
 from cluster.rpc.calls import Call
 from cluster.transport.base import StreamBrokenError, Traffic
 from cluster.transport.mux.frames import REPLY_WINDOW, STREAM_WINDOW
+from tests.transport.calls import read_all
 from tests.transport.networks import ONE, TWO, over_all_transports
-
-
-async def read_all(stream):
-    data = b""
-    while piece := await stream.receive_some(100_000):
-        data += piece
-    return data
 
 
 async def send_on(stream):

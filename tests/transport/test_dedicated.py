@@ -20,9 +20,9 @@ from cluster.transport.dedicated import pool
 from cluster.transport.dedicated.stream import DedicatedStream
 from tests.contracts.benches import header
 from tests.drives.memory.drive import MemoryDrive
+from tests.transport.calls import in_time, wait_until
 from tests.transport.networks import CLUSTER, ONE, TWO, Cluster, RealRuntime, open_nodes
-from tests.transport.test_faults import over_relay
-from tests.transport.test_peer_transport import in_time, wait_until
+from tests.transport.relayed_nodes import over_relay
 
 LONG = 1 << 30  # bytes of a stream that waits for a dedicated connection
 BLOCKS = [Random(number).randbytes(65536) for number in range(16)] + [b"the rest"]

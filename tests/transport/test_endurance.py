@@ -12,8 +12,8 @@ from cluster.base.supervision import run_together
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
 from cluster.transport.base import Traffic
 from cluster.transport.mux.frames import Kind, Mux, MuxError
+from tests.transport.calls import in_time
 from tests.transport.networks import TWO, open_nodes
-from tests.transport.test_peer_transport import in_time
 
 HALF, END = 1 << 31, 1 << 32
 

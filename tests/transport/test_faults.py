@@ -1,7 +1,6 @@
 """Real transports over a network with faults: bytes arrive whole, and a silent peer is known to be dead."""
 
 import socket
-from contextlib import asynccontextmanager
 from itertools import count
 from random import Random
 
@@ -20,28 +19,12 @@ from cluster.transport.base import Medium, Traffic
 from cluster.transport.quic import link, path
 from tests.drives.memory.drive import MemoryDrive
 from tests.transport import pair
-from tests.transport.networks import CLUSTER, ONE, TWO, Cluster, Nodes, RealRuntime
+from tests.transport.calls import ask, in_three_tries, in_time, read_all, serving, wait_until
+from tests.transport.networks import CLUSTER, ONE, TWO, Cluster, RealRuntime
 from tests.transport.relay import open_relay
-from tests.transport.test_contract import read_all
-from tests.transport.test_peer_transport import ask, in_three_tries, in_time, serving, wait_until
+from tests.transport.relayed_nodes import over_relay
 
 pytestmark = pytest.mark.slow  # these tests wait for real timers
-
-
-@asynccontextmanager
-async def over_relay(*, udp=True, prefer="auto", **faults):
-    """Two nodes, of which ONE reaches TWO only through the relay, and TWO does not dial."""
-    cluster = Cluster()
-    async with cluster.open(ONE, prefer=prefer) as one:
-        async with cluster.open(TWO, prefer=prefer) as two:
-            del cluster.addresses[ONE]
-            async with open_relay(cluster.addresses[TWO], udp=udp, **faults) as relay:
-                cluster.addresses[TWO] = relay.address
-                async with trio.open_nursery() as nursery:
-                    nodes = Nodes(one, two, nursery)
-                    await nodes.serve()
-                    yield nodes, relay
-                    nursery.cancel_scope.cancel()
 
 
 @in_time

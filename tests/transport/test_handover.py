@@ -10,8 +10,8 @@ from cluster.transport import dialling, peer_transport
 from cluster.transport.base import PeerRefusedError, Traffic
 from cluster.transport.dedicated.handover import DEDICATED_SERVER_NAME, SocketHandover
 from cluster.transport.tls.stream import TlsStream
+from tests.transport.calls import in_time, wait_until
 from tests.transport.networks import TWO, Cluster, open_nodes
-from tests.transport.test_peer_transport import in_time, wait_until
 
 
 @asynccontextmanager

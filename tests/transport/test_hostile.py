@@ -21,10 +21,10 @@ from cluster.transport.mux.frames import (
     MuxError,
 )
 from cluster.transport.tls.contexts import make_client_context
+from tests.transport.calls import ask, in_time, read_all, serving, wait_until
 from tests.transport.networks import ONE, TWO, Cluster, issue, open_nodes
-from tests.transport.test_contract import read_all
-from tests.transport.test_faults import over_relay
-from tests.transport.test_peer_transport import ask, in_time, serving, wait_until
+from tests.transport.places import place
+from tests.transport.relayed_nodes import over_relay
 
 pytestmark = pytest.mark.slow  # these tests wait for real timers
 
@@ -94,11 +94,6 @@ def test_a_greeting_is_understood_or_refused(data):
 
 
 # -- on the wire
-
-
-def place(cluster, node):
-    host, port = cluster.addresses[node].split(":")
-    return host, int(port)
 
 
 @in_time

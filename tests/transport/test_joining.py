@@ -15,8 +15,8 @@ from cluster.transport.join_channel import (
 )
 from cluster.transport.tls.contexts import make_joining_context
 from cluster.transport.tls.identity import IdentityError, fingerprint, make_authority
+from tests.transport.calls import in_time, wait_until
 from tests.transport.networks import CLUSTER, NOW_MS, ONE, Cluster
-from tests.transport.test_peer_transport import in_time, wait_until
 
 
 async def answer(channel):

@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from cluster.transport.base import PeerDownError, Traffic
-from tests.bench.transport import CALL, SERVER, open_client, peer
-from tests.transport.test_peer_transport import in_three_tries, in_time, wait_until
+from tests.transport.calls import in_three_tries, in_time, wait_until
+from tests.transport.peer_process import CALL, SERVER, open_client, peer
 
 both_ways = pytest.mark.parametrize("prefer", ["quic", "tcp"])
 pytestmark = pytest.mark.slow

@@ -8,10 +8,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cluster.base.errors import ConfigError
 from cluster.transport.base import PeerDownError
 from cluster.transport.quic.connection import MutualTlsConnection
+from tests.transport.calls import ask, in_time, serving
 from tests.transport.intruders import intrude
 from tests.transport.networks import ONE, TWO, Cluster, issue
-from tests.transport.test_hostile import place
-from tests.transport.test_peer_transport import ask, in_time, serving
+from tests.transport.places import place
 
 NO_REQUEST = (MutualTlsConnection, "_initialize", QuicConnection._initialize)
 

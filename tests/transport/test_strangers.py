@@ -25,9 +25,9 @@ from cluster.transport.slots import FairSlots
 from cluster.transport.tls.contexts import make_client_context, make_joining_context
 from cluster.transport.tls.identity import make_authority
 from cluster.transport.tls.stream import TlsStream
+from tests.transport.calls import ask, in_time, serving, wait_until
 from tests.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue
-from tests.transport.test_hostile import place
-from tests.transport.test_peer_transport import ask, in_time, serving, wait_until
+from tests.transport.places import place
 
 SLOTS = 8  # of which an address may hold two
 

@@ -10,10 +10,9 @@ import tempfile
 from pathlib import Path
 
 from cluster.layout.levels import SUPPORTED_LEVEL
-from tests.e2e.forking import ROOT
+from tests.checkout import ROOT
+from tests.upgrade.frozen_stores import FROZEN
 from tests.upgrade.sample_store import make_sample_store
-
-FROZEN = Path(__file__).with_name("frozen")
 
 
 def read_formats(level: int) -> set[str]:

@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 from storectl import __version__
-from tests.e2e.forking import ROOT
+from tests.checkout import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.tier.processes import ask
 

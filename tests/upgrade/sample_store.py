@@ -18,8 +18,8 @@ from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.admin.api.remotes import AddRemote, RemoteSettings
 from cluster.state.durable_files import write_private
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
+from tests.e2e.commands import said
 from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.e2e.test_growing import said
 from tests.identity.clients import policy_of, trusting
 from tests.tier.processes import run
 from tests.waiting import block_until

@@ -7,8 +7,9 @@ import pytest
 
 from cli import exits
 from cluster.layout.levels import SUPPORTED_LEVEL
+from tests.checkout import ROOT
 from tests.e2e.cluster import Place, running_cluster
-from tests.e2e.forking import ROOT
+from tests.e2e.commands import holds_shards, said, wait_for
 from tests.e2e.ledger import filled_ledger
 from tests.e2e.moves import (
     begin_retirement,
@@ -17,7 +18,6 @@ from tests.e2e.moves import (
     wait_settled,
     wait_until,
 )
-from tests.e2e.test_growing import holds_shards, said, wait_for
 from tests.tier.processes import ask, run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

@@ -1,67 +1,26 @@
 """This version reads and changes the stores that earlier versions have made. See tests/upgrade/freeze.py."""
 
-import contextlib
 import http.server
 import json
-import shutil
-import tarfile
 
 import pytest
 from botocore.exceptions import ClientError
 
 from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
-from tests.tier.processes import run
-from tests.upgrade.freeze import FROZEN
+from tests.upgrade.frozen_stores import assert_unchanged, running_frozen_store
 from tests.upgrade.sample_store import (
     CONTENTS,
     USER_KEYS,
     connect_s3,
     describe_store,
     pattern,
-    point_at_itself,
     point_webhook_at,
-    sample_node,
 )
 
 pytestmark = [
     pytest.mark.e2e,
     pytest.mark.parametrize("level", range(FIRST_LEVEL, SUPPORTED_LEVEL + 1)),
 ]
-
-
-def unpack_frozen_store(root, level):
-    with tarfile.open(FROZEN / f"level-{level}.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
-        archive.extractall(root)
-    return sample_node(root)
-
-
-@contextlib.contextmanager
-def running_frozen_store(root, level, *, without_drive=None):
-    node = unpack_frozen_store(root, level)
-    if without_drive is not None:
-        shutil.rmtree(node.drive(without_drive))
-    try:
-        node.start()
-        run(node, "cluster", "promote", "--all", "--yes")  # the unpacked drives are copies
-        point_at_itself(node)
-        yield node
-    finally:
-        node.kill()
-
-
-def assert_unchanged(then, now, path=""):
-    """A later version may answer with more fields."""
-    if isinstance(then, dict):
-        for name, value in then.items():
-            assert name in now, f"{path}/{name}"
-            assert_unchanged(value, now[name], f"{path}/{name}")
-    elif isinstance(then, list):
-        assert len(now) == len(then), path
-        for number, pair in enumerate(zip(then, now, strict=True)):
-            assert_unchanged(*pair, f"{path}/{number}")
-    else:
-        assert now == then, path
 
 
 def receive_event(node):

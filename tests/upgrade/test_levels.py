@@ -18,6 +18,7 @@ from tests.metrics.scraping import Scraper, becomes
 from tests.tier.processes import ask, run
 from tests.topology.layouts import make_layout
 from tests.upgrade.next_version import NEXT_LEVEL, NEXT_VERSION, make_next_version
+from tests.upgrade.refused_start import start_refused
 from tests.waiting import block_until
 
 
@@ -64,15 +65,6 @@ def hash_files(node):
         for path in paths
         if not path.name.endswith(("-shm", "endpoint.json"))
     }
-
-
-def start_refused(node):
-    node.start(wait=False)
-    status, node.process = node.process.wait(timeout=120), None
-    log = node.log.read_text()
-    assert status == exits.CONFIG, log
-    assert "Traceback" not in log
-    assert f"level {NEXT_LEVEL}, but storectl {__version__} supports only level" in log
 
 
 @pytest.mark.e2e

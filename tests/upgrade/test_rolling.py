@@ -11,11 +11,11 @@ from cli.client import exchange
 from cluster.layout.levels import SUPPORTED_LEVEL
 from storectl import __version__
 from tests.e2e.cluster import running_cluster
-from tests.e2e.test_growing import said
-from tests.e2e.test_restarting import Load
+from tests.e2e.commands import said
+from tests.e2e.steady_load import Load
 from tests.tier.processes import ask, list_keys, run
 from tests.upgrade.next_version import NEXT_LEVEL, NEXT_VERSION, make_next_version
-from tests.upgrade.test_levels import start_refused
+from tests.upgrade.refused_start import start_refused
 from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

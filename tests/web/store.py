@@ -19,7 +19,7 @@ from s3.request import Context, Identity
 from s3.service import Failure, S3Service, S3ServiceSettings
 from tests.s3.client import Answer, Raw, _read
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_service import FixedHealth, OneKey
+from tests.s3.service import FixedHealth, OneKey
 
 ROOT = Identity(access_key="AK", owner="root", grants=EVERYTHING)
 SALES = Identity(access_key="AS", owner="sales", grants=EVERYTHING)

@@ -10,18 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.docs.code_blocks import blocks_of
 from tests.e2e.cluster import Place, running_cluster
-from tests.e2e.forking import ROOT
 from tests.e2e.node import NodeProcess
-from tests.e2e.test_clients import in_environment
+from tests.e2e.real_clients import in_environment
 from tests.programs import require
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-
-
-def blocks_of(guide: str, language: str) -> list[str]:
-    text = (ROOT / f"docs/how-to/{guide}.md").read_text()
-    return re.findall(rf"^```{language}\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 
 def run_block(block: str, node: NodeProcess, directory: Path) -> list[str]:

@@ -6,16 +6,16 @@ docs/reference/disk-faults.md describes the method, and is generated from the ve
 import contextlib
 import functools
 import re
-from pathlib import Path
 
 import pytest
 
+from tests.checkout import ROOT
 from tests.disks.sweep.specimen import Moment, new_specimen
 from tests.disks.sweep.targets import CLUSTER, NODE, TARGETS, Fault, PageTarget
 from tests.disks.sweep.trial import REPORTS, Trial
 from tests.disks.sweep.verdicts import NEVER_WRITTEN, NOT_SWEPT, deviations_of
 
-FORMATS = Path(__file__).parents[3] / "docs/formats"
+FORMATS = ROOT / "docs/formats"
 KNOWN_FILES = {target.file.partition("/")[0] for target in TARGETS}.union(*NOT_SWEPT.values())
 CELLS = [
     pytest.param(target, fault, id=f"{target.name}-{fault}")

@@ -1,9 +1,5 @@
 """A bad sector costs no more than its shard, and a drive without a usable index still serves its files."""
 
-import errno
-import os
-from pathlib import Path
-
 import attrs
 import pytest
 from msgspec.structs import replace
@@ -12,47 +8,15 @@ from cluster.base.ids import DataId, DriveId
 from cluster.drive_lifecycle.fault_marks import FaultKind
 from cluster.drives.drive import DriveError, DriveState, ShardCorruptError
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.shards.files import shard_path
 from cluster.engine.running_calls import InjectedDiskFault
 from cluster.register.messages import Value
 from tests.contracts.benches import LocalBench, ask, header, query, stage
-from tests.contracts.test_shards import LARGE, read
-from tests.drives.local.test_returning_drives import fail_writes, outcomes
-from tests.drives.local.test_slots import SETTINGS, Machine, until
+from tests.contracts.shards import LARGE, read
+from tests.drives.local.bad_sectors import BadSectors, lose_index
+from tests.drives.local.failing_writes import fail_writes, outcomes
+from tests.drives.local.slots import SETTINGS, Machine, until
 from tests.waiting import until as until_true
-
-
-class BadSectors(FileOps):
-    """Fails the reads that touch an offset of a file, and the changes of some directories."""
-
-    def __init__(self):
-        self.offsets: dict[Path, int] = {}
-        self.directories: set[Path] = set()
-
-    def read(self, fd, buffers, offset):
-        bad = self.offsets.get(Path(f"/proc/self/fd/{fd}").readlink(), -1)
-        self._fail_if(offset <= bad < offset + sum(map(len, buffers)))
-        return super().read(fd, buffers, offset)
-
-    def create(self, path):
-        self._fail_if(path.parent in self.directories)
-        return super().create(path)
-
-    def unlink(self, path):
-        self._fail_if(path.parent in self.directories)
-        super().unlink(path)
-
-    def _fail_if(self, is_bad):
-        if is_bad:
-            raise OSError(errno.EIO, os.strerror(errno.EIO))
-
-
-def lose_index(root):
-    for log in root.glob(f"{INDEX_FILE}-*"):
-        log.unlink()
-    with (root / INDEX_FILE).open("r+b") as file:
-        file.write(bytes(PAGE_BYTES))
 
 
 @pytest.fixture

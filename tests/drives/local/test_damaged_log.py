@@ -12,7 +12,7 @@ from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.directory import DriveDirectory
 from tests.contracts.benches import LocalBench
-from tests.drives.local.test_bad_sectors import BadSectors
+from tests.drives.local.bad_sectors import BadSectors
 
 LOG = f"{INDEX_FILE}-wal"
 COMMITS = 6

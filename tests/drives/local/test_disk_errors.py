@@ -8,8 +8,8 @@ from cluster.base.ids import DriveId
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
 from cluster.engine.local.block_devices import name_device
 from cluster.engine.local.error_counter import DiskErrorCounted
-from tests.drives.local.test_returning_drives import fail_writes
-from tests.drives.local.test_slots import Machine
+from tests.drives.local.failing_writes import fail_writes
+from tests.drives.local.slots import Machine
 
 DAY = 86_400_000
 

@@ -16,9 +16,9 @@ from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.external.location import IndexUnavailableError, find_index, is_external
 from cluster.engine.local.file_ops import FileOps
+from tests.drives.local.failing_writes import ALL_ACTIVE, commit
 from tests.drives.local.index_moves import Crash, Interrupted, move, opened
-from tests.drives.local.test_returning_drives import ALL_ACTIVE, commit
-from tests.drives.local.test_slots import SETTINGS, Machine, until
+from tests.drives.local.slots import SETTINGS, Machine, until
 from tests.waiting import until as until_true
 
 

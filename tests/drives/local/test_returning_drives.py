@@ -8,44 +8,21 @@ import pytest
 import trio
 
 from cluster.base.errors import ConfigError
-from cluster.base.ids import BucketId, DriveId
+from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
 from cluster.drive_lifecycle.keeper import DriveHeldOut
-from cluster.drive_lifecycle.readmission import readmit_running
 from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.running_calls import InjectedDiskFault
-from cluster.register.messages import Failed, Fence
-from tests.contracts.benches import ask
-from tests.drives.local.test_slots import SETTINGS, Machine, until
+from tests.drives.local.failing_writes import ALL_ACTIVE, commit, fail_writes, outcomes
+from tests.drives.local.slots import SETTINGS, Machine, until
 from tests.waiting import until as until_true
-
-ALL_ACTIVE = ("active", "active", "active")
 
 
 @pytest.fixture
 def machine(tmp_path):
     return Machine(tmp_path)
-
-
-async def commit(drive, number=1):
-    """Make one commit. Returns whether it was acknowledged."""
-    fence = Fence(bucket=BucketId(bytes([number]) * 16), bucket_epoch=2)
-    return not isinstance(await ask(drive, fence), Failed)
-
-
-async def fail_writes(slots, index):
-    """Give a drive an I/O error, and more at each opening until the fault is ended. Returns its id."""
-    drive = slots.drives[index]
-    slots.pretend(drive.drive_id, InjectedDiskFault.ERRORS)
-    assert not await commit(drive, 99)
-    await until_true(lambda: slots.keepers[drive.drive_id].fault is not None)
-    return drive.drive_id
-
-
-async def outcomes(slots, drive):
-    return [one.outcome for one in await readmit_running(slots, [drive])]
 
 
 async def test_drives_that_all_hang_return_when_their_calls_do(machine):

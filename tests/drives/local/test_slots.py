@@ -1,82 +1,31 @@
 """Missing drives come back into service, and drives come and go. See test_returning_drives for those that fail."""
 
-import random
 import shutil
 import threading
 from pathlib import Path
 
 import apsw
-import attrs
 import pytest
 import trio
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import BucketId, DriveId
 from cluster.drive_lifecycle.keeper import DriveNotOpened, DriveReturned
-from cluster.drive_lifecycle.slots import DriveSlots, open_slots
-from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.drive import DriveState
 from cluster.engine.index.schema import SCHEMA_VERSION
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, Index
 from cluster.engine.local.directory_lock import DriveLock
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.health import DriveTakenOut
-from cluster.engine.local.settings import DriveSettings
 from cluster.register.messages import Failed, Fence
 from tests.contracts.benches import ask
-from tests.objects.local_store import ThreadRuntime
-
-SETTINGS = DriveSettings(
-    min_free_bytes=0, min_free_ratio=0.0, ballast_bytes=0, free_seconds=0.02, guard_seconds=0.02
-)
-
-
-@attrs.define
-class Machine:
-    """Three directories of one node. Each `open` is a new start."""
-
-    root: Path
-    runtime: ThreadRuntime = attrs.field(factory=ThreadRuntime)
-    files: FileOps = attrs.field(factory=FileOps)
-    settings: DriveSettings = SETTINGS
-
-    def directory(self, index: int) -> Path:
-        return self.root / f"d{index}"
-
-    def open(self, open_seconds=60):
-        rng = random.Random(1)
-        plan = plan_drives(
-            [inspect_directory(self.directory(index)) for index in range(3)],
-            code=None,
-            new_id=lambda: rng.randbytes(16),
-        )
-        format_drives(plan, FileOps())
-        mark_formed(plan, FileOps())
-        return open_slots(
-            plan,
-            self.runtime,
-            settings=self.settings,
-            files=self.files,
-            state=self.root,
-            search_seconds=0.02,
-            open_seconds=open_seconds,
-        )
-
-    def count(self, kind) -> int:
-        return sum(isinstance(event, kind) for event in self.runtime.events)
+from tests.drives.local.slots import Machine, until
 
 
 @pytest.fixture
 def machine(tmp_path):
     return Machine(tmp_path)
-
-
-async def until(slots: DriveSlots, *states: str) -> None:
-    with trio.fail_after(60):
-        while [drive.state.value for drive in slots.drives] != list(states):  # noqa: ASYNC110 - drives tell nobody
-            await trio.sleep(0.01)
 
 
 async def test_an_absent_drive_returns_to_its_slot(machine):

@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.base.ids import DriveId
-from tests.cluster.test_state_mirror import rot
-from tests.drives.local.test_slots import Machine, until
+from tests.bit_rot import rot
+from tests.drives.local.slots import Machine, until
 
 
 @pytest.fixture

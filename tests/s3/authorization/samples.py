@@ -20,10 +20,10 @@ from s3.protocol.messages import Headers, RequestHead
 from s3.request import Context, Credential, Identity
 from s3.service import Failure, S3Service, S3ServiceSettings
 from s3.signatures import sigv4
-from tests.s3.browsers.test_forms import BOUNDARY, encode
 from tests.s3.client import Client, Raw, etag, md5_header
-from tests.s3.encryption.test_master_keys import NamedKeys
-from tests.s3.test_service import ACCESS, DATE, NOW, SECRET, FixedHealth, OneKey
+from tests.s3.encryption.keys import NamedKeys
+from tests.s3.forms import BOUNDARY, encode
+from tests.s3.service import ACCESS, DATE, NOW, SECRET, FixedHealth, OneKey
 
 CONTENT = b"content"
 EVERYBODY = "http://acs.amazonaws.com/groups/global/AllUsers"
@@ -216,9 +216,7 @@ class Store:
         headers |= {name: self._fill(value) for name, value in sample.headers.items()}
         query = [(name, self._fill(value)) for name, value in sample.query]
         if sample.fields is not None:
-            body = encode(
-                _signed_form(sample.fields) if is_signed else sample.fields, body
-            )
+            body = encode(_signed_form(sample.fields) if is_signed else sample.fields, body)
             headers["content-type"] = f"multipart/form-data; boundary={BOUNDARY}"
         elif body:
             headers |= md5_header(body)

@@ -13,23 +13,10 @@ from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import Verified, signing_key
+from tests.s3.raw_body import Raw, drain
 
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
 DAY = dt.datetime(2013, 5, 24, tzinfo=dt.UTC)
-
-
-class Raw:
-    """A RequestBody over bytes, in pieces."""
-
-    def __init__(self, data, piece=1 << 20, *, length=True):
-        self.data, self.piece, self.at = data, piece, 0
-        self.length = len(data) if length else None
-
-    async def readinto(self, buffer):
-        count = min(len(buffer), len(self.data) - self.at, self.piece)
-        buffer[:count] = self.data[self.at : self.at + count]
-        self.at += count
-        return count
 
 
 def verified(payload, signature="4f232c4386841ef735655705268965c44a0e4690baa4adea153f7db9fa80a0a9"):
@@ -42,16 +29,6 @@ def verified(payload, signature="4f232c4386841ef735655705268965c44a0e4690baa4ade
 def head_with(**headers):
     items = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
     return RequestHead(method="PUT", path=b"/b/k", query=b"", headers=Headers(items), remote="")
-
-
-async def drain(body):
-    data = b""
-    buffer = memoryview(bytearray(30_000))
-    while count := await body.readinto(buffer):
-        data += bytes(buffer[:count])
-    for digest in body.digests:
-        digest.update(data)
-    return data, body.seal(len(data))
 
 
 # "Example Calculations: Transferring a payload in multiple chunks", S3 API reference

@@ -11,41 +11,14 @@ from hypothesis import given, strategies as st
 from s3.browsers.forms import MAX_FIELD_BYTES, Form, boundary_of
 from s3.browsers.post_policy import check_policy
 from s3.errors import S3Error
-from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv2 import sign
 from tests.s3.client import Client
-from tests.s3.test_service import ACCESS, NOW, SECRET, Untouchable, gateway
+from tests.s3.forms import BOUNDARY, Trickle, encode, post
+from tests.s3.service import ACCESS, NOW, SECRET
 
-BOUNDARY = "----WebKitFormBoundaryaBc"
 ANOTHER = f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="x"\r\n\r\nignored\r\n'.encode()
 FAN_OUT = {"x-minio-fanout-list": '{"key": "in/a"}\n{"key": "in/b"}'}
 LATER = "2013-06-01T00:00:00Z"
-
-
-class Trickle:
-    """A body that comes in small pieces."""
-
-    length = None
-
-    def __init__(self, data, piece=1 << 20):
-        self.data, self.piece = data, piece
-
-    async def readinto(self, buffer):
-        count = min(len(buffer), self.piece, len(self.data))
-        buffer[:count] = self.data[:count]
-        self.data = self.data[count:]
-        return count
-
-
-def encode(fields, file=b"content", filename="photo.jpg", after=b""):
-    parts = [
-        f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n{value}\r\n'.encode()
-        for name, value in fields.items()
-    ]
-    head = f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="file"; filename="{filename}"\r\n'
-    if file is not None:
-        parts += [head.encode(), b"Content-Type: image/jpeg\r\n\r\n", file, b"\r\n"]
-    return b"".join(parts) + after + f"--{BOUNDARY}--\r\n".encode()
 
 
 def signed(policy, fields):
@@ -61,17 +34,6 @@ async def client() -> Client:
     client = Client()
     await client("PUT", "/bkt")
     return client
-
-
-async def post(
-    client, body, path=b"/bkt", content_type=f"multipart/form-data; boundary={BOUNDARY}"
-):
-    headers = Headers([(b"host", b"h"), (b"content-type", content_type.encode())])
-    head = RequestHead(method="POST", path=path, query=b"", headers=headers, remote="page")
-    objects = client.objects if client is not None else Untouchable()
-    answer = await gateway(objects, []).handle(head, Trickle(body))
-    told = {name.decode().lower(): value.decode() for name, value in answer.headers}
-    return answer.status, told, answer.body.decode()
 
 
 @pytest.mark.parametrize("version", ["s3", "s3v4"])

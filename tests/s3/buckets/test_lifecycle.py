@@ -1,16 +1,14 @@
 """Lifecycle rules: what they are about, when something is due, and that only what was looked at is removed."""
 
-import random
-
 import msgspec
 import pytest
 import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import TooManyVersionsError, UnavailableError
-from cluster.feed.model import FeedBacklog, QueueBacklog
+from cluster.feed.model import QueueBacklog
 from cluster.objects.model import Quota
-from s3.buckets.expirer import Expirer, ExpiryFailed, ExpirySettings, ObjectsExpired
+from s3.buckets.expirer import ExpiryFailed, ObjectsExpired
 from s3.buckets.lifecycle import (
     DAY_SECONDS,
     StoredVersion,
@@ -32,26 +30,15 @@ from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
 from s3.objects.imports import ChangeTimes
 from s3.objects.metadata import ObjectMeta, ReplicaState, encode
+from tests.s3.buckets.lifecycle_rules import NEWER, OLD, TAG, document, expirer, rule
 from tests.s3.client import Client
 from tests.s3.fake_objects import START_MS, FakeObjects
-from tests.s3.ops.test_versioning import configuration
+from tests.s3.ops.versioning import configuration
 
 NOON = 1_700_000_000 // 86_400 * 86_400 + 43_200
-TAG = "<Tag><Key>a</Key><Value> b</Value></Tag>"
 BELOW = "<ObjectSizeLessThan>9</ObjectSizeLessThan>"
-NEWER = "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"
 ANY_MARKER = "<Expiration><ExpiredObjectDeleteMarker>{}</ExpiredObjectDeleteMarker></Expiration>"
 ABORT = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
-
-
-def document(*rules):
-    return f"<LifecycleConfiguration>{''.join(rules)}</LifecycleConfiguration>".encode()
-
-
-def rule(
-    action="<Expiration><Days>1</Days></Expiration>", about="<Filter/>", status="Enabled", name=""
-):
-    return f"<Rule>{name}{about}<Status>{status}</Status>{action}</Rule>"
 
 
 def version(days_old=0.0, *, size=1, marker=False, **tags):
@@ -111,7 +98,6 @@ def test_an_object_goes_at_the_first_midnight_after_its_days():
     assert expired_versions(dated, "k", [version()], NOON, DAY_SECONDS) == [0]
 
 
-OLD = "<NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays>{}</NoncurrentVersionExpiration>"
 KEPT = OLD.format("<NewerNoncurrentVersions>2</NewerNoncurrentVersions>")
 MARKER = ANY_MARKER.format("true")
 
@@ -198,20 +184,6 @@ def test_rules_are_written_as_they_were_read(about):
         actions.append(ANY_MARKER.format("true") + ABORT)
     rules = "".join(rule(action, about, name=f"<ID>{n}</ID>") for n, action in enumerate(actions))
     assert lifecycle_xml(parse_lifecycle(document(rules))) == rules
-
-
-def expirer(objects, now, events, *, doubt=str, hybrid=None, queues=(), **settings):
-    async def wait_running():
-        pass
-
-    async def backlog(prefix):
-        return FeedBacklog(0, {name: one for name, one in queues if name.startswith(prefix)})
-
-    return Expirer(
-        objects=objects, settings=ExpirySettings(**settings), now=lambda: now, is_mine=lambda _: True, wait_running=wait_running,
-        emit=events.append, rng=random.Random(1), clock_doubt=doubt, hybrid_ms=lambda: int((hybrid or now) * 1000),
-        backlog=backlog,
-    )  # fmt: skip
 
 
 async def test_a_round_removes_what_has_expired_and_nothing_else(autojump_clock):

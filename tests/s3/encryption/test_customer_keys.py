@@ -1,34 +1,14 @@
 """Objects that are encrypted with a key of the client (SSE-C): with that key they are like others, without it nothing."""
 
-import base64
-import hashlib
-
 import pytest
 
 from s3.encryption.segments import SEGMENT, TAG
 from tests.objects.local_store import noise
 from tests.s3.client import Client, etag
-from tests.s3.encryption.test_encryption import BIG, Keys, stored
+from tests.s3.encryption.customer_keys import OTHER, SENT, sent
+from tests.s3.encryption.keys import BIG, Keys, stored
 
 MIB5 = 5 << 20
-
-
-def sent(key: bytes = b"k" * 32, source: str = "", **other: str) -> dict[str, str]:
-    """The headers that SDKs make of a key."""
-    values = {
-        "algorithm": "AES256",
-        "key": base64.b64encode(key).decode(),
-        "key-MD5": base64.b64encode(hashlib.md5(key, usedforsecurity=False).digest()).decode(),
-        **{name.replace("_", "-"): value for name, value in other.items()},
-    }
-    return {
-        f"x-amz-{source}server-side-encryption-customer-{name}": value
-        for name, value in values.items()
-        if value
-    }
-
-
-SENT, OTHER = sent(), sent(b"o" * 32)
 
 
 @pytest.fixture

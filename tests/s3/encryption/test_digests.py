@@ -3,16 +3,15 @@
 import base64
 import hashlib
 
-import msgspec
 import pytest
 
 from s3.errors import S3Error
 from s3.ops import complete_upload
 from tests.s3.client import Client, etag
-from tests.s3.encryption.test_customer_keys import SENT
-from tests.s3.encryption.test_encryption import AES
-from tests.s3.encryption.test_master_keys import NAMED, NamedKeys
-from tests.s3.ops.test_checksums import CHECK_VALUES, NINE, complete, upload_parts
+from tests.s3.encryption.customer_keys import SENT
+from tests.s3.encryption.digests import stored_digests
+from tests.s3.encryption.keys import AES, NAMED, NamedKeys
+from tests.s3.ops.checksums import CHECK_VALUES, NINE, complete, upload_parts
 
 KINDS = pytest.mark.parametrize("how", [AES, NAMED, SENT], ids=["SSE-S3", "SSE-KMS", "SSE-C"])
 ENABLED = {"x-amz-checksum-mode": "ENABLED"}
@@ -29,25 +28,6 @@ async def client(monkeypatch) -> Client:
 
 def key_of(how):
     return how if how is SENT else {}
-
-
-def stored_digests(client, *digests: bytes) -> list[bytes]:
-    """Returns those digests that occur in a record of the store, in any usual encoding."""
-    records = (
-        msgspec.msgpack.encode([*client.objects.rows.values()])
-        + repr(client.objects.parts).encode()
-    )
-    return [
-        digest
-        for digest in digests
-        for form in (
-            digest,
-            repr(digest)[2:-1].encode(),
-            digest.hex().encode(),
-            base64.b64encode(digest),
-        )
-        if form in records
-    ]
 
 
 @pytest.mark.parametrize("how", [{}, AES, NAMED, SENT], ids=["plain", "SSE-S3", "SSE-KMS", "SSE-C"])

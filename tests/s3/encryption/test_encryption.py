@@ -20,33 +20,8 @@ from s3.encryption.segments import (
 )
 from tests.objects.local_store import noise
 from tests.s3.client import Client, etag
-from tests.s3.ops.test_multipart import begin, crc32, listing, part
-
-AES = {"x-amz-server-side-encryption": "AES256"}
-KEY = bytes(range(32))
-BIG = noise(3 * SEGMENT + 5)
-MIB5 = 5 << 20
-
-
-class Keys:
-    """Data keys in memory. Random bytes are counted, so that no test depends on luck."""
-
-    def __init__(self):
-        self.keys, self.newest, self.drawn = {b"1": KEY}, b"1", 0
-
-    async def current(self, name=""):
-        return self.newest, self.keys[self.newest]
-
-    async def find(self, secret_id, name=""):
-        return self.keys[secret_id]
-
-    async def default_secrets(self):
-        newest = (await self.current())[1]
-        return [newest, *(secret for secret in self.keys.values() if secret != newest)]
-
-    def draw(self, count):
-        self.drawn += 1
-        return self.drawn.to_bytes(count, "big")
+from tests.s3.encryption.keys import AES, BIG, KEY, MIB5, Keys, stored
+from tests.s3.ops.multipart import begin, crc32, listing, part
 
 
 @pytest.fixture
@@ -54,12 +29,6 @@ async def client() -> Client:
     client = Client(key_encryption_keys=Keys())
     await client("PUT", "/bkt")
     return client
-
-
-def stored(client, key="k"):
-    """What the store has of an object."""
-    (state,) = [s for (_, name), s in client.objects.rows.items() if name == key.encode()]
-    return client.objects.bodies[state.head.version_ballot]
 
 
 @pytest.mark.parametrize("size", [0, 1, SEGMENT - 1, SEGMENT, SEGMENT + 1, 5 * SEGMENT + 7])

@@ -5,41 +5,12 @@ import base64
 import pytest
 from msgspec.structs import replace
 
-from cluster.base.errors import DisabledError, NotFoundError
 from s3.objects.metadata import decode, encode
 from tests.objects.local_store import noise
 from tests.s3.client import Client, etag
-from tests.s3.encryption.test_encryption import MIB5, Keys, stored
+from tests.s3.encryption.keys import KEY_ID, KMS, MIB5, NAMED, NamedKeys, stored
 
-KMS = {"x-amz-server-side-encryption": "aws:kms"}
-KEY_ID = "x-amz-server-side-encryption-aws-kms-key-id"
 CONTEXT = "x-amz-server-side-encryption-context"
-NAMED = {**KMS, KEY_ID: "shop"}
-
-
-class NamedKeys(Keys):
-    """Knows some names, too. A secret belongs to one name."""
-
-    def __init__(self):
-        super().__init__()
-        # Whether they may be used:
-        self.names = {"": True, "aws/s3": True, "shop": True, "old": False}
-
-    def check(self, name):
-        if name not in self.names:
-            raise NotFoundError("encryption key", name)
-        if not self.names[name]:
-            raise DisabledError(f"{name} is disabled")
-
-    async def current(self, name=""):
-        self.check(name)
-        self.keys.setdefault(name.encode(), name.encode().ljust(32))
-        return name.encode(), self.keys[name.encode()]
-
-    async def find(self, secret_id, name=""):
-        self.check(name)
-        assert secret_id == name.encode()
-        return self.keys[secret_id]
 
 
 @pytest.fixture

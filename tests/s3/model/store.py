@@ -22,9 +22,9 @@ from s3.service import S3Service, S3ServiceSettings
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 from tests.s3.client import Raw
 from tests.s3.compatibility import EXTENSION_OPERATIONS
-from tests.s3.encryption.test_master_keys import NamedKeys
+from tests.s3.encryption.keys import NamedKeys
 from tests.s3.fake_objects import START_MS, FakeObjects
-from tests.s3.test_service import ACCESS, SECRET, FixedHealth, OneKey
+from tests.s3.service import ACCESS, SECRET, FixedHealth, OneKey
 
 MODEL = botocore.session.get_session().get_service_model("s3")
 NOW = START_MS // 1000 + 500

@@ -2,14 +2,11 @@
 
 import base64
 import hashlib
-import zlib
 
 import pytest
 
-from s3.ops.complete_upload import MIN_PART_BYTES
 from tests.s3.client import Answer, Client, etag
-
-BIG = bytes(MIN_PART_BYTES)
+from tests.s3.ops.multipart import BIG, begin, crc32, listing, part
 
 
 @pytest.fixture
@@ -17,30 +14,6 @@ async def client() -> Client:
     client = Client()
     await client("PUT", "/bkt")
     return client
-
-
-def crc32(body: bytes) -> str:
-    return base64.b64encode(zlib.crc32(body).to_bytes(4, "big")).decode()
-
-
-async def begin(client: Client, key: str = "k", **headers: str) -> str:
-    sent = {name.replace("_", "-"): value for name, value in headers.items()}
-    upload = (await client("POST", f"/bkt/{key}", "uploads", headers=sent)).text("UploadId")
-    assert upload is not None
-    return upload
-
-
-async def part(client: Client, upload: str, number: int, body: bytes, key: str = "k") -> Answer:
-    return await client(
-        "PUT", f"/bkt/{key}", f"partNumber={number}&uploadId={upload}&x-id=UploadPart", body=body
-    )
-
-
-def listing(*parts: tuple[int, str], extra: str = "") -> bytes:
-    rows = "".join(
-        f"<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag>{extra}</Part>" for number, tag in parts
-    )  # fmt: skip
-    return f"<CompleteMultipartUpload>{rows}</CompleteMultipartUpload>".encode()
 
 
 async def test_parts_become_one_object(client: Client) -> None:

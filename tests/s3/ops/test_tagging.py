@@ -7,7 +7,7 @@ import pytest
 from s3.objects.tags import parse_tagging_header
 from s3.policies.language import grants_of
 from tests.s3.client import Client, etag
-from tests.s3.ops.test_versioning import configuration
+from tests.s3.ops.versioning import configuration
 
 BOTH = {"x-amz-tagging": "colour=red%20wine&empty"}
 

@@ -4,15 +4,12 @@ import pytest
 
 from s3.ops.bucket_settings import parse_versioning
 from tests.s3.client import Answer, Client, md5_header
-from tests.s3.ops.test_multipart import begin, listing, part
+from tests.s3.ops.multipart import begin, listing, part
+from tests.s3.ops.versioning import configuration
 
 VERSION = "x-amz-version-id"
 MARKER = "x-amz-delete-marker"
 UNKNOWN = "0" * 32
-
-
-def configuration(status: str, more: str = "") -> bytes:
-    return f"<VersioningConfiguration><Status>{status}</Status>{more}</VersioningConfiguration>".encode()
 
 
 async def configure(client: Client, status: str) -> None:

@@ -13,7 +13,7 @@ from s3.errors import S3Error
 from s3.policies.conditions import PolicyError
 from s3.policies.decision import Question, evaluate
 from s3.policies.language import Grants, Statements, parse_policy
-from tests.s3.policies.test_language import Facts, policy
+from tests.s3.policies.statements import Facts, policy
 
 LIMIT_SECONDS = 0.25  # of CPU; the cases take a tenth of that, and took seconds without the limits
 LONG = 16_000

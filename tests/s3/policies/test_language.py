@@ -26,6 +26,7 @@ from s3.policies.language import (
 )
 from s3.policies.patterns import NO_FACTS, compile_pattern
 from s3.policies.principals import ACCOUNT_ID, PrincipalName
+from tests.s3.policies.statements import Facts, policy
 
 STATEMENT = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/*"}
 
@@ -37,10 +38,6 @@ def decide(grants, action, resource, facts=NO_FACTS, *, of_bucket=(), is_foreign
 
 def may(*arguments, **more):
     return decide(*arguments, **more) is Decision.ALLOW
-
-
-def policy(*statements, **more):
-    return json.dumps({"Version": "2012-10-17", "Statement": list(statements), **more})
 
 
 def changed(**fields):
@@ -311,14 +308,6 @@ def test_the_value_of_a_variable_is_literal_text(pattern, value, text):
 def test_any_json_is_a_policy_or_one_error(value):
     with pytest.raises(PolicyError):
         parse_policy(json.dumps(value))
-
-
-class Facts(dict):
-    """Condition keys with one value, or several."""
-
-    def get(self, key):
-        value = super().get(key)
-        return (value,) if isinstance(value, str) else value
 
 
 ANN = Facts({

@@ -11,20 +11,20 @@ from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import parse, verify
-from tests.s3.bodies.test_decoding import Raw, drain
-from tests.s3.signatures.test_sigv4 import ACCESS, DAY, SECRET
+from tests.s3.raw_body import Raw, drain
+from tests.s3.signatures.examples import ACCESS, DAY, SECRET
+from tests.s3.signatures.trailer_example import (
+    CHECKSUM,
+    CHUNKS,
+    DATA,
+    SCOPE,
+    SEED,
+    TRAILER,
+    TRAILER_SIGNATURE,
+)
 
 # "Signature calculations for the Authorization Header: Including trailing headers", S3 API reference
 FORM = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"
-SCOPE = "20130524/us-east-1/s3/aws4_request"
-SEED = "106e2a8a18243abcf37539882f36619c00e2dfc72633413f02d3b74544bfeb8e"
-CHUNKS = (
-    (65536, "b474d8862b1487a5145d686f57f013e54db672cee1c953b3010fb58501ef5aa2"),
-    (1024, "1c1344b170168f8e65b41376b44b20fe354e373826ccbbe2c1d40a8cae51e5c7"),
-    (0, "2ca2aba2005185cf7159c6277faf83795951dd77a3a99e6e65d5c9f85863f992"),
-)
-CHECKSUM = "sOO8/Q=="
-TRAILER_SIGNATURE = "d81f82fc3505edab99d459891051a732e8730629a2e4a59689829ca17fe2e435"
 HEADERS = {
     "content-encoding": "aws-chunked",
     "host": "s3.amazonaws.com",
@@ -34,11 +34,6 @@ HEADERS = {
     "x-amz-storage-class": "REDUCED_REDUNDANCY",
     "x-amz-trailer": "x-amz-checksum-crc32c",
 }
-DATA = b"".join(
-    b"%x;chunk-signature=%s\r\n%s" % (size, sign.encode(), b"a" * size + b"\r\n" * bool(size))
-    for size, sign in CHUNKS
-)
-TRAILER = f"x-amz-checksum-crc32c:{CHECKSUM}\r\nx-amz-trailer-signature:{TRAILER_SIGNATURE}\r\n\r\n"
 # minio-go sends the newline that is signed, too, and then ends the line.
 TRAILER_OF_GO = TRAILER.replace(f"{CHECKSUM}\r\n", f"{CHECKSUM}\n\r\n")
 

@@ -1,0 +1,21 @@
+"""Runs Helm on the chart."""
+
+import subprocess
+from pathlib import Path
+
+from tests.checkout import ROOT
+from tests.interop.containers import find_program
+
+CHART = str(ROOT / "deploy/helm/storectl")
+ALL_PARTS = f"--values={Path(__file__).with_name('chart-values.yaml')}"
+
+
+def call(program: str, *arguments: str, text: str = "") -> "subprocess.CompletedProcess[str]":
+    command = [find_program(program), *arguments]
+    return subprocess.run(command, check=False, capture_output=True, text=True, input=text)
+
+
+def succeed(program: str, *arguments: str, text: str = "") -> str:
+    done = call(program, *arguments, text=text)
+    assert (done.returncode, done.stderr) == (0, ""), done.stdout
+    return done.stdout

@@ -1,0 +1,36 @@
+"""Builds lifecycle configurations."""
+
+import random
+
+from cluster.feed.model import FeedBacklog
+from s3.buckets.expirer import Expirer, ExpirySettings
+
+TAG = "<Tag><Key>a</Key><Value> b</Value></Tag>"
+NEWER = "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"
+
+
+def document(*rules):
+    return f"<LifecycleConfiguration>{''.join(rules)}</LifecycleConfiguration>".encode()
+
+
+def rule(
+    action="<Expiration><Days>1</Days></Expiration>", about="<Filter/>", status="Enabled", name=""
+):
+    return f"<Rule>{name}{about}<Status>{status}</Status>{action}</Rule>"
+
+
+OLD = "<NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays>{}</NoncurrentVersionExpiration>"
+
+
+def expirer(objects, now, events, *, doubt=str, hybrid=None, queues=(), **settings):
+    async def wait_running():
+        pass
+
+    async def backlog(prefix):
+        return FeedBacklog(0, {name: one for name, one in queues if name.startswith(prefix)})
+
+    return Expirer(
+        objects=objects, settings=ExpirySettings(**settings), now=lambda: now, is_mine=lambda _: True, wait_running=wait_running,
+        emit=events.append, rng=random.Random(1), clock_doubt=doubt, hybrid_ms=lambda: int((hybrid or now) * 1000),
+        backlog=backlog,
+    )  # fmt: skip

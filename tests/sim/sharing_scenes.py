@@ -1,0 +1,77 @@
+"""Scenarios in which objects share a body."""
+
+import contextvars
+import math
+from contextlib import asynccontextmanager
+from functools import partial
+
+import attrs
+import trio
+
+from cluster.erasure.profile import Profile
+from cluster.metadata.table import Table
+from cluster.objects.sharing.spaces import read_savings
+from tests.sim.away_world import LIMITS, make_plan
+from tests.sim.content import put_request
+from tests.sim.mutants import replaced
+from tests.sim.sharing_world import create_sharing_bucket, read_and_verify
+from tests.sim.spread import Spread
+from tests.sim.world import persist
+
+SIZE = 5000
+VALUE = (1, SIZE)
+_STEPS = contextvars.ContextVar("steps", default=None)
+
+
+def _stepped(usual):
+    async def step(*args, **options):
+        if (steps := _STEPS.get()) is not None:
+            await steps.before_step()
+        return await usual(*args, **options)
+
+    return step
+
+
+class Scene(Spread):
+    """Three nodes without faults, and a bucket that deduplicates."""
+
+    @property
+    def store(self):
+        return self.lives[1].store
+
+    async def put(self, key, value=VALUE, node=1):
+        version = await self.lives[node].store.put(self.bucket, key, put_request(value, self.rng))
+        return version.parts[0]
+
+    async def read(self, key):
+        return await persist(partial(read_and_verify, self.store, self.bucket, key))
+
+    async def references(self, *keys):
+        found = [await self.store.get(self.bucket, key) for key in keys if await self.read(key)]
+        return [part for one in found for part in await one.parts()]
+
+    async def savings(self):
+        (savings,) = (await read_savings(self.store.context, [self.bucket])).values()
+        return savings
+
+    def shards(self):
+        return sum(len(drive.disk.index.shards) for drive in self.drives())
+
+
+@asynccontextmanager
+async def scene(rng, trace, *, sets=1, checks=True, limits=LIMITS):
+    plan = make_plan(rng)
+    healing = attrs.evolve(plan.healing, limits=limits, reference_seconds=1 if checks else math.inf)
+    plan = attrs.evolve(plan, profile=Profile(2, 1), sets=sets, healing=healing, limits=limits)
+    with (
+        replaced(Table, "_read_newest", _stepped),
+        replaced(Table, "query_set", _stepped),
+        replaced(Table, "commit", _stepped),
+    ):
+        async with trio.open_nursery() as nursery:
+            world = Scene(rng, nursery, plan, trace.say)
+            await world.settle()
+            nursery.start_soon(world.upkeep)
+            world.bucket = await create_sharing_bucket(world.store, "sim")
+            yield world
+            nursery.cancel_scope.cancel()

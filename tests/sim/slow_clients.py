@@ -1,0 +1,64 @@
+"""Clients that send and receive slowly."""
+
+from random import Random
+
+import trio
+
+from cluster.objects.settings import ObjectSettings
+from tests.sim.content import Bytes, content
+from tests.sim.network import LinkSettings
+from tests.sim.run import simulate
+from tests.sim.spread import Plan, in_a_spread
+
+KI, MI = 1 << 10, 1 << 20
+PAUSE = 10  # a socket becomes ready only after much of its buffer has drained
+SETTINGS = ObjectSettings(buffer_budget=16 * MI)
+LINKS = LinkSettings(jitter=0.0, bandwidth=1e9)
+
+
+def run(work, settings=SETTINGS, seed=1):
+    """Runs `work` with a store of six drives and a bucket."""
+
+    async def with_store(world):
+        store = world.lives[world.nodes[0]].store
+        bucket = await store.create_bucket("sim", "me", b"")
+        await work(store, bucket)
+
+    simulate(in_a_spread(Plan(nodes=6, links=LINKS, objects=settings), with_store, seed), seed=seed)
+
+
+class Slow(Bytes):
+    """A body of which `burst` bytes come at once, and then `step` in every `PAUSE` seconds."""
+
+    def __init__(self, data, burst, step):
+        super().__init__(data, Random(1))
+        self._burst, self._step, self._begun = burst, step, trio.current_time()
+
+    async def readinto(self, buffer):
+        while self.at < len(self.data):
+            steps = int((trio.current_time() - self._begun) / PAUSE)
+            arrived = self._burst + steps * self._step - self.at
+            if arrived > 0:
+                return await super().readinto(buffer[:arrived])
+            await trio.sleep_until(self._begun + (steps + 1) * PAUSE + 0.001)
+        return 0
+
+
+async def take_slowly(store, bucket, size, step):
+    """Reads an object as the server does for a client that takes `step` bytes per `PAUSE`."""
+    found = await store.get(bucket, b"key")
+    reader = await found.open(0, size)
+    data, room = bytearray(), step
+    while buffers := await reader.next():
+        unsent = []
+        for buffer in buffers:
+            data += buffer[:room]
+            unsent += [buffer[room:]] if room < len(buffer) else []
+            room = max(0, room - len(buffer))
+        reader.give_back(unsent)
+        del buffers, buffer, unsent
+        if not room:
+            await trio.sleep(PAUSE)
+            room = step
+    await reader.aclose()
+    assert data == content((1, size))
